@@ -22,7 +22,7 @@ import { build } from 'esbuild'
 
 process.chdir(fileURLToPath(new URL('.', import.meta.url)))
 
-const pages = join('src', 'admin', 'page')
+const pages = join('src', 'server', 'admin', 'page')
 
 /** Returns the paths of all files below a folder, without the programs that are installed for tests. */
 export const filesIn = (folder) =>
@@ -96,8 +96,8 @@ const requirePackages = {
 }
 
 /**
- * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Its parts lie as deep
- * in dist/ as the folders of src/, so relative paths stay right.
+ * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Code that needs a file
+ * of the package therefore finds it with `server/runtime/package-files.ts`, and not by its own depth in dist/.
  */
 const bundleExecutable = async () => {
   const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]-[hash]', sourcemap: 'linked', sourcesContent: false }
@@ -123,16 +123,16 @@ const onlyForSubscribing = {
   name: 'only-for-subscribing',
   setup(plugin) {
     plugin.initialOptions.logOverride = { 'import-is-undefined': 'silent' }
-    plugin.onLoad({ filter: /src[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
+    plugin.onLoad({ filter: /sdk[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
     const emptyOutbox = `export class Outbox { isEmpty = true; evaluate() {} cancel() {} }
       export let PublishCall, checkJson, encodeMessage`
-    plugin.onLoad({ filter: /src[\\/]client[\\/]core[\\/]outbox\.ts$/ }, () => ({ contents: emptyOutbox }))
+    plugin.onLoad({ filter: /sdk[\\/]client[\\/]core[\\/]outbox\.ts$/ }, () => ({ contents: emptyOutbox }))
   },
 }
 
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
-  const client = { entryPoints: ['src/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
+  const client = { entryPoints: ['src/sdk/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
   await emit({ ...options, ...client })
 
   const pageOptions = { ...options, loader: { '.html': 'copy' }, outdir: 'dist/page' }
@@ -151,14 +151,14 @@ const declareTypes = () => {
 const removePrivateTypes = () => {
   const entries = [
     'index',
-    'auth/web-token',
-    'client/browser',
-    'client/opentelemetry',
-    'socket-io/index',
-    'streams/index',
-    'react/index',
-    'ai-sdk/index',
-    'ai-sdk/react',
+    'sdk/token/index',
+    'sdk/client/browser',
+    'sdk/client/opentelemetry',
+    'sdk/socket-io/index',
+    'sdk/streams/index',
+    'sdk/react/index',
+    'sdk/ai-sdk/index',
+    'sdk/ai-sdk/react',
   ]
   const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
   for (const path of reached)
@@ -169,8 +169,8 @@ const removePrivateTypes = () => {
 
 /** Copies the help of each option of a node into its type declaration, so that an editor shows it for `createNode`. */
 const documentOptions = async () => {
-  const { optionNames, specOf } = await import('./dist/src/config/options.js')
-  const path = 'dist/src/config/options.d.ts'
+  const { optionNames, specOf } = await import('./dist/src/server/config/options.js')
+  const path = 'dist/src/server/config/options.d.ts'
   const toCamelCase = (flag) => flag.slice(2).replace(/-(\w)/g, (_, letter) => letter.toUpperCase())
   const document = (line, indent, name) => {
     if (!optionNames.includes(name)) return line
@@ -211,11 +211,11 @@ const packageClient = async () => {
   }
   replace('dist/client/package.json', `${JSON.stringify(manifest, null, 2)}\n`)
 
-  const hooks = { entryPoints: ['src/react/index.ts'], outfile: 'dist/client/react.js', external: ['react'] }
+  const hooks = { entryPoints: ['src/sdk/react/index.ts'], outfile: 'dist/client/react.js', external: ['react'] }
   await emit({ ...hooks, bundle: true, format: 'esm', target: 'es2022', plugins: [withBundledClient] })
 
   rmSync('dist/client/types', { recursive: true, force: true })
-  const types = join('dist', 'src')
+  const types = join('dist', 'src', 'sdk')
   const paths = ['client', 'react'].flatMap((folder) => filesIn(join(types, folder)))
   for (const path of paths.filter((each) => each.endsWith('.d.ts'))) {
     // The package `carillon` need not be installed.

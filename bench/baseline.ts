@@ -1,9 +1,9 @@
 // Reads a saved report, and decides whether a new result is faster, slower, the same, or too noisy to compare.
 
 import { readFile } from 'node:fs/promises'
-import { CommandError } from '../src/cli/terminal.js'
-import { messageOf, parseJson } from '../src/client/core/failure.js'
-import { kebab } from '../src/config/sources.js'
+import { messageOf, parseJson } from '../src/sdk/client/core/failure.js'
+import { kebab } from '../src/server/config/sources.js'
+import { CommandError } from '../src/tools/cli/terminal.js'
 import { type Settings, sum } from './plan.js'
 import { type BenchReport, type BenchResult, collect, type Figure, reportFormat, selectRows } from './result.js'
 

@@ -7,14 +7,21 @@ import { access, constants, stat, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { askCluster, awaitOutcome } from '../src/cli/client.js'
-import { bytesFrom, createCommand, createServerOption, numberFrom, numbersFrom, secondsFrom } from '../src/cli/flags.js'
-import { startCluster } from '../src/cli/local-nodes.js'
-import { CommandError, ProgressLine, print, say, wrapped } from '../src/cli/terminal.js'
-import { askAnyNode } from '../src/client/ask-node.js'
-import { optionNames, specOf } from '../src/config/options.js'
-import { clusterOptions, toVariableName } from '../src/config/sources.js'
-import type { LocalCluster } from '../src/node/local-cluster.js'
+import { askAnyNode } from '../src/sdk/client/ask-node.js'
+import { optionNames, specOf } from '../src/server/config/options.js'
+import { clusterOptions, toVariableName } from '../src/server/config/sources.js'
+import type { LocalCluster } from '../src/server/node/local-cluster.js'
+import { askCluster, awaitOutcome } from '../src/tools/cli/client.js'
+import {
+  bytesFrom,
+  createCommand,
+  createServerOption,
+  numberFrom,
+  numbersFrom,
+  secondsFrom,
+} from '../src/tools/cli/flags.js'
+import { startCluster } from '../src/tools/cli/local-nodes.js'
+import { CommandError, ProgressLine, print, say, wrapped } from '../src/tools/cli/terminal.js'
 import { type Comparison, compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'

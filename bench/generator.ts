@@ -3,12 +3,12 @@
 // once and in order.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Client } from '../src/client/client.js'
-import type { CarillonError } from '../src/client/core/errors.js'
-import { messageOf } from '../src/client/core/failure.js'
-import type { Open } from '../src/client/io.js'
-import { optionNames } from '../src/config/options.js'
-import { kebab, toVariableName } from '../src/config/sources.js'
+import { Client } from '../src/sdk/client/client.js'
+import type { CarillonError } from '../src/sdk/client/core/errors.js'
+import { messageOf } from '../src/sdk/client/core/failure.js'
+import type { Open } from '../src/sdk/client/io.js'
+import { optionNames } from '../src/server/config/options.js'
+import { kebab, toVariableName } from '../src/server/config/sources.js'
 import {
   type Calls,
   type Counts,

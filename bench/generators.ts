@@ -1,10 +1,9 @@
 // Starts the load generator processes, and defines the IPC messages between them and `carillon bench`.
 
-import { createRequire } from 'node:module'
-import { join } from 'node:path'
-import { CommandError } from '../src/cli/terminal.js'
-import { deferred } from '../src/client/subscription.js'
-import { SupervisedProcess } from '../src/runtime/supervised-process.js'
+import { deferred } from '../src/sdk/client/subscription.js'
+import { resolveInDist } from '../src/server/runtime/package-files.js'
+import { SupervisedProcess } from '../src/server/runtime/supervised-process.js'
+import { CommandError } from '../src/tools/cli/terminal.js'
 import type { DeliveryFaults, FailedPublishes } from './message.js'
 import type { Timeline } from './overload.js'
 import { type Job, sum } from './plan.js'
@@ -112,10 +111,8 @@ export type GeneratorReply = { readonly result: unknown } | { readonly error: st
 
 type ResultOf<Name extends keyof Calls> = Awaited<ReturnType<Calls[Name]>>
 
-/**
- * The path of the generator's script. It is resolved from the package root, because this module may run from a bundle.
- */
-const program = join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/bench/generator.js')
+/** The path of the generator's script. */
+const program = resolveInDist('bench/generator.js')
 
 /** Controls the generator processes, which exit when this process does. */
 export class Generators {

@@ -1,10 +1,9 @@
 // The report of a benchmark as one HTML page without external files, in the style of the status page.
 
 import { readFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { join } from 'node:path'
-import { type Attributes, type Dot, drawPaths, topOf } from '../src/admin/page/chart.js'
-import { duration, whole } from '../src/admin/page/format.js'
+import { type Attributes, type Dot, drawPaths, topOf } from '../src/server/admin/page/chart.js'
+import { duration, whole } from '../src/server/admin/page/format.js'
+import { resolveInDist } from '../src/server/runtime/package-files.js'
 import { upTo } from './plan.js'
 import {
   describeSetup,
@@ -53,12 +52,8 @@ const el = (name: string, attributes: Attributes, ...children: readonly (Html | 
   return { html: `<${name}${list.join('')}>${content.join('')}</${name}>` }
 }
 
-/**
- * Reads a file of the build output. The path is resolved from the package root, because this module may run from a
- * bundle.
- */
-const readPageFile = (name: string): string =>
-  readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
+/** Reads a file that the build has put into `dist/page`. */
+const readPageFile = (name: string): string => readFileSync(resolveInDist(`page/${name}`), 'utf8')
 
 /** Renders the section for one benchmark result: its summary, notes, charts, tables and setup. */
 const renderResult = (result: Judged, report: BenchReport): Html => {

@@ -3,9 +3,9 @@
 
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
-import { type Failure, parseErrorFrame, parseErrorReply } from '../src/client/core/failure.js'
-import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type Tell } from '../src/client/io.js'
-import { describeNetworkError } from '../src/client/node-errors.js'
+import { type Failure, parseErrorFrame, parseErrorReply } from '../src/sdk/client/core/failure.js'
+import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type Tell } from '../src/sdk/client/io.js'
+import { describeNetworkError } from '../src/sdk/client/node-errors.js'
 
 /**
  * A failed request or push connection. If a node refused it because of a limit, `limit` is the name of that limit.

@@ -1,8 +1,8 @@
 // Formats the results of a benchmark as sentences and tables. The terminal output (`command.ts`) and the HTML report
 // (`html.ts`) both use them, so the two never disagree. The text states only what the run has checked.
 
-import { formatCount, whole } from '../src/admin/page/format.js'
-import { bold, formatTable, joinBlocks, red, toHeader, wrapped } from '../src/cli/terminal.js'
+import { formatCount, whole } from '../src/server/admin/page/format.js'
+import { bold, formatTable, joinBlocks, red, toHeader, wrapped } from '../src/tools/cli/terminal.js'
 import type { Comparison } from './baseline.js'
 import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'

@@ -2,7 +2,7 @@
 // it.
 
 import { availableParallelism, cpus, totalmem } from 'node:os'
-import { version } from '../src/runtime/version.js'
+import { version } from '../src/server/runtime/version.js'
 import type { Settings } from './plan.js'
 import type { Run, Step } from './run.js'
 

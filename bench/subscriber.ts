@@ -1,12 +1,12 @@
 // The two kinds of subscribers in a benchmark: the client library, and a minimal client that costs less CPU time.
 
 import { randomUUID } from 'node:crypto'
-import { sign } from '../src/auth/jwt.js'
-import type { Client } from '../src/client/client.js'
-import type { NetworkInput } from '../src/client/core/network.js'
-import type { Io, Open } from '../src/client/io.js'
-import type { BusEvent, SubscriptionStatus } from '../src/client/public.js'
-import { deferred } from '../src/client/subscription.js'
+import type { Client } from '../src/sdk/client/client.js'
+import type { NetworkInput } from '../src/sdk/client/core/network.js'
+import type { Io, Open } from '../src/sdk/client/io.js'
+import type { BusEvent, SubscriptionStatus } from '../src/sdk/client/public.js'
+import { deferred } from '../src/sdk/client/subscription.js'
+import { sign } from '../src/server/auth/jwt.js'
 import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
 import type { BenchTransport } from './plan.js'
 

@@ -1,8 +1,8 @@
 // Reads the CPU time, memory and load of the measured nodes: from /metrics, and for local processes from /proc.
 
 import { existsSync, readFileSync } from 'node:fs'
-import { tokenOfUser } from '../src/cli/client.js'
-import { AttemptFailed, askNode } from '../src/client/ask-node.js'
+import { AttemptFailed, askNode } from '../src/sdk/client/ask-node.js'
+import { tokenOfUser } from '../src/tools/cli/client.js'
 import { sum } from './plan.js'
 
 /** A node's resource usage and message counts since it started. Unknown values are NaN. */

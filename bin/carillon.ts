@@ -13,7 +13,7 @@ if (formatStack)
 // to reload.
 if (process.argv[2] === 'start') process.on('SIGHUP', () => {})
 
-const { commands, main } = await import('../src/cli/program.js')
+const { commands, main } = await import('../src/tools/cli/program.js')
 
 await main({ ...commands, bench: () => import('../bench/command.js') })
 

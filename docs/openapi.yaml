@@ -1,4 +1,4 @@
-# Kept by hand. test/integration/protocols/native/traffic.test.ts checks real requests, responses, events and frames against it.
+# Kept by hand. test/integration/server/protocols/native/traffic.test.ts checks real requests, responses, events and frames against it.
 openapi: 3.1.0
 info:
   title: Carillon

@@ -2,8 +2,8 @@
 // library, and `signToken`.
 /// <reference types="node" preserve="true" />
 
-export type { Authenticate, SessionRequest } from './auth/sessions.js'
-export { type SignOptions, signToken, type TokenClaims } from './auth/sign-token.js'
-export * from './client/index.js'
-export { defaults, type Options } from './config/options.js'
-export { createNode, type Node, type NodeEvents, type NodeOptions } from './node/embedded.js'
+export * from './sdk/client/index.js'
+export type { Authenticate, SessionRequest } from './server/auth/sessions.js'
+export { type SignOptions, signToken, type TokenClaims } from './server/auth/sign-token.js'
+export { defaults, type Options } from './server/config/options.js'
+export { createNode, type Node, type NodeEvents, type NodeOptions } from './server/node/embedded.js'

@@ -3,7 +3,7 @@
 //   npm test                             the quick suite
 //   npm test -- integration process      these suites
 //   npm test -- test/unit/core/log       the test files in these folders, or single files
-//   npm test -- --watch test/unit/json   the same again whenever a source file changes
+//   npm test -- --watch test/unit/server/json   the same again whenever a source file changes
 //
 // The runner of tap takes three times as long to start a file, so this one replaces it.
 import { spawn, spawnSync } from 'node:child_process'
@@ -41,7 +41,8 @@ const suites = {
   integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
   process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
   interop: { files: filesIn('test/interop'), jobs: 3, minutes: 8 },
-  // `.ci/run` gives the simulation only the CPU time that the other suites leave.
+  // `.ci/run` gives these two suites only the CPU time that the others leave.
+  'slow-unit': { files: filesIn('test/slow-unit'), jobs: 2, minutes: 60 },
   simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
   soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
   platforms: { files: filesIn('test/platforms'), jobs: 2, minutes: 60 },
@@ -105,7 +106,9 @@ const scriptFor = (files) => {
  */
 const flagsFor = ({ suite, files }) => [
   '--enable-source-maps',
-  ...(/^test\/(unit|simulation)\//.test(files[0]) ? ['--min-semi-space-size=64', '--max-semi-space-size=64'] : []),
+  ...(/^test\/(unit|slow-unit|simulation)\//.test(files[0])
+    ? ['--min-semi-space-size=64', '--max-semi-space-size=64']
+    : []),
   ...(suite === suites.quick ? ['--no-turbo-inlining'] : []),
   ...(files.every(isUnit) ? ['--import=./dist/test/support/unit-guard.js'] : []),
 ]

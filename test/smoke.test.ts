@@ -1,6 +1,6 @@
 // The quick suite's one test with real processes. The process and interop suites have the thorough ones.
 import { test } from 'tap'
-import { connect } from '../src/client/index.js'
+import { connect } from '../src/sdk/client/index.js'
 import { run } from './support/cli.js'
 import { type TestProcess, TestProcesses } from './support/node-processes.js'
 import { unhurried } from './support/unhurried.js'

@@ -28,7 +28,7 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           test "$(node -p 'require("./package.json").version')" = "$version"
-          grep -Fx "version = \"${version/-rc./rc}\"" src/python/pyproject.toml
+          grep -Fx "version = \"${version/-rc./rc}\"" src/sdk/python/pyproject.toml
       - name: Build the npm packages
         run: |
           mkdir artifacts
@@ -46,8 +46,8 @@ jobs:
           npm sbom --sbom-format cyclonedx > "$GITHUB_WORKSPACE/artifacts/sbom.json"
       - name: Build the wheel
         run: |
-          cp LICENSE src/python/
-          python -m pip wheel --no-deps --wheel-dir artifacts ./src/python
+          cp LICENSE src/sdk/python/
+          python -m pip wheel --no-deps --wheel-dir artifacts ./src/sdk/python
       - name: Build the image
         run: |
           version=${GITHUB_REF_NAME#v}

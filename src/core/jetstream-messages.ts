@@ -1,5 +1,5 @@
 // The interface between the pure core and NATS JetStream: the requests that `core/jetstream` emits, and the events with
-// which `backend/jetstream` responds.
+// which `server/cluster/jetstream` responds.
 import type { Refusal } from '../shared/errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Owned } from './log/record.js'

@@ -1,7 +1,7 @@
 // The limits and timeouts of the core, with their defaults.
 
 /**
- * Options of the core, in milliseconds, bytes or counts. `config/limits.ts` sets some of them from the
+ * Options of the core, in milliseconds, bytes or counts. `server/config/limits.ts` sets some of them from the
  * public options. The simulator sets them directly.
  */
 export const coreDefaults = {

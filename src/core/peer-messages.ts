@@ -1,4 +1,4 @@
-// The messages that nodes send each other, as the core sees them. `backend/wire/codec.ts` encodes them for the network.
+// The messages that nodes send each other, as the core sees them. `server/cluster/wire/codec.ts` encodes them for the network.
 //
 // Members exchange heartbeats, batches of records, the five steps of a view change, and transfers of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
@@ -95,7 +95,7 @@ export interface NodeInfo {
    * Otherwise empty.
    */
   readonly catch_up: string
-  /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
+  /** A short digest of each setting that must be equal on all nodes. See `server/config/shared-settings.ts`. */
   readonly settings: readonly number[]
   /**
    * The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. An
@@ -457,7 +457,7 @@ export type PeerMessage = MemberMessage | ObserverMessage
 
 /**
  * An operator's query to all nodes and workers, or one reply to such a query. The core never sees these messages: see
- * `admin/inspect/surveys.ts`.
+ * `server/admin/inspect/surveys.ts`.
  */
 export interface Survey {
   readonly type: 'survey'

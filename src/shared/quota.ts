@@ -3,7 +3,7 @@
 //
 // `SharedLimit` divides a limit among tenants or addresses. `Quota` adds per-user accounting: it refuses heavy users,
 // and reclaims from the heaviest user what a lighter user needs. `Headroom` is for queues, from which nothing can be
-// reclaimed. src/http/README.md lists the resources that each class guards.
+// reclaimed. src/server/http/README.md lists the resources that each class guards.
 
 export const shareLimits = {
   /**

@@ -5,8 +5,8 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { histogram, record } from '../../bench/histogram.js'
-import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 
 export interface Plan {
   readonly nodes: readonly { readonly url: string; readonly pid: number }[]

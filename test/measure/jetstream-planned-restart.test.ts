@@ -1,7 +1,7 @@
 // Restarts each of three NATS servers in turn, and measures for how long publishes and deliveries pause.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { leaderOf, startNatsCluster } from '../interop/jetstream/elections.js'
 import { urlsOf } from '../interop/jetstream/nats.js'
 import { startNode } from '../support/test-nodes.js'

@@ -2,7 +2,7 @@
 // library are held up.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { type Client, connect } from '../../src/client/index.js'
+import { type Client, connect } from '../../src/sdk/client/index.js'
 import { startNats, urlsOf } from '../interop/jetstream/nats.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'

@@ -2,8 +2,8 @@
 // in less CPU time, and stand for clients that we do not control: their timeouts are fixed, and they ignore
 // `Retry-After`.
 import { connect, type Socket } from 'node:net'
-import { sign } from '../../src/auth/jwt.js'
-import { Prng } from '../../src/verify/prng.js'
+import { sign } from '../../src/server/auth/jwt.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { host } from '../support/free-port.js'
 import { frame } from '../support/raw-socket.js'
 import { seed } from '../support/seed.js'

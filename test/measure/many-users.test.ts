@@ -2,8 +2,8 @@
 // of its ordinary users.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { signToken } from '../../src/auth/sign-token.js'
-import { type Client, connect } from '../../src/client/index.js'
+import { type Client, connect } from '../../src/sdk/client/index.js'
+import { signToken } from '../../src/server/auth/sign-token.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 

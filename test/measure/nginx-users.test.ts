@@ -1,7 +1,7 @@
 // Measures how long 10,000 users take to connect through nginx, and to return after a restart of a node. nginx has the
 // limits and the site of docs/operations/load-balancing.md, and the two workers that it has on a small machine.
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
 import { Site } from '../interop/tryton/site.js'
 import { TestProcesses } from '../support/node-processes.js'

@@ -1,9 +1,9 @@
 // Starts a Socket.IO server behind 400,000 recent batches, and measures how long live events and recoveries wait.
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
 import type { Bus } from '../../src/index.js'
-import { encode } from '../../src/socket-io/entry.js'
-import { startServer, Visitor } from '../integration/socket-io/servers.js'
+import { connect } from '../../src/sdk/client/index.js'
+import { encode } from '../../src/sdk/socket-io/entry.js'
+import { startServer, Visitor } from '../integration/sdk/socket-io/servers.js'
 import { startNats, urlsOf } from '../interop/jetstream/nats.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'

@@ -88,7 +88,7 @@ const chooseTests = (all: readonly Coverage[], { file, statementLine }: Bug): Co
   const exact = all.filter(({ lines }) => lines[file]?.includes(line))
   const inNode = exact.length > 0 ? exact : all.filter(({ lines }) => lines[file])
   // Coverage is not measured inside a browser.
-  const inBrowser = isIn(['src/admin/page'], file) ? all.filter(({ test }) => isIn([browserTests], test)) : []
+  const inBrowser = isIn(['src/server/admin/page'], file) ? all.filter(({ test }) => isIn([browserTests], test)) : []
   return [...new Set([...inNode, ...inBrowser])].sort((a, b) => cost(a) - cost(b))
 }
 
@@ -110,10 +110,10 @@ const hunt = async (bug: Bug, chosen: readonly Coverage[]): Promise<{ caughtBy?:
 }
 
 const checkServer = createTypeCheck(join(sandbox.root, 'tsconfig.json'))
-const checkPage = createTypeCheck(join(sandbox.root, 'src/admin/page/tsconfig.json'))
+const checkPage = createTypeCheck(join(sandbox.root, 'src/server/admin/page/tsconfig.json'))
 
 const compiles = (bug: Bug): boolean => {
-  const check = isIn(['src/admin/page'], bug.file) ? checkPage : checkServer
+  const check = isIn(['src/server/admin/page'], bug.file) ? checkPage : checkServer
   return check(new Map([[join(sandbox.root, bug.file), plant(sandbox.read(bug.file), bug)]])).length === 0
 }
 

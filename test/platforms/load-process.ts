@@ -1,5 +1,5 @@
 // The process that load.ts starts. It sends `running` once messages flow, and the verdict after it has received `finish`.
-import { type RunProgress, verify } from '../../src/verify/run.js'
+import { type RunProgress, verify } from '../../src/tools/verify/run.js'
 import type { Cluster } from './load.js'
 
 /** An operation starts after this many deliveries, so that there is a history to lose. */

@@ -3,9 +3,9 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import type { Test } from 'tap'
-import { verdictLines } from '../../src/cli/verify.js'
-import type { Verdict } from '../../src/verify/checker/verdict.js'
-import type { VerifiedNode } from '../../src/verify/context.js'
+import { verdictLines } from '../../src/tools/cli/verify.js'
+import type { Verdict } from '../../src/tools/verify/checker/verdict.js'
+import type { VerifiedNode } from '../../src/tools/verify/context.js'
 
 /** The options with which nodes retain every message of a test, so that the checker can demand all of them. */
 export const retainAll = { 'retention-seconds': 3600, 'retention-count': 100_000 }

@@ -1,6 +1,6 @@
 // What a node that is full, or whose access settings differ, tells clients, proxies and operators.
 import { type Test, test } from 'tap'
-import type { NodeRuntime } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/server/node/node.js'
 import { secret as jwtSecret, mint } from '../support/auth-server.js'
 import { run } from '../support/cli.js'
 import { NodeClient } from '../support/node-client.js'

@@ -1,15 +1,15 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
-import { ownNodes, verdictLines } from '../../src/cli/verify.js'
-import { readHistory } from '../../src/verify/checker/history.js'
-import { judge } from '../../src/verify/checker/verdict.js'
-import { faultKinds } from '../../src/verify/faults.js'
-import { type RunProgress, verify } from '../../src/verify/run.js'
+import { ownNodes, verdictLines } from '../../src/tools/cli/verify.js'
+import { readHistory } from '../../src/tools/verify/checker/history.js'
+import { judge } from '../../src/tools/verify/checker/verdict.js'
+import { faultKinds } from '../../src/tools/verify/faults.js'
+import { type RunProgress, verify } from '../../src/tools/verify/run.js'
 import { compare } from '../support/compare.js'
 import { carillon as command } from '../support/paths.js'
 import { seed } from '../support/seed.js'
-import { foundIn } from '../unit/verify/story.js'
+import { foundIn } from '../unit/tools/verify/story.js'
 
 test(`every guarantee holds while real processes are killed, paused and partitioned (seed ${seed})`, async (t) => {
   const dir = tap.testdir()

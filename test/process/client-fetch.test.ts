@@ -8,8 +8,8 @@ import { type AddressInfo, connect } from 'node:net'
 import { pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { test } from 'tap'
-import { withDispatcher } from '../../src/client/node-request.js'
 import { signToken } from '../../src/index.js'
+import { withDispatcher } from '../../src/sdk/client/node-request.js'
 import { Authority } from '../support/certificates.js'
 import { startNode } from '../support/test-nodes.js'
 import { waitLimitMs } from '../support/until.js'
@@ -24,7 +24,7 @@ const run = async (server: string, setUp = '', env = {}): Promise<string> => {
   const token = await signToken({ sub: 'ann', publish: 'a' }, jwtSecret)
   const program = `
     import { subscribe } from 'node:diagnostics_channel'
-    import { connect } from '${new URL('../../src/client/index.js', import.meta.url)}'
+    import { connect } from '${new URL('../../src/sdk/client/index.js', import.meta.url)}'
     let [seen, own] = [0, 0]
     subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') seen++ })
     const noTimers = { discover: false, attemptTimeoutMs: Infinity, publishTimeoutMs: Infinity }

@@ -2,8 +2,8 @@
 // each message of the steady phase has added to V8's old generation.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { getHeapSpaceStatistics } from 'node:v8'
-import { Client } from '../../src/client/client.js'
-import type { Open } from '../../src/client/io.js'
+import { Client } from '../../src/sdk/client/client.js'
+import type { Open } from '../../src/sdk/client/io.js'
 
 const text = JSON.stringify({ message_ids: new Array(1000).fill('id'), replicas: 3 })
 const open: Open = ({ io }, tell) => {

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { check, roll } from '../support/rolling-restart.js'

@@ -1,9 +1,9 @@
 // Last values as an application meets them: with tokens and the client library, at each kind of node.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { examineCluster } from '../../src/cli/doctor.js'
-import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
+import { connect } from '../../src/sdk/client/index.js'
+import { examineCluster } from '../../src/tools/cli/doctor.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
 import { rollProcesses } from '../support/last-value-processes.js'
 import { SocketReader } from '../support/push-clients.js'

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import { noticeMs } from '../../src/node/drain.js'
+import { noticeMs } from '../../src/server/node/drain.js'
 import { freePort, host } from '../support/free-port.js'
 import { startProcess } from '../support/node-processes.js'
 import { EventReader } from '../support/push-clients.js'

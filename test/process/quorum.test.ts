@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { suspectFlags } from '../support/limits.js'
 import { TestCluster, TestProcesses } from '../support/node-processes.js'
 import { Inbox } from '../support/push-clients.js'

@@ -2,7 +2,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Server } from 'socket.io'
 import { createNode } from '../../src/index.js'
-import { createAdapter } from '../../src/socket-io/index.js'
+import { createAdapter } from '../../src/sdk/socket-io/index.js'
 
 // A server of Socket.IO with a node inside. It sends numbered events to two rooms, and obeys its parent process.
 

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { SupervisedProcess } from '../../src/runtime/supervised-process.js'
+import { SupervisedProcess } from '../../src/server/runtime/supervised-process.js'
 
 const planFor = (script: string, command = process.execPath) => ({
   ...{ name: 'child', command, args: ['-e', `process.once('disconnect', () => process.exit());${script}`] },

@@ -2,7 +2,7 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, wr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
-import { type Protocols, protocols } from '../../src/backend/wire/versions.js'
+import { type Protocols, protocols } from '../../src/server/cluster/wire/versions.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { carillon, fromRoot } from '../support/paths.js'
 import { ask, hangUp } from '../support/request.js'

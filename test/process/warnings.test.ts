@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { isTemporary, resolveHost } from '../../src/backend/mesh/dialer.js'
-import { certificateWarnings } from '../../src/runtime/tls.js'
+import { isTemporary, resolveHost } from '../../src/server/cluster/mesh/dialer.js'
+import { certificateWarnings } from '../../src/server/runtime/tls.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { limitsEnv } from '../support/limits.js'

@@ -1,7 +1,7 @@
 // One scenario for each rule of the state file in src/core/channels/README.md that the simulator does not check.
 
 import type { CoreOptions } from '../../src/core/options.js'
-import { type journalLimits, StateJournal } from '../../src/node/state-journal.js'
+import { type journalLimits, StateJournal } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { SimulatedNode } from '../support/simulated-network.js'
 import { message } from '../support/single-node.js'

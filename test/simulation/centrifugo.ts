@@ -8,8 +8,8 @@ import {
   type RecoveryLimits,
   recover,
   resume,
-} from '../../src/protocols/centrifugo/recovery.js'
-import type { Prng } from '../../src/verify/prng.js'
+} from '../../src/server/protocols/centrifugo/recovery.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import { Chain, type Given } from './chain.js'
 import type { Host, Incarnation } from './incarnation.js'
 import type { Vector } from './model.js'

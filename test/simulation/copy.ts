@@ -1,7 +1,7 @@
-import { decode, encode } from '../../src/backend/wire/codec.js'
-import { PeerError } from '../../src/backend/wire/peer-error.js'
 import { Piece } from '../../src/core/log/record.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
+import { decode, encode } from '../../src/server/cluster/wire/codec.js'
+import { PeerError } from '../../src/server/cluster/wire/peer-error.js'
 import { Violation } from './violation.js'
 
 /**

@@ -1,7 +1,7 @@
 // A load for nodes that are short of memory: one publisher floods a tenant, and another publishes a little beside it.
 import { patternName } from '../../src/core/channels/names.js'
 import type { From, Subscribe } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'
 import { Request } from './request.js'

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Weakness } from './incarnation.js'
 
 /** A fault with its start and duration. `host` is an index. */

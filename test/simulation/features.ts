@@ -1,6 +1,6 @@
 import { joinNames, patternName } from '../../src/core/channels/names.js'
 import type { DeliveredMessage, Delivery, From, Subscribe } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Incarnation } from './incarnation.js'
 import { Request } from './request.js'
 import { Subscription } from './subscription.js'

@@ -1,5 +1,5 @@
 import type { Delivery, From } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import { Chain, type Given } from './chain.js'
 import type { Host, Incarnation } from './incarnation.js'
 import type { Vector } from './model.js'

@@ -3,7 +3,7 @@
 import { patternName } from '../../src/core/channels/names.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { DeliveredMessage, Delivery, From, Subscribe } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'
 import { Request } from './request.js'

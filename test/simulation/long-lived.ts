@@ -2,7 +2,7 @@
 // message exactly once and no gap, although the nodes that accepted the messages have been retired meanwhile.
 import { patternName } from '../../src/core/channels/names.js'
 import type { Delivery, From, Input, Subscribe } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { RunFacts } from './chain.js'
 import type { Incarnation } from './incarnation.js'
 import { Request } from './request.js'

@@ -1,5 +1,5 @@
 // Users who connect to random nodes and leave again. After the faults, every node must know exactly who is online.
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Incarnation } from './incarnation.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'

@@ -2,7 +2,7 @@ import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.j
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Delivery, Membership } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Host, Incarnation } from './incarnation.js'
 import { Request } from './request.js'
 import { Subscription } from './subscription.js'

@@ -1,5 +1,5 @@
 import type { Outcome } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import { asRead } from '../support/pieces.js'
 import type { Issued } from './chain.js'
 import type { Host, Incarnation } from './incarnation.js'

@@ -1,6 +1,6 @@
 // Rolling restarts on a network with jitter, on which transfers often break before they have sent their floors.
 import { test } from 'tap'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { fileOf, journalOf } from '../scenarios/state-file.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import { SimulatedNetwork } from '../support/simulated-network.js'

@@ -1,5 +1,5 @@
 import type { CoreOptions } from '../../src/core/options.js'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import {
   type Fault,
   type FaultKind,

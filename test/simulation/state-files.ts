@@ -3,9 +3,9 @@
 // member of its first view, or else a later write. What was saved follows from this module's own record, not from a file.
 
 import type { Subscribe } from '../../src/core/step.js'
-import { StateJournal } from '../../src/node/state-journal.js'
+import { StateJournal } from '../../src/server/node/state-journal.js'
 import { missing } from '../../src/shared/missing.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { Host, Incarnation } from './incarnation.js'
 import { vectorOf } from './model.js'

@@ -1,5 +1,5 @@
 import type { Delivery, Effect, From, Membership } from '../../src/core/step.js'
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 import type { Host, Incarnation } from './incarnation.js'
 import type { World } from './world.js'
 

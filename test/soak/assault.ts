@@ -1,8 +1,8 @@
 // Attacks on a node without authentication: floods, slow clients, bad input and costly requests.
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { frames, greetings, http, peerHttp } from '../integration/node/bad-input.js'
-import { get, post, refusalOf, statusOf, talk, upgrade } from '../integration/node/raw-requests.js'
+import { frames, greetings, http, peerHttp } from '../integration/server/node/bad-input.js'
+import { get, post, refusalOf, statusOf, talk, upgrade } from '../integration/server/node/raw-requests.js'
 import { frame } from '../support/raw-socket.js'
 
 export interface Target {

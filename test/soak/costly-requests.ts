@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { constants, setPriority } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebSocket } from 'ws'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { ask, expectStatus } from '../support/request.js'
 
 const alleles = {

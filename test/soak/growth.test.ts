@@ -1,9 +1,9 @@
 // Counts the work and the traffic of simulated clusters. Unlike times, the counts are the same on every machine.
 import { Session } from 'node:inspector/promises'
 import { test } from 'tap'
-import { whole } from '../../src/admin/page/format.js'
-import { formatTable } from '../../src/cli/terminal.js'
 import type { CoreOptions } from '../../src/core/options.js'
+import { whole } from '../../src/server/admin/page/format.js'
+import { formatTable } from '../../src/tools/cli/terminal.js'
 import { compare } from '../support/compare.js'
 
 // V8 collects execution counts only for functions that are compiled after the profiler has started, so the measured
@@ -12,7 +12,7 @@ const profiler = new Session()
 profiler.connect()
 await profiler.post('Profiler.enable')
 await profiler.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
-const { encode } = await import('../../src/backend/wire/codec.js')
+const { encode } = await import('../../src/server/cluster/wire/codec.js')
 const { SimulatedNetwork } = await import('../support/simulated-network.js')
 
 /** Returns how often the code in `src` has entered a function, a branch or a loop body since the last call. */

@@ -4,8 +4,8 @@
 // protects them.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { signToken } from '../../src/auth/sign-token.js'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
+import { signToken } from '../../src/server/auth/sign-token.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { SocketReader } from '../support/push-clients.js'
 import { expectStatus } from '../support/request.js'

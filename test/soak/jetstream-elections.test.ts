@@ -1,7 +1,7 @@
 // Nodes on JetStream while the NATS server that leads their JetStream stream is killed or paused.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { leaderOf, startNatsCluster, verifyUnderElections } from '../interop/jetstream/elections.js'
 import { urlsOf } from '../interop/jetstream/nats.js'
 import { compare } from '../support/compare.js'

@@ -6,8 +6,8 @@
 // from what was published, as `--retention-bytes` counts them: the payload and 200 bytes for each message.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
-import { connect } from '../../src/client/index.js'
-import { heapOption } from '../../src/runtime/supervised-process.js'
+import { connect } from '../../src/sdk/client/index.js'
+import { heapOption } from '../../src/server/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
 import { Inspector, inspectOption } from '../support/inspector.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'

@@ -1,7 +1,7 @@
 // Loads that a count of connections alone does not even out.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { launch } from '../interop/browser/view.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'

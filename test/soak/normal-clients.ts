@@ -7,7 +7,7 @@ import { clock, createMessage, type DeliveryFaults, noFaults, SequenceCheck } fr
 import { createNetwork } from '../../bench/network.js'
 import { upTo } from '../../bench/plan.js'
 import { MinimalSubscriber } from '../../bench/subscriber.js'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { seed } from '../support/seed.js'
 
 export interface Latencies {

@@ -2,7 +2,7 @@
 import { Agent, request } from 'node:http'
 import { Agent as TlsAgent } from 'node:https'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { seed } from '../support/seed.js'
 
 export const attemptTimeoutMs = 5000

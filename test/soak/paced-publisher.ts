@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import { createNetwork } from '../../bench/network.js'
-import { Client } from '../../src/client/client.js'
+import { Client } from '../../src/sdk/client/client.js'
 
 /** The `workerData` of the thread. */
 export interface PacedPlan {

@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import { build } from 'hdr-histogram-js'
 import { createNetwork } from '../../bench/network.js'
-import { signToken } from '../../src/auth/sign-token.js'
-import { Client } from '../../src/client/client.js'
+import { Client } from '../../src/sdk/client/client.js'
+import { signToken } from '../../src/server/auth/sign-token.js'
 import { until } from '../support/until.js'
 
 /** The `workerData` of the thread. */

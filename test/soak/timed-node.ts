@@ -1,10 +1,10 @@
 // `carillon start`, which also prints each new record for the longest synchronous part of a save, for the longest step
 // of the engine before it is ready (`restore`), and for the longest step afterwards.
 import { Command } from 'commander'
-import { addNodeFlags } from '../../src/cli/flags.js'
-import { start } from '../../src/cli/start.js'
 import { Engine } from '../../src/core/engine.js'
-import { StateJournal } from '../../src/node/state-journal.js'
+import { StateJournal } from '../../src/server/node/state-journal.js'
+import { addNodeFlags } from '../../src/tools/cli/flags.js'
+import { start } from '../../src/tools/cli/start.js'
 
 const longest = { save: 0, restore: 0, step: 0 }
 

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import tap, { type Test, test } from 'tap'
-import { type Protocols, protocols } from '../../src/backend/wire/versions.js'
+import { type Protocols, protocols } from '../../src/server/cluster/wire/versions.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { carillon, fromRoot, root } from '../support/paths.js'
 import { ask, expectStatus, hangUp } from '../support/request.js'
@@ -47,7 +47,7 @@ const buildCommit = (commit: string): string => {
 const from = process.env['CARILLON_UPGRADE_FROM'] ?? findDefaultCommit()
 const folder = existsSync(join(from, 'dist')) ? resolve(from) : buildCommit(from)
 const earlier = join(folder, 'dist/bin/carillon.js')
-const versions = pathToFileURL(join(folder, 'dist/src/backend/wire/versions.js'))
+const versions = pathToFileURL(join(folder, 'dist/src/server/cluster/wire/versions.js'))
 const earlierProtocols: Protocols = (await import(versions.href)).protocols
 
 const launch = async (t: Test, program: string): Promise<TestProcesses> => {

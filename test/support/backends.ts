@@ -1,5 +1,5 @@
 // A storage backend as a test sees it, so that the same checks run on the mesh and on JetStream.
-import type { NodeRuntime } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/server/node/node.js'
 import { startNodes, type Teardown, type TestOptions } from './test-nodes.js'
 
 export interface Backend {

@@ -3,10 +3,10 @@ import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { EventSource } from 'eventsource'
 import { WebSocket } from 'ws'
-import { Client } from '../../src/client/client.js'
-import type { TransportName } from '../../src/client/core/options.js'
-import { type Open, overNetwork } from '../../src/client/io.js'
-import { describeNetworkError } from '../../src/client/node-errors.js'
+import { Client } from '../../src/sdk/client/client.js'
+import type { TransportName } from '../../src/sdk/client/core/options.js'
+import { type Open, overNetwork } from '../../src/sdk/client/io.js'
+import { describeNetworkError } from '../../src/sdk/client/node-errors.js'
 
 export interface CrowdClient {
   readonly kind: string

@@ -1,8 +1,8 @@
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
 import type { Delivery, Effect, Input, Outcome, Publish, Subscribe, Subscriber } from '../../src/core/step.js'
-import type { NodeHandle, ResultHandler } from '../../src/http/node-handle.js'
-import { keepable } from '../../src/node/step-loop.js'
+import type { NodeHandle, ResultHandler } from '../../src/server/http/node-handle.js'
+import { keepable } from '../../src/server/node/step-loop.js'
 import type { Refusal } from '../../src/shared/errors.js'
 import type { Report } from '../../src/shared/report.js'
 

@@ -1,4 +1,4 @@
-import { freePort as findPort } from '../../src/runtime/listening.js'
+import { freePort as findPort } from '../../src/server/runtime/listening.js'
 
 export const host = '127.0.0.1'
 

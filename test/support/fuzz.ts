@@ -1,7 +1,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Test } from 'tap'
-import { Prng } from '../../src/verify/prng.js'
+import { Prng } from '../../src/tools/verify/prng.js'
 import { seed } from './seed.js'
 import { waitLimitMs } from './until.js'
 

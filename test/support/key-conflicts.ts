@@ -1,7 +1,7 @@
 // Checks that a batch with conflicting idempotency keys is answered truthfully, for every kind of node.
 import type { Test } from 'tap'
-import { connect } from '../../src/client/index.js'
 import { type Bus, signToken } from '../../src/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { until } from './until.js'
 
 export const conflictSecret = 'k'.repeat(32)

@@ -1,7 +1,7 @@
 // Starts one node of each kind, and connects clients to them on each transport.
 import type { Test } from 'tap'
-import { type Client, connect, type TransportName } from '../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../src/index.js'
+import { type Client, connect, type TransportName } from '../../src/sdk/client/index.js'
 import { startProcess } from './node-processes.js'
 import { ask } from './request.js'
 import { secret, startNode } from './test-nodes.js'

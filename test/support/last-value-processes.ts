@@ -1,7 +1,7 @@
 // Rolling restarts of three node processes that hold last values.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
-import { connect } from '../../src/client/index.js'
+import { connect } from '../../src/sdk/client/index.js'
 import { TestProcesses } from './node-processes.js'
 import { until } from './until.js'
 

@@ -3,9 +3,10 @@
 // A node defends itself against a slow machine: after a pause it refuses publishes, it sheds requests that have waited,
 // and it excludes silent peers. On a busy test machine, that would fail tests by chance. So test nodes are tolerant,
 // unless a test turns a defence on, or the runner asks for production limits, as it does for the soak.
-import { type LimitOverrides, type Limits, limitsVariable } from '../../src/config/limits.js'
+
 import { coreDefaults } from '../../src/core/options.js'
-import { sheddingDefaults } from '../../src/runtime/work-queue.js'
+import { type LimitOverrides, type Limits, limitsVariable } from '../../src/server/config/limits.js'
+import { sheddingDefaults } from '../../src/server/runtime/work-queue.js'
 
 const dayMs = 86_400_000
 

@@ -1,5 +1,5 @@
 // A disk in memory for `StateJournal`. A crash loses any part of what was not synced.
-import type { Disk, FileName } from '../../src/node/state-journal.js'
+import type { Disk, FileName } from '../../src/server/node/state-journal.js'
 
 const sectorBytes = 512
 

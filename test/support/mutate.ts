@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/verify/prng.js'
+import type { Prng } from '../../src/tools/verify/prng.js'
 
 /** Bytes with a meaning in many formats, and edge values. */
 const edges: readonly number[] = [

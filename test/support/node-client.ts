@@ -1,6 +1,6 @@
 // Requests and push connections to one node, without the client library.
 import type { Status } from '../../src/core/status.js'
-import type { NodeRuntime } from '../../src/node/node.js'
+import type { NodeRuntime } from '../../src/server/node/node.js'
 import { EventReader, SocketReader } from './push-clients.js'
 import { expectStatus } from './request.js'
 import type { Teardown } from './test-nodes.js'

@@ -1,7 +1,7 @@
 // Users and a watching backend for the tests of occupancy, with real clients and tokens that expire.
 import type { Test } from 'tap'
-import { type Bus, type Client, type ConnectOptions, connect } from '../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../src/index.js'
+import { type Bus, type Client, type ConnectOptions, connect } from '../../src/sdk/client/index.js'
 import { until } from './until.js'
 
 export const jwtSecret = 'k'.repeat(32)

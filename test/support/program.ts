@@ -1,4 +1,4 @@
-import { commands, program } from '../../src/cli/program.js'
+import { commands, program } from '../../src/tools/cli/program.js'
 
 /** The command line with all commands, as in bin/carillon.ts. */
 export const wholeProgram = await program({ ...commands, bench: () => import('../../bench/command.js') })

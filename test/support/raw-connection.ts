@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
-import type { Tls } from '../../src/runtime/tls.js'
+import type { Tls } from '../../src/server/runtime/tls.js'
 
 export interface Reply {
   readonly status: number

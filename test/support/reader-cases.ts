@@ -1,5 +1,5 @@
 // The table of cases that the stream readers of both JavaScript and Python must pass.
-import type { StreamMessage } from '../../src/streams/format.js'
+import type { StreamMessage } from '../../src/sdk/streams/format.js'
 import { readText } from './paths.js'
 
 export interface ReaderCase {
@@ -14,6 +14,6 @@ export interface ReaderCase {
   readonly cause?: string
 }
 
-export const readerCasesFile = 'test/unit/streams/reader-cases.json'
+export const readerCasesFile = 'test/unit/sdk/streams/reader-cases.json'
 
 export const readerCases: readonly ReaderCase[] = JSON.parse(readText(readerCasesFile))

@@ -1,12 +1,12 @@
 import type { Test } from 'tap'
-import type { TransportName } from '../../src/client/core/options.js'
+import type { TransportName } from '../../src/sdk/client/core/options.js'
 import {
   type BusEvent,
   type Client,
   type ConnectOptions,
   connect,
   type SubscriptionStatus,
-} from '../../src/client/index.js'
+} from '../../src/sdk/client/index.js'
 import { compare } from './compare.js'
 import type { TestProcesses } from './node-processes.js'
 import { until } from './until.js'

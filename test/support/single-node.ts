@@ -16,8 +16,8 @@ import type {
   Subscribe,
   Subscriber,
 } from '../../src/core/step.js'
-import { toByteString } from '../../src/json/latin1.js'
-import { headText } from '../../src/protocols/subscribing.js'
+import { toByteString } from '../../src/server/json/latin1.js'
+import { headText } from '../../src/server/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)

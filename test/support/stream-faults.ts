@@ -2,9 +2,9 @@
 // whole text, and every other reader has a prefix and an error.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
-import { connect } from '../../src/client/index.js'
-import { cancelStream, readStream, writeStream } from '../../src/streams/index.js'
-import { readerLimits } from '../../src/streams/read.js'
+import { connect } from '../../src/sdk/client/index.js'
+import { cancelStream, readStream, writeStream } from '../../src/sdk/streams/index.js'
+import { readerLimits } from '../../src/sdk/streams/read.js'
 import type { TestProcess } from './node-processes.js'
 import { fc, seed } from './seed.js'
 import { Reading, textOf } from './streams.js'

@@ -1,5 +1,5 @@
 // Reads resumable streams for tests.
-import type { Chunk } from '../../src/streams/index.js'
+import type { Chunk } from '../../src/sdk/streams/index.js'
 
 /** Joins adjacent strings, because a stream does not keep their boundaries. */
 export const joinTexts = (chunks: readonly Chunk[]): Chunk[] =>

@@ -1,10 +1,11 @@
 // Starts nodes in the test's own process. `node-processes.ts` starts them as processes. Both use `limits.ts`.
-import type { LimitOverrides } from '../../src/config/limits.js'
-import { resolveOptions } from '../../src/config/validate.js'
+
 import type { Status } from '../../src/core/status.js'
 import { createNode, type Node, type NodeOptions, type Options } from '../../src/index.js'
-import { startNode as start } from '../../src/node/create-node.js'
-import type { NodeRuntime } from '../../src/node/node.js'
+import type { LimitOverrides } from '../../src/server/config/limits.js'
+import { resolveOptions } from '../../src/server/config/validate.js'
+import { startNode as start } from '../../src/server/node/create-node.js'
+import type { NodeRuntime } from '../../src/server/node/node.js'
 import { limitsEnv, testDefaults, withDefaults } from './limits.js'
 import { ask, expectStatus, type Reply } from './request.js'
 import { until } from './until.js'

@@ -28,7 +28,7 @@ const sources = ['src', 'bin', 'bench'].flatMap((folder) =>
     .map((name) => sourceOf(posix.join(folder, ...name.split(sep)))),
 )
 
-const frontEnds = new Set(sources.flatMap(({ file }) => /^src\/protocols\/[^/]+\//.exec(file) ?? []))
+const frontEnds = new Set(sources.flatMap(({ file }) => /^src\/server\/protocols\/[^/]+\//.exec(file) ?? []))
 
 /**
  * A place may import itself and the places of later rows. Places of one row do not import each other. No place may
@@ -38,18 +38,18 @@ const layers = [
   ['bench/compare/'],
   ['bin/'],
   ['bench/'],
-  ['src/cli/'],
-  ['src/verify/'],
-  ['src/index.ts', 'src/socket-io/'],
-  ['src/ai-sdk/'],
-  ['src/node/', 'src/react/'],
-  ['src/config/'],
-  [...frontEnds, 'src/admin/'],
-  ['src/protocols/', 'src/auth/'],
-  ['src/http/', 'src/backend/'],
-  ['src/runtime/', 'src/admin/page/'],
-  ['src/json/', 'src/streams/'],
-  ['src/core/mesh/', 'src/core/observer/', 'src/core/jetstream/', 'src/client/'],
+  ['src/tools/cli/'],
+  ['src/tools/verify/'],
+  ['src/index.ts', 'src/sdk/socket-io/'],
+  ['src/sdk/ai-sdk/'],
+  ['src/server/node/', 'src/sdk/react/'],
+  ['src/server/config/'],
+  [...frontEnds, 'src/server/admin/'],
+  ['src/server/protocols/', 'src/server/auth/'],
+  ['src/server/http/', 'src/server/cluster/'],
+  ['src/server/runtime/', 'src/server/admin/page/'],
+  ['src/server/json/', 'src/sdk/streams/', 'src/sdk/token/'],
+  ['src/core/mesh/', 'src/core/observer/', 'src/core/jetstream/', 'src/sdk/client/'],
   ['src/core/cluster/'],
   ['src/core/engine.ts'],
   ['src/core/replicated-log.ts'],
@@ -82,7 +82,7 @@ test('each file imports only from lower layers', (t) => {
 })
 
 test('Tryton has one entry point', (t) => {
-  const folder = 'src/protocols/tryton/'
+  const folder = 'src/server/protocols/tryton/'
   const imported = sources.flatMap(({ file, imports }) => (file.startsWith(folder) ? [] : imports))
   t.strictSame([...new Set(imported.filter((target) => target.startsWith(folder)))], [`${folder}index.ts`])
   t.end()
@@ -102,7 +102,7 @@ test('there are no circular imports', (t) => {
   t.end()
 })
 
-const pureFolders = ['src/core/', 'src/shared/', 'src/client/core/', 'src/verify/checker/']
+const pureFolders = ['src/core/', 'src/shared/', 'src/sdk/client/core/', 'src/tools/verify/checker/']
 const isPure = (file: string): boolean => pureFolders.some((folder) => file.startsWith(folder))
 
 /** Biome forbids the other impure globals in these folders, such as `Date` and `setTimeout`. */

@@ -3,7 +3,7 @@
 // Channels and dedup keys share their memory with messages, but `Eviction` compares publishers only by their messages.
 // A user could otherwise fill the memory with empty channels and keys, and let other publishers pay for them. So the
 // user who has the most may use memory that is free, but gives it back before a message is evicted for its sake.
-// `node/memory-budget.ts` decides how much that is.
+// `server/node/memory-budget.ts` decides how much that is.
 
 import { isBackend } from '../../shared/publishers.js'
 import type { Results } from '../results.js'

@@ -14,7 +14,7 @@ import { Revocations } from './revocations.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. Each value has a
- * margin for garbage, which `test/integration/node/memory-costs.test.ts` checks against measured memory. `subscriber`
+ * margin for garbage, which `test/integration/server/node/memory-costs.test.ts` checks against measured memory. `subscriber`
  * excludes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per character
  * of the channel names of a message that is on several channels.
  */

@@ -1,4 +1,4 @@
-// Decides whether this node sends the webhooks, and what it sends next. `node/webhooks.ts` makes the requests.
+// Decides whether this node sends the webhooks, and what it sends next. `server/node/webhooks.ts` makes the requests.
 // README.md has the rules.
 import type { Scope } from './leases.js'
 import type { OccupancyTable } from './table.js'

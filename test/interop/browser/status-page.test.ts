@@ -1,6 +1,6 @@
 import tap, { type Test, test } from 'tap'
-import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { mint, secret as signing } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { TestProcess } from '../../support/node-processes.js'

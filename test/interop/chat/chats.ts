@@ -10,8 +10,8 @@ import {
   type ChatTransportOptions,
   type SavedChat,
   turnStatusOf,
-} from '../../../src/ai-sdk/index.js'
-import { type Client, connect } from '../../../src/client/index.js'
+} from '../../../src/sdk/ai-sdk/index.js'
+import { type Client, connect } from '../../../src/sdk/client/index.js'
 import { serve } from '../../support/serve.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'

@@ -1,7 +1,7 @@
 // The guide's FastAPI server under uvicorn, behind a route with the guide's `respond`.
 import { isToolUIPart } from 'ai'
 import { type Test, test } from 'tap'
-import { type ChatRouteOptions, createChatRoute, type SavedChat } from '../../../src/ai-sdk/index.js'
+import { type ChatRouteOptions, createChatRoute, type SavedChat } from '../../../src/sdk/ai-sdk/index.js'
 import { Cli } from '../../support/cli.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'

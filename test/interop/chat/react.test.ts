@@ -1,7 +1,7 @@
 // The React hook in Chromium, in a component whose chat id changes while a request is on its way.
 import { build } from 'esbuild'
 import { test } from 'tap'
-import { createChatRoute } from '../../../src/ai-sdk/index.js'
+import { createChatRoute } from '../../../src/sdk/ai-sdk/index.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'

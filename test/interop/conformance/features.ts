@@ -3,10 +3,10 @@
 // docs/integrations/jetstream.md lists. A feature that needs nodes with other options goes into `backend-features.ts`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
-import type { BusEvent, Client, History } from '../../../src/client/index.js'
-import { userBytes } from '../../../src/http/names.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
-import { cancelStream, readStream, writeStream } from '../../../src/streams/index.js'
+import type { BusEvent, Client, History } from '../../../src/sdk/client/index.js'
+import { cancelStream, readStream, writeStream } from '../../../src/sdk/streams/index.js'
+import { userBytes } from '../../../src/server/http/names.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { SocketReader } from '../../support/push-clients.js'

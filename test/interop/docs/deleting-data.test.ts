@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import pg from 'pg'
 import { test } from 'tap'
-import { cancelStream } from '../../../src/streams/write.js'
+import { cancelStream } from '../../../src/sdk/streams/write.js'
 import { apiKey, clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { requirePackage } from '../debian.js'

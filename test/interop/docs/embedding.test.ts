@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { test } from 'tap'
-import { connect, type SubscriptionStatus } from '../../../src/client/index.js'
+import { connect, type SubscriptionStatus } from '../../../src/sdk/client/index.js'
 import { freePort } from '../../support/free-port.js'
 import { limitsEnv } from '../../support/limits.js'
 import { Inbox } from '../../support/push-clients.js'

@@ -59,7 +59,7 @@ test('the examples of online status work, and notice who has left during an outa
   t.match(await new Cli(command, access).ended, { stdout: '{"channels":{"feed:eur":1},"users":{"42":"online"}}' })
   t.match(await new Cli(command.slice(0, -1), access).ended, { stdout: /feed:eur +1\n[\s\S]*42 +online/ })
   const outputs = ['blocking.py', 'with_asyncio.py'].map((file) => {
-    const env = { ...access, PYTHONPATH: fromRoot('src/python'), PYTHONDONTWRITEBYTECODE: '1' }
+    const env = { ...access, PYTHONPATH: fromRoot('src/sdk/python'), PYTHONDONTWRITEBYTECODE: '1' }
     const child = spawn(requirePackage('python3'), [join(folder, file)], { env, stdio: ['ignore', 'pipe', 'inherit'] })
     t.teardown(() => child.kill('SIGKILL'))
     const lines: string[] = []

@@ -5,7 +5,7 @@
 // outbox.test.ts, and in other folders python/document.test.ts, streams/*.test.ts and chat/next.test.ts.
 import { join } from 'node:path'
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { Cli, run } from '../../support/cli.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'

@@ -3,7 +3,7 @@
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
 import { type Test, test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'

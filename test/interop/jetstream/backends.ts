@@ -1,7 +1,7 @@
 // JetStream as a backend for the checks that also run on the mesh.
 import { historyLimits } from '../../../src/core/jetstream/history/limits.js'
 import type { CoreOptions } from '../../../src/core/options.js'
-import type { NodeRuntime } from '../../../src/node/node.js'
+import type { NodeRuntime } from '../../../src/server/node/node.js'
 import type { Backend } from '../../support/backends.js'
 import { startNode, type Teardown } from '../../support/test-nodes.js'
 import { until, waitLimitMs } from '../../support/until.js'

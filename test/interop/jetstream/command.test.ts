@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { patientStatus, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
 import { ask, expectStatus } from '../../support/request.js'

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { Test } from 'tap'
-import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName } from '../../../src/server/cluster/jetstream/streams.js'
 import { Cli } from '../../support/cli.js'
 import { seed } from '../../support/seed.js'
 import { until } from '../../support/until.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { checkTwoNodes, nodeOptions } from '../../integration/socket-io/two-nodes.js'
+import { checkTwoNodes, nodeOptions } from '../../integration/sdk/socket-io/two-nodes.js'
 import { production } from '../../support/limits.js'
 import { embed } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'

@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import type { ClientList, HistoryPage, Top } from '../../../src/shared/inspection.js'
 import { askAnew, expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'

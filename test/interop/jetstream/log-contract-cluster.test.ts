@@ -1,8 +1,8 @@
 // Runs the contract of the log on a NATS cluster.
 import { test } from 'tap'
-import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName } from '../../../src/server/cluster/jetstream/streams.js'
 import { until } from '../../support/until.js'
-import { checkLog } from '../../unit/backend/log-contract/contract.js'
+import { checkLog } from '../../unit/server/cluster/log-contract/contract.js'
 import { startNatsCluster } from './elections.js'
 import { onJetStream } from './log-contract.js'
 

@@ -1,6 +1,6 @@
 // Runs the contract of the log on one NATS server.
 import { test } from 'tap'
-import { checkLog } from '../../unit/backend/log-contract/contract.js'
+import { checkLog } from '../../unit/server/cluster/log-contract/contract.js'
 import { onJetStream } from './log-contract.js'
 import { startNats } from './nats.js'
 

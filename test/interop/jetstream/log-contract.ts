@@ -1,12 +1,12 @@
 // Three nodes on JetStream, for the contract of the log.
 import type { Test } from 'tap'
-import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
-import type { NodeRuntime } from '../../../src/node/node.js'
+import { formatStreamName } from '../../../src/server/cluster/jetstream/streams.js'
+import type { NodeRuntime } from '../../../src/server/node/node.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { ofAnotherMesh, pollAt, publishTo } from '../../unit/backend/log-contract/live.js'
-import { retentionCount, type World } from '../../unit/backend/log-contract/world.js'
+import { ofAnotherMesh, pollAt, publishTo } from '../../unit/server/cluster/log-contract/live.js'
+import { retentionCount, type World } from '../../unit/server/cluster/log-contract/world.js'
 import { manage, type NatsServer, urlsOf } from './nats.js'
 
 const count = 3

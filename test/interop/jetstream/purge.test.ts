@@ -1,9 +1,9 @@
 // A purge on a real NATS server. test/unit/core/jetstream/purge-scenarios.ts has the exact rules.
 import { test } from 'tap'
-import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
-import type { Selection } from '../../../src/client/index.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { eraseLimits } from '../../../src/core/jetstream/eraser.js'
+import type { Selection } from '../../../src/sdk/client/index.js'
+import { formatStreamName, formatSubject } from '../../../src/server/cluster/jetstream/streams.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'

@@ -1,9 +1,9 @@
 // A NATS that is too old, too small, too strict or split into domains. Each error names its cause.
 import { connect, type NatsConnection } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
-import { checkVersion, type JetStreamOptions, loadNats } from '../../../src/backend/jetstream/nats.js'
-import { openStream, streamFrom } from '../../../src/backend/jetstream/streams.js'
-import type { NodeRuntime } from '../../../src/node/node.js'
+import { checkVersion, type JetStreamOptions, loadNats } from '../../../src/server/cluster/jetstream/nats.js'
+import { openStream, streamFrom } from '../../../src/server/cluster/jetstream/streams.js'
+import type { NodeRuntime } from '../../../src/server/node/node.js'
 import { freePort, host } from '../../support/free-port.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'

@@ -3,7 +3,7 @@
 // run `npm run record`.
 import type { StreamConfig } from '@nats-io/jetstream'
 import { type Test, test } from 'tap'
-import type { Client } from '../../../src/client/index.js'
+import type { Client } from '../../../src/sdk/client/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { readSample } from '../../support/recorded.js'
 import { startNode } from '../../support/test-nodes.js'

@@ -1,9 +1,9 @@
 // What applications see of tenants that are opened on demand, on a real NATS server.
 import { type Test, test } from 'tap'
-import { pageLimits } from '../../../src/backend/jetstream/pages.js'
-import { type BusEvent, connect } from '../../../src/client/index.js'
-import type { NodeRuntime } from '../../../src/node/node.js'
-import { startServer, Visitor } from '../../integration/socket-io/servers.js'
+import { type BusEvent, connect } from '../../../src/sdk/client/index.js'
+import { pageLimits } from '../../../src/server/cluster/jetstream/pages.js'
+import type { NodeRuntime } from '../../../src/server/node/node.js'
+import { startServer, Visitor } from '../../integration/sdk/socket-io/servers.js'
 import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage, type NatsServer, startNats, urlsOf } from './nats.js'

@@ -1,6 +1,6 @@
 // Runs the contract of the transports on JetStream.
 import tap, { test } from 'tap'
-import { checkTransports } from '../../integration/protocols/transport-contract/contract.js'
+import { checkTransports } from '../../integration/server/protocols/transport-contract/contract.js'
 import { startJetStreamBackends } from './backends.js'
 
 const backends = await startJetStreamBackends(tap)

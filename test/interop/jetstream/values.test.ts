@@ -1,9 +1,9 @@
-// Last values, bans and ages on real NATS servers. test/simulation/core/jetstream/values.test.ts has the exact rules.
+// Last values, bans and ages on real NATS servers. test/slow-unit/core/jetstream/values.test.ts has the exact rules.
 
 import tap, { type Test, test } from 'tap'
-import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
 import { revocationTenant, valueTenantOf } from '../../../src/core/channels/names.js'
 import { signToken } from '../../../src/index.js'
+import { formatStreamName, formatSubject } from '../../../src/server/cluster/jetstream/streams.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
 import { askAnew } from '../../support/request.js'

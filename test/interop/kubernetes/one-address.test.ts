@@ -1,6 +1,6 @@
 // The tools, through the only address that the operator can reach, as with an Ingress or `kubectl port-forward`.
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { host } from '../../support/free-port.js'
 import { suspectFlags } from '../../support/limits.js'
 import { askAnew } from '../../support/request.js'

@@ -19,7 +19,7 @@ test('the browser build is one small file without Node.js modules', async (t) =>
   t.strictSame(ts.preProcessFile(text, true, true).importedFiles, [])
   t.notMatch(text, /\b(process|Buffer|require|global)\b[.([]/)
   const { href } = pathToFileURL(join(folder, 'carillon.js'))
-  const { connect, RefusedError }: typeof import('../../../src/client/browser.js') = await import(href)
+  const { connect, RefusedError }: typeof import('../../../src/sdk/client/browser.js') = await import(href)
   t.throws(() => connect({ servers: [] }), TypeError)
   t.equal(typeof RefusedError, 'function')
   await connect({ servers: ['http://127.0.0.1:2'] }).close()

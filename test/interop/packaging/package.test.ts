@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { buildSync } from 'esbuild'
 import { test } from 'tap'
 import ts from 'typescript'
-import { optionNames } from '../../../src/config/options.js'
+import { optionNames } from '../../../src/server/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/node-processes.js'
@@ -24,10 +24,10 @@ const allowed = [
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
   /^dist\/page\/report\.css$/,
-  /^src\/protocols\/tryton\/carillon_bus\.py$/,
-  /^src\/python\/pyproject\.toml$/,
-  /^src\/python\/carillon\/\w+\.py$/,
-  /^src\/python\/carillon\/py\.typed$/,
+  /^src\/sdk\/tryton\/carillon_bus\.py$/,
+  /^src\/sdk\/python\/pyproject\.toml$/,
+  /^src\/sdk\/python\/carillon\/\w+\.py$/,
+  /^src\/sdk\/python\/carillon\/py\.typed$/,
   /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml)$/,
   /^docs\/deploy\/helm\/(Chart\.yaml|values\.yaml|values\.schema\.json|files\/(alerts\.yml|grafana\.json|options\.txt))$/,
   /^docs\/deploy\/helm\/(files\/test\.mjs|templates\/tests\/pod\.yaml)$/,
@@ -51,12 +51,12 @@ const maxUnpackedBytes = 7_600_000
 const findNeededModules = (checkout: string): readonly string[] => {
   const entries = [
     'src/index',
-    'src/auth/web-token',
-    'src/socket-io/index',
-    'src/streams/index',
-    'src/react/index',
-    'src/ai-sdk/index',
-    'src/ai-sdk/react',
+    'src/sdk/token/index',
+    'src/sdk/socket-io/index',
+    'src/sdk/streams/index',
+    'src/sdk/react/index',
+    'src/sdk/ai-sdk/index',
+    'src/sdk/ai-sdk/react',
     'bench/generator',
   ]
   const { metafile } = buildSync({
@@ -143,7 +143,7 @@ test('the package, as it would be published', async (t) => {
   })
 
   await t.test('an editor shows a text for each option of createNode', (t) => {
-    const path = join(checkout, 'dist/src/node/embedded.d.ts')
+    const path = join(checkout, 'dist/src/server/node/embedded.d.ts')
     const program = ts.createProgram([path], { module: ts.ModuleKind.NodeNext, types: [] })
     const checker = program.getTypeChecker()
     const module = checker.getSymbolAtLocation(program.getSourceFile(path) as ts.Node) as ts.Symbol
@@ -170,7 +170,7 @@ test('the package, as it would be published', async (t) => {
       const args = [...preload, join(checkout, 'dist/bin/carillon.js'), 'completion', 'bash']
       return spawnSync(process.execPath, args, { encoding: 'utf8' }).stderr
     }
-    t.match(printStack('{}'), /src\/cli\/completion\.ts:\d+/)
+    t.match(printStack('{}'), /src\/tools\/cli\/completion\.ts:\d+/)
     t.match(printStack('{syscall:"write"}'), /^Error: planted\n(?! +at )/)
     t.end()
   })

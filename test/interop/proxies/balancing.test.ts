@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { Crowd, crowdKinds } from '../../support/crowd.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { startNodes } from '../../support/test-nodes.js'

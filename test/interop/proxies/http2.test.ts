@@ -1,5 +1,5 @@
 import tap, { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { mint, secret } from '../../support/auth-server.js'
 import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'

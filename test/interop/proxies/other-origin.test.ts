@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { freePort, host } from '../../support/free-port.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'

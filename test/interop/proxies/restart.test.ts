@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { mint, secret } from '../../support/auth-server.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { EventSource } from 'eventsource'
 import type { Test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'

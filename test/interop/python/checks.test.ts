@@ -4,8 +4,8 @@ import { type Test, test } from 'tap'
 import { root } from '../../support/paths.js'
 import { requireConda } from '../debian.js'
 
-const config = 'src/python/pyproject.toml'
-const ruffArgs = ['--no-cache', '--config', config, 'src/python', 'src/protocols/tryton']
+const config = 'src/sdk/python/pyproject.toml'
+const ruffArgs = ['--no-cache', '--config', config, 'src/sdk/python', 'src/sdk/tryton']
 
 /** Runs a tool in the repository's root folder. If the tool fails, the test shows its findings. */
 const expectSuccess = (t: Test, tool: string, args: readonly string[]): void => {
@@ -24,6 +24,6 @@ test("the Python code passes ruff's linter", (t) => {
 })
 
 test('the Python client passes mypy --strict', (t) => {
-  expectSuccess(t, 'mypy', ['--config-file', config, '--cache-dir', '/dev/null', 'src/python/carillon'])
+  expectSuccess(t, 'mypy', ['--config-file', config, '--cache-dir', '/dev/null', 'src/sdk/python/carillon'])
   t.end()
 })

@@ -57,7 +57,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
 
   await t.test('pip installs it without PyPI', async (t) => {
     // pip writes into the folder that it builds.
-    cpSync(source, join(folder, 'src/python'), { recursive: true })
+    cpSync(source, join(folder, 'src/sdk/python'), { recursive: true })
     const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
     await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --no-deps --target installed`], options)
     const version = JSON.parse(readText('package.json')).version.replace('-rc.', 'rc')

@@ -12,7 +12,7 @@ import { PythonScript } from '../tryton/python-script.js'
 
 export const run = promisify(execFile)
 
-export const source = fromRoot('src/python')
+export const source = fromRoot('src/sdk/python')
 
 /** A secret file during a rotation, with the white space that editors leave. */
 const secretText = '\n  the secret that signs the tokens of these tests \r\nthe secret that signed them earlier on\n'

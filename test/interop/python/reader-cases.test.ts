@@ -1,4 +1,4 @@
-// Python's stream reader runs the same table of cases as JavaScript's, in test/unit/streams/format.test.ts.
+// Python's stream reader runs the same table of cases as JavaScript's, in test/unit/sdk/streams/format.test.ts.
 import { test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
 import { readerCases, readerCasesFile } from '../../support/reader-cases.js'

@@ -2,7 +2,7 @@
 // tokens that expire after three seconds.
 import type { Route } from 'playwright-core'
 import tap, { type Test } from 'tap'
-import { connect } from '../../../src/client/index.js'
+import { connect } from '../../../src/sdk/client/index.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'

@@ -3,12 +3,12 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import tap, { type Test, test } from 'tap'
-import { httpDefaults } from '../../../src/http/limits.js'
+import { httpDefaults } from '../../../src/server/http/limits.js'
 import {
   DatabaseBridge,
   type DatabaseBridgeOptions,
   databaseBridgeDefaults,
-} from '../../../src/protocols/tryton/database-bridge.js'
+} from '../../../src/server/protocols/tryton/database-bridge.js'
 import { FakeNode } from '../../support/fake-node.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { until } from '../../support/until.js'

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
 import { extname } from 'node:path'
-import { keyIn } from '../../integration/protocols/tryton/fake-trytond.js'
+import { keyIn } from '../../integration/server/protocols/tryton/fake-trytond.js'
 import type { Answered, Asked } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { requireFile } from '../debian.js'

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { FakeTrytond } from '../../integration/protocols/tryton/fake-trytond.js'
+import { FakeTrytond } from '../../integration/server/protocols/tryton/fake-trytond.js'
 import { Cli } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'

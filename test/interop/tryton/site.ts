@@ -16,7 +16,7 @@ export const password = 'a password for tests'
 const proxyFile = (name: string): string => readText(`docs/deploy/tryton-${name}`)
 
 /** The `PYTHONPATH` with the bus class and the module that it uses. */
-export const classPath = `${fromRoot('src/protocols/tryton')}:${fromRoot('src/python')}`
+export const classPath = `${fromRoot('src/sdk/tryton')}:${fromRoot('src/sdk/python')}`
 
 interface Teardown {
   teardown(end: () => Promise<void>): void

@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { Extractor, ExtractorConfig } from '@microsoft/api-extractor'
 import type { Command } from 'commander'
 import { type Test, test } from 'tap'
-import { families } from '../../../src/admin/metrics.js'
-import { optionNames, specOf } from '../../../src/config/options.js'
-import { toVariableName } from '../../../src/config/sources.js'
+import { families } from '../../../src/server/admin/metrics.js'
+import { optionNames, specOf } from '../../../src/server/config/options.js'
+import { toVariableName } from '../../../src/server/config/sources.js'
 import { errorTable } from '../../../src/shared/errors.js'
 import { readText, root } from '../../support/paths.js'
 import { wholeProgram } from '../../support/program.js'
@@ -40,7 +40,7 @@ test('routes, commands, options, error codes, metrics and Python names are as li
     }),
     'Error codes': Object.entries(errorTable).map(([code, { status }]) => `${code} ${status}`),
     Metrics: families.map((each) => `${each.name}${'labels' in each ? `{${each.labels}}` : ''} ${each.type}`),
-    Python: readText('src/python/carillon/__init__.py').split('__all__')[1]?.match(/\w+/g) ?? [],
+    Python: readText('src/sdk/python/carillon/__init__.py').split('__all__')[1]?.match(/\w+/g) ?? [],
   }
   const texts = Object.entries(sections).map(([title, lines]) => `# ${title}\n${lines.toSorted().join('\n')}\n`)
   checkListing(t, 'names.txt', texts.join('\n'))
@@ -48,13 +48,13 @@ test('routes, commands, options, error codes, metrics and Python names are as li
 
 const entries = {
   carillon: 'index',
-  client: 'client/index',
-  react: 'react/index',
-  'socket-io': 'socket-io/index',
-  token: 'auth/web-token',
-  streams: 'streams/index',
-  'ai-sdk': 'ai-sdk/index',
-  'ai-sdk-react': 'ai-sdk/react',
+  client: 'sdk/client/index',
+  react: 'sdk/react/index',
+  'socket-io': 'sdk/socket-io/index',
+  token: 'sdk/token/index',
+  streams: 'sdk/streams/index',
+  'ai-sdk': 'sdk/ai-sdk/index',
+  'ai-sdk-react': 'sdk/ai-sdk/react',
 }
 
 test('the exports and their types are as listed', (t) => {
@@ -63,7 +63,7 @@ test('the exports and their types are as listed', (t) => {
   execFileSync(process.execPath, tsc, { cwd: root })
   // names.txt lists the options. Their table would add every help text to the report.
   writeFileSync(
-    join(folder, 'src/config/options.d.ts'),
+    join(folder, 'src/server/config/options.d.ts'),
     "export type Options = Record<string, 'see names.txt'>\nexport declare const defaults: Options\n",
   )
   for (const [name, entry] of Object.entries(entries)) {

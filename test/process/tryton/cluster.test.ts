@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import type { NodeRuntime } from '../../../src/node/node.js'
-import { FakePostgres } from '../../integration/protocols/tryton/fake-postgres.js'
+import type { NodeRuntime } from '../../../src/server/node/node.js'
+import { FakePostgres } from '../../integration/server/protocols/tryton/fake-postgres.js'
 import { patientStatus, run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'
 import { agreed, startNode, startNodes, statusOf } from '../../support/test-nodes.js'

@@ -2,7 +2,7 @@
 // word and every tool call is unique, so the checker can tell where each has gone.
 import { convertToModelMessages, jsonSchema, streamText, tool, toUIMessageStream, type UIMessage } from 'ai'
 import { MockLanguageModelV4 } from 'ai/test'
-import type { Prng } from '../../../src/verify/prng.js'
+import type { Prng } from '../../../src/tools/verify/prng.js'
 import type { Clock } from './clock.js'
 
 /**

@@ -1,6 +1,6 @@
 // One process of the application's backend, with the chat route.
 import type { UIMessage, UIMessageChunk } from 'ai'
-import type { ChatRoute } from '../../../src/ai-sdk/index.js'
+import type { ChatRoute } from '../../../src/sdk/ai-sdk/index.js'
 import type { TurnRecord } from './checker.js'
 import { wordsIn } from './checker.js'
 import { Process } from './clock.js'

@@ -1,6 +1,6 @@
 // The promises of a chat, checked against the simulation's own record of what users, backends and the application did.
 import type { UIMessage } from 'ai'
-import { isToolPart, turnOf, turnStatusOf } from '../../../src/ai-sdk/messages.js'
+import { isToolPart, turnOf, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
 import type { Clock, Process } from './clock.js'
 
 export const textOf = (message: UIMessage | undefined): string =>

@@ -1,7 +1,7 @@
 // A slow database with one chat. Each query takes effect at a random moment, and its result takes its time, too. Like
 // PostgreSQL's `jsonb`, it returns the keys of an object in another order.
 import type { UIMessage } from 'ai'
-import type { Prng } from '../../../src/verify/prng.js'
+import type { Prng } from '../../../src/tools/verify/prng.js'
 import type { Clock, Process } from './clock.js'
 
 export interface Row {

@@ -7,7 +7,7 @@ import { fromRoot } from '../../support/paths.js'
 import type { Subject } from './site.js'
 
 export interface ChatMutant {
-  /** Each replaces a text that occurs exactly once in `src/ai-sdk`. */
+  /** Each replaces a text that occurs exactly once in `src/sdk/ai-sdk`. */
   readonly edits: readonly (readonly [from: string, to: string])[]
   /** A seed that fails without the rule. If the simulation changes, the test searches the other seeds. */
   readonly seed: number
@@ -115,12 +115,12 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
 }
 
 const readSources = (): Map<string, string> => {
-  const names = readdirSync(fromRoot('src/ai-sdk'), { recursive: true, encoding: 'utf8' })
-  const paths = names.filter((name) => name.endsWith('.ts')).map((name) => fromRoot('src/ai-sdk', name))
+  const names = readdirSync(fromRoot('src/sdk/ai-sdk'), { recursive: true, encoding: 'utf8' })
+  const paths = names.filter((name) => name.endsWith('.ts')).map((name) => fromRoot('src/sdk/ai-sdk', name))
   return new Map(paths.map((path) => [path, readFileSync(path, 'utf8')]))
 }
 
-/** Returns the sources of `src/ai-sdk` by path, with a mutant's edits. */
+/** Returns the sources of `src/sdk/ai-sdk` by path, with a mutant's edits. */
 export const mutateChat = (name: string): ReadonlyMap<string, string> => {
   const mutant = chatMutants[name]
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)

@@ -1,6 +1,11 @@
 // The nodes of the chat's simulation: the real engine, which decides on retention, TTLs, purges and gaps, behind a client
 // that has only what streams and chats use. Like the real client, it keeps publishes in order, and retries them.
-import type { CarillonError } from '../../../src/client/core/errors.js'
+
+import { patternName } from '../../../src/core/channels/names.js'
+import { toPublishes } from '../../../src/core/channels/purges.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { From } from '../../../src/core/step.js'
+import type { CarillonError } from '../../../src/sdk/client/core/errors.js'
 import type {
   Bus,
   BusEvent,
@@ -8,13 +13,9 @@ import type {
   PublishOptions,
   SubscribeOptions,
   SubscriptionStatus,
-} from '../../../src/client/public.js'
-import { patternName } from '../../../src/core/channels/names.js'
-import { toPublishes } from '../../../src/core/channels/purges.js'
-import type { CoreOptions } from '../../../src/core/options.js'
-import type { From } from '../../../src/core/step.js'
-import { parseFrom } from '../../../src/http/start-position.js'
-import type { Prng } from '../../../src/verify/prng.js'
+} from '../../../src/sdk/client/public.js'
+import { parseFrom } from '../../../src/server/http/start-position.js'
+import type { Prng } from '../../../src/tools/verify/prng.js'
 import { messageText, SingleNode } from '../../support/single-node.js'
 import type { Clock, Process } from './clock.js'
 

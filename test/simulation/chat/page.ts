@@ -8,8 +8,8 @@ import {
   lastAssistantMessageIsCompleteWithToolCalls,
   type UIMessage,
 } from 'ai'
-import type { CarillonChatTransport } from '../../../src/ai-sdk/index.js'
-import { turnOf } from '../../../src/ai-sdk/messages.js'
+import type { CarillonChatTransport } from '../../../src/sdk/ai-sdk/index.js'
+import { turnOf } from '../../../src/sdk/ai-sdk/messages.js'
 import { textOf, wordsIn } from './checker.js'
 import { Process } from './clock.js'
 import type { Site } from './site.js'

@@ -1,8 +1,8 @@
 // One run of the chat's simulation. Three tabs, the application and faults act at random. Then the faults end, every tab
 // must show what is saved, and the chat must work again.
 import type { UIMessage } from 'ai'
-import { hasSameContent, isToolPart, turnOf, turnStatusOf } from '../../../src/ai-sdk/messages.js'
-import { Prng } from '../../../src/verify/prng.js'
+import { hasSameContent, isToolPart, turnOf, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
+import { Prng } from '../../../src/tools/verify/prng.js'
 import { type Intent, intents } from './assistant.js'
 import { Backend } from './backend.js'
 import { textOf, wordsIn } from './checker.js'

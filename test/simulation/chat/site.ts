@@ -1,5 +1,5 @@
 // The application under test: two backend processes behind a load balancer, their database, and the nodes.
-import type { Prng } from '../../../src/verify/prng.js'
+import type { Prng } from '../../../src/tools/verify/prng.js'
 import { Assistant } from './assistant.js'
 import { Checker } from './checker.js'
 import { Clock, type Process } from './clock.js'

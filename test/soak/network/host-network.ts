@@ -1,7 +1,7 @@
 // A network for `verify` whose faults are rules of the kernel's packet filter.
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
-import type { Cut, CutKind, FaultyNetwork } from '../../../src/verify/fault-network.js'
+import type { Cut, CutKind, FaultyNetwork } from '../../../src/tools/verify/fault-network.js'
 
 const folder = '/run/netns'
 const prefix = '10.77.0'

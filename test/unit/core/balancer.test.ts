@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { Balancer, balancerLimits, type Load, MixedBalancer, measureSkew } from '../../../src/core/balancer.js'
-import { Prng } from '../../../src/verify/prng.js'
+import { Prng } from '../../../src/tools/verify/prng.js'
 import { compare } from '../../support/compare.js'
 
 interface Client {

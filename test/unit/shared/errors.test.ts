@@ -1,7 +1,7 @@
 // The table of errors is the one source for what a client may retry. The documents and the client library repeat it.
 import { test } from 'tap'
-import { parseErrorReply } from '../../../src/client/core/failure.js'
-import { createErrorResponse } from '../../../src/http/errors.js'
+import { parseErrorReply } from '../../../src/sdk/client/core/failure.js'
+import { createErrorResponse } from '../../../src/server/http/errors.js'
 import { type Code, errorRowOf, errorTable, refusalCodes } from '../../../src/shared/errors.js'
 import { readText } from '../../support/paths.js'
 

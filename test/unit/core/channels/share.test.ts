@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { Share } from '../../../../src/core/channels/share.js'
-import { Prng } from '../../../../src/verify/prng.js'
+import { Prng } from '../../../../src/tools/verify/prng.js'
 
 test('the largest holder of the largest part is found after any series of changes', (t) => {
   const prng = new Prng('shares')

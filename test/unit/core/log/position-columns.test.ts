@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { slabCells } from '../../../../src/core/log/arena.js'
 import { PositionColumns } from '../../../../src/core/log/position-columns.js'
 import { type PositionSource, sharePosition } from '../../../../src/core/log/record.js'
-import { Prng } from '../../../../src/verify/prng.js'
+import { Prng } from '../../../../src/tools/verify/prng.js'
 import { seed } from '../../../support/seed.js'
 import { nodeId } from '../../../support/single-node.js'
 

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { PrefixFloors, prefixFloorsMax } from '../../../../src/core/log/prefix-floors.js'
-import { Prng } from '../../../../src/verify/prng.js'
+import { Prng } from '../../../../src/tools/verify/prng.js'
 
 test('merging never lowers the floor of a channel, or of a prefix of its name', (t) => {
   const prng = new Prng('prefixes')

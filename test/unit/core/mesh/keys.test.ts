@@ -1,7 +1,7 @@
 import { test } from 'tap'
-import { decode, encode } from '../../../../src/backend/wire/codec.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Outcome } from '../../../../src/core/step.js'
+import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { useKeyAgain } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'

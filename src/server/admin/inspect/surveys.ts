@@ -1,0 +1,220 @@
+// Surveys: sends a query to every process of the cluster, and collects the replies.
+//
+// A query is flooded over the links between nodes, and each reply returns along the path that the query took. A survey
+// therefore reaches observers and workers, and routes around a broken link. Surveys bypass the replicated log, because
+// operators need them most when the cluster cannot commit anything.
+import { LRUCache } from 'lru-cache'
+import type { NodeId } from '../../../core/log/node-id.js'
+import type { Survey } from '../../../core/peer-messages.js'
+import type { Status } from '../../../core/status.js'
+import { NodeError } from '../../../shared/errors.js'
+import type { Coverage } from '../../../shared/inspection.js'
+import { messageOf } from '../../runtime/error-message.js'
+
+export const surveyLimits = {
+  /**
+   * How long a process that has sent a query to all other processes waits for their replies, counted from when its own
+   * result is ready.
+   */
+  waitMs: 5000,
+  /**
+   * The limit on concurrent surveys. It applies separately to the surveys that a process starts and to those that it
+   * answers.
+   */
+  open: 16,
+  /**
+   * How many recent surveys a process remembers. Queries are flooded between the nodes, and remembering them lets a
+   * process forward each only once.
+   */
+  remembered: 4096,
+  /** The maximum size of a query or reply, in bytes. It must not exceed the default `max_payload` of NATS. */
+  bytes: 1_000_000,
+}
+
+interface KnownNode {
+  readonly id: NodeId
+  readonly name: string
+  /** False if the process is unlikely to reply. A cluster-wide query does not wait for such a process. */
+  readonly isRunning: boolean
+}
+
+/**
+ * One process's reply to a survey. Each reply also lists the processes that its sender knows, so that the querying
+ * process can tell whose reply is missing.
+ */
+interface Reply {
+  readonly id: NodeId
+  readonly name: string
+  readonly known: readonly KnownNode[]
+  /** The observers that have told the sender that they stop. Other processes may still list them in `known`. */
+  readonly left?: readonly NodeId[]
+  /** The result of the query. Absent if the process failed to compute a result. */
+  readonly value?: unknown
+}
+
+export interface Replies<Value> extends Coverage {
+  readonly values: readonly Value[]
+}
+
+/**
+ * Sends a query to all processes of the cluster. `earlier` is the optional result of a previous, related query:
+ * processes that did not answer that query are not waited for again.
+ */
+export type Ask<Question, Value> = (question: Question, earlier?: Coverage) => Promise<Replies<Value>>
+
+interface SurveyPorts {
+  readonly self: { readonly id: NodeId; readonly name: string }
+  /** Returns the status of the whole node. Throws while the node is starting. */
+  status(): Status
+  /** Sends a query or reply to the neighbour `to`, or to all neighbours if `to` is undefined. */
+  send(survey: Survey, to?: NodeId): void
+  failed(reason: string): void
+}
+
+export class Surveys {
+  readonly #cheapKinds = new Set<string>()
+  readonly #handlers = new Map<string, (question: never) => unknown>()
+  /**
+   * The reply handler of each recent survey. If this process started the survey, the handler collects the replies.
+   * Otherwise it forwards them towards the process that did.
+   */
+  readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.remembered })
+  #asked = 0
+  #asking = 0
+  #answering = 0
+
+  constructor(private readonly ports: SurveyPorts) {}
+
+  get ownName(): string {
+    return this.ports.self.name
+  }
+
+  /**
+   * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
+   * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.open` does not
+   * apply to answering surveys of this kind.
+   */
+  define<Question, Value>(
+    kind: string,
+    answer: (question: Question) => Value | Promise<Value>,
+    isCheap = false,
+  ): Ask<Question, Value> {
+    this.#handlers.set(kind, answer)
+    if (isCheap) this.#cheapKinds.add(kind)
+    return async (question, earlier) => {
+      if (this.#asking >= surveyLimits.open)
+        throw new NodeError('too_many_requests', 'this node is busy with other admin queries: retry later')
+      this.#asking++
+      const replies = await this.#ask(JSON.stringify({ kind, question }), earlier?.missing ?? []).finally(() => {
+        this.#asking--
+      })
+
+      const answers = replies.filter(({ value }) => value !== undefined).sort((a, b) => (a.name < b.name ? -1 : 1))
+      const missing = new Set(findMissing(replies, answers).map(({ name }) => name))
+      const values = answers.map(({ value }) => value as Value)
+      return { answered: answers.map(({ name }) => name), missing: [...missing].sort(), values }
+    }
+  }
+
+  /**
+   * Sends a query to all processes, and collects their replies. Resolves once every running process has replied, or
+   * `waitMs` after this process's own reply. It does not wait for the processes named in `notAwaited`.
+   */
+  #ask(text: string, notAwaited: readonly string[]): Promise<readonly Reply[]> {
+    return new Promise((resolve) => {
+      const own = this.#describeSelf()
+      const replies: Reply[] = []
+      this.#asked++
+      const question = { type: 'survey', asker: own.id, number: this.#asked, isReply: false, text } as const
+      const finish = (): void => {
+        clearTimeout(timer)
+        this.#routes.delete(keyOf(question))
+        resolve([own, ...replies])
+      }
+      let timer: NodeJS.Timeout | undefined
+      this.#spread(question, (reply) => {
+        const received: Reply = JSON.parse(reply.text)
+        replies.push(received)
+        if (received.id === own.id) timer = setTimeout(finish, surveyLimits.waitMs).unref()
+        const isAwaited = ({ name, isRunning }: KnownNode): boolean =>
+          isRunning && (name === own.name || !notAwaited.includes(name))
+        if (!findMissing([own, ...replies], replies).some(isAwaited)) finish()
+      })
+    })
+  }
+
+  /**
+   * Handles a frame of a survey that the directly connected peer `from` has sent. The frame is either the query or a
+   * reply.
+   */
+  receive(from: NodeId, survey: Survey): void {
+    const route = this.#routes.get(keyOf(survey))
+    try {
+      if (survey.isReply) route?.(survey)
+      else if (!route && survey.asker !== this.ports.self.id)
+        this.#spread(survey, (reply) => this.ports.send(reply, from))
+    } catch (error) {
+      this.ports.failed(messageOf(error))
+    }
+  }
+
+  /**
+   * Forwards a query to all neighbours, and answers it. `route` receives this process's reply and all that arrive
+   * later. If answering fails, the reply has no value.
+   */
+  #spread(question: Survey, route: (reply: Survey) => void): void {
+    this.#routes.set(keyOf(question), route)
+    this.ports.send(question)
+    this.#answer(question.text)
+      .catch((error) => this.ports.failed(messageOf(error)))
+      .then((text) => route({ ...question, isReply: true, text: text ?? JSON.stringify(this.#describeSelf()) }))
+      .catch((error) => this.ports.failed(messageOf(error)))
+  }
+
+  /**
+   * Runs the handler of a query, and returns the reply as JSON. Rejects if too many queries are running, or if the
+   * reply is too large.
+   */
+  async #answer(text: string): Promise<string> {
+    const { kind, question } = JSON.parse(text)
+    const cost = this.#cheapKinds.has(kind) ? 0 : 1
+    this.#answering += cost
+    try {
+      if (cost > 0 && this.#answering > surveyLimits.open) throw new Error('too many concurrent admin queries')
+      const value = await this.#handlers.get(kind)?.(question as never)
+      const reply = JSON.stringify({ ...this.#describeSelf(), value })
+      if (Buffer.byteLength(reply) > surveyLimits.bytes) throw new Error('the response is too large: lower the limit')
+      return reply
+    } finally {
+      this.#answering -= cost
+    }
+  }
+
+  /** Returns a reply without a value: this process's id and name, and all processes that it knows. */
+  #describeSelf(): Reply {
+    const { id, name } = this.ports.self
+    const { name: node, members, observers = [], absent_observers: absent = [], workers = [] } = this.ports.status()
+    const present = members.filter(({ state }) => state !== 'left')
+    const known = [
+      { id, name, isRunning: true },
+      ...present.map(({ id, name, state }) => ({ id, name, isRunning: state === 'alive' || state === 'partitioned' })),
+      ...observers.map(({ id, name }) => ({ id, name, isRunning: true })),
+      ...absent.map(({ id, name }) => ({ id, name, isRunning: false })),
+      ...workers.map(({ id, name }) => ({ id, name: `${node} ${name}`, isRunning: true })),
+    ]
+    const left = absent.filter(({ hasLeft }) => hasLeft).map(({ id }) => id)
+    return { id, name, known, left }
+  }
+}
+
+const keyOf = ({ asker, number }: Survey): string => `${asker} ${number}`
+
+/**
+ * Finds the processes that have not answered a cluster-wide query. Each reply lists the processes that its sender
+ * knows; this returns those that are listed in `replies` but have no reply in `present`, and have not left.
+ */
+const findMissing = (replies: readonly Reply[], present: readonly Reply[]): readonly KnownNode[] => {
+  const left = replies.flatMap((reply) => reply.left ?? [])
+  const ids = new Set([...present.map(({ id }) => id), ...left])
+  return replies.flatMap(({ known }) => known.filter(({ id }) => !ids.has(id)))
+}

@@ -1,0 +1,236 @@
+// Implements `/top`, which ranks channels, tenants and users by message rate, retained bytes or subscribers.
+//
+// Statistics are collected only while a query runs: it counts newly committed messages for one second, and scans the
+// channels and clients in short time slices. The query has two rounds. First, each process reports its own top entries.
+// Then all processes report their values for the entries that will be shown, so that those totals are complete.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Channel, SharedChannels } from '../../../core/channels/channel.js'
+import type { Channels } from '../../../core/channels/channels.js'
+import { Glob } from '../../../core/channels/glob.js'
+import { isMarkerName, isPatternName, kindOf, namesIn } from '../../../core/channels/names.js'
+import type { Entry } from '../../../core/log/record-store.js'
+import { type Top, type TopRow, type TopRows, topKinds, type topOrders } from '../../../shared/inspection.js'
+import type { HttpServer } from '../../http/server.js'
+import { type Filter, visitClients } from './clients.js'
+import type { Surveys } from './surveys.js'
+
+const sampleMs = 1000
+
+export interface TopQuestion extends Filter {
+  readonly sort: (typeof topOrders)[number]
+  /**
+   * The channels, tenants or users for which a process must report statistics, even if they are not among that
+   * process's top entries.
+   */
+  readonly wanted?: TopRows
+}
+
+const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows, T> =>
+  Object.fromEntries(topKinds.map((kind) => [kind, make(kind)])) as Record<keyof TopRows, T>
+
+const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
+
+/**
+ * Accumulates the statistics for one `/top` ranking, with one row per channel, tenant or user. A finished row is kept
+ * only if it ranks among the highest or was explicitly requested.
+ */
+class Ranking {
+  readonly open = new Map<string, TopRow>()
+  readonly #largest: TopRow[] = []
+  readonly #wanted: Map<string, TopRow | undefined>
+
+  constructor(
+    private readonly question: TopQuestion,
+    wanted: readonly TopRow[] = [],
+  ) {
+    this.#wanted = new Map(wanted.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
+  }
+
+  /** Returns the open row with this tenant and name, and creates it if necessary. */
+  row(tenant: string, name = ''): TopRow {
+    const key = keyOf(tenant, name)
+    const row = this.open.get(key) ?? { tenant, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
+    this.open.set(key, row)
+    return row
+  }
+
+  /**
+   * Closes a row whose counts are complete, and inserts it into the ranking if it is among the `limit` highest. Ties
+   * are broken by bytes, and then by subscribers.
+   */
+  finish(row: TopRow): void {
+    const { sort, limit } = this.question
+    const key = keyOf(row.tenant, row.name)
+    this.open.delete(key)
+    if (this.#wanted.has(key)) this.#wanted.set(key, row)
+
+    const staysAhead = (other: TopRow): boolean => {
+      if (other[sort] !== row[sort]) return other[sort] > row[sort]
+      if (other.bytes !== row.bytes) return other.bytes > row.bytes
+      return other.subscribers >= row.subscribers
+    }
+    const index = this.#largest.findLastIndex(staysAhead) + 1
+    if (index < limit) this.#largest.splice(index, 0, row)
+    if (this.#largest.length > limit) this.#largest.pop()
+  }
+
+  get rows(): readonly TopRow[] {
+    return [...new Set([...this.#largest, ...this.#wanted.values()])].filter((row) => row !== undefined)
+  }
+}
+
+/**
+ * Collects one process's statistics for one `/top` query. The generator methods yield often, so that a long scan does
+ * not block the event loop.
+ */
+class Census {
+  readonly #rankings: Record<keyof TopRows, Ranking>
+  readonly #glob: Glob
+
+  constructor(
+    private readonly stores: readonly Channels[],
+    private readonly question: TopQuestion,
+  ) {
+    this.#rankings = forEachKind((kind) => new Ranking(question, question.wanted?.[kind]))
+    this.#glob = new Glob(question.channel ?? '*')
+  }
+
+  /** True if this is an ordinary channel of a public tenant, and passes the query's filter. */
+  #matches(tenant: string, name: string): boolean {
+    if (kindOf(tenant) !== 'public' || isPatternName(name) || isMarkerName(name)) return false
+    return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
+  }
+
+  /**
+   * Returns the two rows of the `/top` statistics in which a user's activity is counted: the total of the user's
+   * tenant, and the user's own total.
+   */
+  #owners(tenant: string, user: string | undefined): readonly TopRow[] {
+    return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
+  }
+
+  /** Counts the messages that are committed during `sampleMs`, for each channel, tenant and user. */
+  async sampleRates(): Promise<void> {
+    const tap = ({ tenant, channel, publisher }: Entry): void => {
+      const names = namesIn(channel).filter((name) => this.#matches(tenant, name))
+      for (const name of names) this.#rankings.channels.row(tenant, name).rate++
+      if (names.length === 0) return
+      for (const row of this.#owners(tenant, publisher)) row.rate++
+    }
+    for (const store of this.stores) store.taps.push(tap)
+    await sleep(sampleMs)
+    for (const { taps } of this.stores) taps.splice(taps.indexOf(tap), 1)
+  }
+
+  /** Counts the retained messages and their bytes for each channel, tenant and user, and returns the rankings. */
+  *countMessages(): Generator<void, TopRows> {
+    // A message that was published to several channels is counted once for each channel, but only once in the totals of
+    // its tenant and of its publisher.
+    const countedShared = new Set<unknown>()
+    for (const store of this.stores)
+      for (const { tenant, name, ring } of store.all()) {
+        yield
+        if (ring.length === 0 || !this.#matches(tenant, name)) continue
+        const channelRow = this.#rankings.channels.row(tenant, name)
+        for (let i = 0; i < ring.length; i++) {
+          const { size, publisher, channelRef } = ring.at(i) as Entry
+          const rows = countedShared.has(channelRef) ? [channelRow] : [channelRow, ...this.#owners(tenant, publisher)]
+          for (const row of rows) {
+            row.messages++
+            row.bytes += size
+          }
+          if (channelRef instanceof SharedChannels) countedShared.add(channelRef)
+          yield
+        }
+        this.#rankings.channels.finish(channelRow)
+      }
+    return yield* this.#finish()
+  }
+
+  /**
+   * Counts the subscribers of each channel, and the connected clients of each tenant and user. Returns the rankings.
+   */
+  *countSubscribers(server: HttpServer): Generator<void, TopRows> {
+    const { channels } = this.#rankings
+    for (const store of this.stores)
+      for (const channel of store.all()) {
+        const subscribers = subscribersOf(channel)
+        if (subscribers > 0 && this.#matches(channel.tenant, channel.name)) {
+          const row = channels.row(channel.tenant, channel.name)
+          row.subscribers = subscribers
+          channels.finish(row)
+        }
+        yield
+      }
+    yield* visitClients(server, this.question, ({ request }) => {
+      for (const row of this.#owners(request.tenant, request.identity.publisher)) row.subscribers++
+    })
+    return yield* this.#finish()
+  }
+
+  /** Closes all rows that are still open, and returns the rankings. */
+  *#finish(): Generator<void, TopRows> {
+    for (const ranking of Object.values(this.#rankings)) {
+      for (const row of ranking.open.values()) {
+        ranking.finish(row)
+        yield
+      }
+    }
+    return forEachKind((kind) => this.#rankings[kind].rows)
+  }
+}
+
+/** Counts the subscribers of a channel, including those of the patterns that match it. */
+const subscribersOf = ({ subscribers, patterns }: Channel): number =>
+  patterns.reduce((sum, pattern) => sum + pattern.subscribers.length, subscribers.length)
+
+/**
+ * Merges the rows of several processes. Subscriber counts are summed. For message statistics the maximum is used,
+ * because the processes hold replicas of the same messages.
+ */
+const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
+  forEachKind((kind) => {
+    const ranking = new Ranking(question)
+    for (const part of parts.flatMap((each) => each[kind])) {
+      const row = ranking.row(part.tenant, part.name)
+      row.subscribers += part.subscribers
+      for (const figure of ['rate', 'messages', 'bytes'] as const) row[figure] = Math.max(row[figure], part[figure])
+    }
+    for (const row of ranking.open.values()) ranking.finish(row)
+    return ranking.rows
+  })
+
+/**
+ * Registers the handlers for the cluster-wide queries that collect channel, tenant and user statistics, and returns the
+ * function that serves `/top`.
+ */
+export const defineTop = (
+  surveys: Surveys,
+  server: HttpServer,
+  stores: () => readonly Channels[],
+): ((question: TopQuestion) => Promise<Top>) => {
+  const { workQueue, node } = server.context
+  const askSubscribers = surveys.define('subscribers', (question: TopQuestion) =>
+    workQueue.complete(new Census(stores(), question).countSubscribers(server)),
+  )
+  const askMessages = surveys.define('messages', async (question: TopQuestion & { readonly only: string }) => {
+    if (question.only !== '' && question.only !== surveys.ownName) return forEachKind(() => [])
+    const census = new Census(stores(), question)
+    await census.sampleRates()
+    return workQueue.complete(census.countMessages())
+  })
+  return async (question) => {
+    const first = await askSubscribers(question)
+    // Decide which nodes count messages. In a mesh cluster, each ready node has all messages, so this node counts
+    // alone. On JetStream, a node has only the messages of the tenants that it has opened, so all nodes must count,
+    // which an empty `only` stands for.
+    const only = node.ready && node.status().log.kind === 'mesh' ? surveys.ownName : ''
+    const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
+    const wanted = combine(question, [...first.values, ...messages.values])
+    const last = await askSubscribers({ ...question, wanted }, first)
+    const missing = [...new Set([...messages.missing, ...last.missing])]
+    const answered = last.answered.filter((name) => !missing.includes(name))
+    return { answered, missing, ...combine(question, [...messages.values, ...last.values]) }
+  }
+}

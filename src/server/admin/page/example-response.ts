@@ -1,0 +1,112 @@
+// The example page's streamed response. The trial cluster writes it, so it goes on while the page reloads. The page's
+// only state is the id of the response, in the fragment of its URL.
+import { type Client, type ConnectionStatus, connect } from '../../../sdk/client/browser.js'
+import { readStream } from '../../../sdk/streams/read.js'
+import { elementById, setMessage, setText } from './dom.js'
+import { askTrial, home, type StopButton, type StopButtons } from './example-trial.js'
+import type { Poller } from './poller.js'
+import { storedToken } from './token.js'
+
+const fragmentPrefix = '#response-'
+
+export class ResponseDemo {
+  readonly #text = elementById('response')
+  readonly #state = elementById('response-state')
+  readonly #ask = elementById<HTMLButtonElement>('ask')
+  readonly #reload = elementById<HTMLButtonElement>('reload')
+  readonly #stop: StopButton
+  readonly #client: Client
+  /** The name of the node from which the page last read the current response. */
+  #node: string | undefined
+  /** What the current response has survived. */
+  #survived = new Set<string>()
+
+  /** Creates the demo, which first reads from the node `server`. */
+  constructor(
+    server: string,
+    private readonly poller: Poller,
+    stopButtons: StopButtons,
+  ) {
+    const token = storedToken()
+    this.#client = connect({ servers: [server], ...(token && { token }) })
+    this.#client.onStatus((status) => this.#showStatus(status))
+    this.#stop = stopButtons.create((problem) => setMessage(this.#state, problem, 'bad'))
+    elementById('response-buttons').append(this.#stop.root)
+
+    this.#ask.disabled = false
+    this.#ask.addEventListener('click', () => void this.#request())
+    this.#reload.addEventListener('click', () => this.#reloadPage())
+  }
+
+  /** Shows the response that the page was reading before it was reloaded, if there is one. */
+  resume(): void {
+    if (!location.hash.startsWith(fragmentPrefix)) return
+    this.#survived = new Set(['a reload'])
+    void this.#read(location.hash.slice(fragmentPrefix.length))
+    elementById('assistant').scrollIntoView({ block: 'center' })
+  }
+
+  async #request(): Promise<void> {
+    const id = Math.random().toString(36).slice(2)
+    this.#ask.disabled = true
+    try {
+      await askTrial('respond', { id })
+    } catch (error) {
+      setMessage(this.#state, (error as Error).message, 'bad')
+      this.#ask.disabled = false
+      return
+    }
+    history.replaceState(null, '', `${fragmentPrefix}${id}`)
+    this.#survived = new Set()
+    await this.#read(id)
+  }
+
+  /** Shows a response from its first word. `readStream` fails if a chunk is missing, and drops a repeated one. */
+  async #read(id: string): Promise<void> {
+    const text = this.#text
+    this.#node = undefined
+    setText(text, '')
+    this.#showReading(true)
+    try {
+      const write = (chunk: string): void => text.append(chunk)
+      await readStream<string>(this.#client, `response:demo:${id}`).pipeTo(new WritableStream({ write }))
+      const survived = this.#survived.size > 0 ? `, after ${[...this.#survived].join(' and ')}` : ''
+      setMessage(this.#state, `Complete${survived}. No word is missing or repeated.`, 'good')
+    } catch (error) {
+      setMessage(this.#state, `Incomplete: ${(error as Error).message}`, 'bad')
+    }
+    this.#showReading(false)
+  }
+
+  #showReading(isReading: boolean): void {
+    this.#text.hidden = !isReading && this.#text.textContent === ''
+    this.#text.classList.toggle('growing', isReading)
+    this.#ask.disabled = isReading
+    this.#reload.disabled = !isReading
+    if (!isReading) this.#stop.root.hidden = true
+  }
+
+  /** Says from which node the page reads, and aims the stop button at that node. */
+  #showStatus(status: ConnectionStatus): void {
+    if (status.type !== 'connected' && status.type !== 'waiting') return
+    const name = this.poller.nameOf(status.server)
+    if (status.type === 'waiting') {
+      setMessage(this.#state, `${name} is not responding. Trying another node…`, 'warn')
+      return
+    }
+
+    if (this.#node !== undefined && this.#node !== name) this.#survived.add('a switch of nodes')
+    this.#node = name
+    const verb = this.#survived.size > 0 ? 'Resumed' : 'Streaming'
+    setMessage(this.#state, `${verb} from ${name}`, 'good')
+    this.#stop.aimAt(name)
+  }
+
+  /** Loads the page again. If the node that served it is stopped, another node serves it. */
+  #reloadPage(): void {
+    const { status } = this.#client
+    const isHomeDown = this.poller.sources.some(({ url, silence }) => url === home && silence !== undefined)
+    if (!isHomeDown || status.type !== 'connected') location.reload()
+    else location.assign(`${status.server}/example${location.search}${location.hash}`)
+  }
+}

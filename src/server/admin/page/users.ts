@@ -1,0 +1,25 @@
+// The status page's user search, which shows a user's connections and recent refusals, gaps and disconnects.
+import type { ClientList } from '../../../shared/inspection.js'
+import { drawTable, elementById, setMessage } from './dom.js'
+import type { Poller } from './poller.js'
+import { clientTable, describeMissing, describeTotal, eventTable } from './tables.js'
+
+export const enableUserSearch = (poller: Poller): void => {
+  const news = elementById('user-news')
+  const tables = elementById('user-tables')
+  let requests = 0
+  elementById('user-form').addEventListener('submit', async (event) => {
+    event.preventDefault()
+    requests++
+    const request = requests
+    setMessage(news, 'Searching…')
+    tables.replaceChildren()
+    const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
+    if (request !== requests) return
+    if (typeof list === 'string') return setMessage(news, list, 'bad')
+
+    const summary = `${describeTotal(list)} ${describeMissing(list)}`.trim()
+    setMessage(news, summary, list.missing.length > 0 ? 'bad' : '')
+    tables.append(drawTable('Connections', clientTable(list)), drawTable('Recent events', eventTable(list)))
+  })
+}

@@ -1,0 +1,275 @@
+// API keys: long-lived secrets with which trusted backends publish and subscribe. One line of the key file holds a key
+// and, optionally, settings that limit it.
+import { hash, timingSafeEqual } from 'node:crypto'
+import { allTenants, type Revocations } from '../../core/channels/revocations.js'
+import { refuseOption } from '../../shared/errors.js'
+import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
+import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
+import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
+import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
+import type { Secrets } from './secrets.js'
+
+const createBanError = () => Object.assign(invalidToken('the user is banned'), { banned: true })
+
+const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
+
+/** The API key of a trusted backend, with the permissions that its line in the key file grants. */
+export class ApiKey extends Permissions {
+  readonly isServer = true
+  readonly digest: Buffer
+
+  constructor(
+    /** The key's line in the key file. After a reload, an unchanged line keeps the same `ApiKey` object. */
+    readonly line: string,
+    key: string,
+    claims: RawClaims,
+  ) {
+    super({ tenants: '*', ...claims })
+    this.digest = hashKey(key)
+  }
+}
+
+const lists = ['tenants', 'publish', 'subscribe'] as const
+const switches = ['patterns', 'occupancy', 'revoke', 'purge', 'admin']
+
+/**
+ * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
+ * refused: the second setting would be ignored, and the key could end up with unrestricted access.
+ */
+const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
+
+/**
+ * Converts the settings after an API key, such as `publish=a,b` or `admin`, to claims as a token would have them.
+ * Throws NodeError `bad_option` for an unknown, repeated or malformed setting.
+ */
+const parseClaims = (settings: readonly string[]): RawClaims => {
+  const claims: { [name: string]: unknown } = {}
+  for (const setting of settings) {
+    const [name = '', value] = setting.split(/=(.*)/s)
+    const isList = (lists as readonly string[]).includes(name)
+    const takesValue = isList || name === 'name'
+    const isKnown = value === undefined ? switches.includes(name) : takesValue && value !== ''
+    if (!isKnown)
+      refuseOption(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
+    if (hiddenSetting.test(setting)) refuseOption(`has another setting inside ${name}: separate settings by spaces`)
+    if (claims[name] !== undefined) refuseOption(`names ${name} twice`)
+    claims[name] = isList ? value?.split(',') : (value ?? true)
+  }
+  return claims
+}
+
+/**
+ * Parses a line such as `KEY name=shop tenants=shop publish=orders:*,news`. A key without settings may do everything.
+ * Throws NodeError `bad_option`, whose message the caller prefixes with the file name and line number.
+ */
+export const readApiKey = (line: string): ApiKey => {
+  const [key = '', ...settings] = line.trim().split(/\s+/)
+  const { name, ...claims } = parseClaims(settings)
+  const sub = name === undefined ? 'api-key' : `api-key:${name}`
+
+  // A key that names no permission gets all of them. If it is limited in any other way, such as to some tenants, that
+  // excludes `admin` and `purge`.
+  const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
+  const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'purge', 'admin'].some(
+    (permission) => permission in claims,
+  )
+  const everything = {
+    publish: '*',
+    subscribe: '*',
+    patterns: true,
+    occupancy: true,
+    ...(isLimited ? {} : { admin: true, purge: true }),
+  }
+  const defaults = namesPermission ? {} : everything
+  return new ApiKey(line, key, { ...defaults, ...claims, sub })
+}
+
+/**
+ * An authenticator that admits trusted backends by their API key. Requests without an API key are delegated to a second
+ * authenticator (for tokens or login sessions), and are also refused if their user is revoked or banned.
+ */
+export class ApiKeyAuthenticator implements Authenticator {
+  #keys: readonly ApiKey[]
+  #revocations: Revocations | undefined
+  /**
+   * Remembers the clients that were admitted although their user had been revoked earlier, for example after a new
+   * login. The value is the time of that earlier revocation. Only a newer revocation disconnects the client.
+   */
+  readonly #outlivedMs = new WeakMap<Identity, number>()
+  #changed = (): void => {}
+
+  constructor(
+    tokens: readonly string[],
+    private readonly next: Authenticator & { applyConfig?(secrets: Secrets): void },
+  ) {
+    this.#keys = tokens.map(readApiKey)
+  }
+
+  /** Admits a client by its API key if it has one, and otherwise as a user. */
+  admit(caller: AuthRequest): Identity | Promise<Identity> {
+    // Skip the comparison with the API keys if the client is already known to use other credentials. This saves time on
+    // WebSockets, which are authenticated again for each publish.
+    if (caller.known && !(caller.known instanceof ApiKey)) return this.#admitUser(caller)
+    const token = readBearer(caller.headers)
+    const key = token === undefined ? undefined : this.#findKey(token)
+    return key ? key.admit(caller) : this.#admitUser(caller)
+  }
+
+  /** Starts enforcing this list of revoked and banned users, which the core keeps up to date. */
+  enforce(revocations: Revocations): void {
+    this.#revocations = revocations
+  }
+
+  /** Authenticates a user with the second authenticator, and then checks the revocations. */
+  #admitUser(caller: AuthRequest): Identity | Promise<Identity> {
+    try {
+      const admitted = this.next.admit(caller)
+      if (!(admitted instanceof Promise)) return this.#checkRevocations(admitted, caller)
+      return admitted.then(
+        (identity) => this.#checkRevocations(identity, caller),
+        (error) => this.#refuseUser(error, caller),
+      )
+    } catch (error) {
+      return this.#refuseUser(error, caller)
+    }
+  }
+
+  /**
+   * Throws `error`, but reports a ban in preference to the expiry of a token. A client that was offline during its ban
+   * may never get a new token, and could not learn of the ban otherwise.
+   */
+  #refuseUser(error: unknown, { tenant }: AuthRequest): never {
+    const isExpired = error instanceof ErrorWithHeaders && error.message === hasExpired
+    if (!isExpired) throw error
+    const { user = '', tenants } = error
+    const found = this.#revocations?.find(user, (name) => name === tenant, 0, Date.now())
+    // In a tenant that the token does not cover, the same user id may belong to someone else.
+    const isBanned = found?.kind === 'ban' && new Permissions({ tenants }).tenants.allow(tenant)
+    throw isBanned ? Object.assign(createBanError(), { user }) : error
+  }
+
+  /**
+   * Returns an authenticated identity, or throws NodeError if its user is revoked or banned. For a new identity, it
+   * records the time of the user's latest revocation in `#outlivedMs`.
+   */
+  #checkRevocations(identity: Identity, caller: AuthRequest): Identity {
+    const earlier = this.#revocations?.byUser.get(identity.publisher ?? '')
+    if (!earlier) return identity
+    if (identity !== caller.known) this.#outlivedMs.set(identity, Math.max(...earlier.map(({ atMs }) => atMs)))
+    return this.#refuseRevoked(identity, caller)
+  }
+
+  /** True if there is any revocation or ban of this client's user, whether or not it applies to the client. */
+  #hasRevocations({ publisher = '' }: Identity): boolean {
+    return this.#revocations?.byUser.has(publisher) === true
+  }
+
+  /**
+   * Returns the client's identity, or throws NodeError if its user is revoked or banned. A revocation affects only
+   * credentials issued before it. A login session has no issue time, so the time of its last check (`sessionMs`) serves
+   * as one. A revocation therefore disconnects a session's user, but the user can reconnect immediately; only a ban
+   * prevents reconnecting.
+   */
+  #refuseRevoked(
+    identity: Identity,
+    { tenant, permission }: Pick<AuthRequest, 'tenant' | 'permission'>,
+    sessionMs = Number.POSITIVE_INFINITY,
+  ): Identity {
+    if (!this.#hasRevocations(identity)) return identity
+
+    // An admin request is refused if the user is revoked in any tenant that the token covers, because the `admin`
+    // permission is not limited to one tenant. The same holds for `revoke`, so that no user can lift their own ban. A
+    // revocation by one tenant's backend (`isConfined`) normally does not count here, because that backend must not be
+    // able to lock the operators out of the whole cluster.
+    const isPrivileged = permission === 'revoke' || (permission === 'admin' && identity.isAdmin === true)
+    const mayLiftOwnBan = tenant === allTenants && !identity.isAdmin
+    const isAdminIn = (name: string, isConfined?: boolean): boolean => {
+      if (!isPrivileged) return false
+      if (isConfined && !mayLiftOwnBan) return false
+      return identity instanceof Permissions && identity.tenants.allow(name)
+    }
+
+    const issuedMs =
+      identity instanceof TokenPermissions ? identity.source.iat && 1000 * Math.floor(identity.source.iat) : sessionMs
+    const found = this.#revocations?.find(
+      identity.publisher ?? '',
+      (name, isConfined) => name === tenant || isAdminIn(name, isConfined),
+      issuedMs,
+      Date.now(),
+    )
+    if (!found) return identity
+    if (found.kind !== 'ban') throw refusing(identity, invalidToken('the token was revoked'))
+    throw refusing(identity, createBanError())
+  }
+
+  isUnchanged(identity: Identity): boolean {
+    if (identity instanceof ApiKey) return this.#keys.includes(identity)
+    return !this.#hasRevocations(identity) && this.next.isUnchanged?.(identity) === true
+  }
+
+  /**
+   * Throws or rejects with a NodeError if a connected client has lost access: its user is revoked, its token is no
+   * longer valid, or its API key has been removed or changed.
+   */
+  confirm(identity: Identity, tenant: string): void | Promise<void> {
+    if (!(identity instanceof ApiKey)) {
+      this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
+      return this.next.confirm?.(identity, tenant)
+    }
+    if (!this.#keys.includes(identity)) throw invalidToken('the API key or its permissions have changed')
+  }
+
+  watch(changed: () => void): void {
+    this.#changed = changed
+    this.next.watch?.(changed)
+  }
+
+  /**
+   * Issues a ticket (a short-lived credential for URLs), but only for user tokens. A backend can send its API key in a
+   * header, and so needs no ticket.
+   */
+  ticketFor(identity: Identity): Promise<Ticket> {
+    const asked = identity instanceof ApiKey ? undefined : this.next.ticketFor?.(identity)
+    return (
+      asked ?? Promise.reject(insufficient('tickets are for user tokens; send an API key in the Authorization header'))
+    )
+  }
+
+  /**
+   * Applies a reloaded key file. A key whose line is unchanged keeps its `ApiKey` object, so that its clients stay
+   * connected.
+   */
+  applyConfig(secrets: Secrets): void {
+    const before = this.#keys
+    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
+    this.next.applyConfig?.(secrets)
+    this.#changed()
+  }
+
+  latestIssuedMs(reported: readonly number[]): number {
+    return this.next.latestIssuedMs?.(reported) ?? 0
+  }
+
+  get validMs(): number {
+    return this.next.validMs
+  }
+
+  close(): void {
+    this.next.close?.()
+  }
+
+  counters(): { readonly [name: string]: number } {
+    return this.next.counters?.() ?? {}
+  }
+
+  /**
+   * Finds the API key that equals `token`. All digests are compared in constant time, so that the duration reveals
+   * nothing about a key.
+   */
+  #findKey(token: string): ApiKey | undefined {
+    const given = hashKey(token)
+    // Use `filter`, because `find` would stop at the first match.
+    const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, given))
+    return key
+  }
+}

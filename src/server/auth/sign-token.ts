@@ -1,0 +1,27 @@
+// `signToken`, with which a backend issues the tokens that its users present to the nodes.
+import { KeyObject } from 'node:crypto'
+import { completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } from '../../sdk/token/claims.js'
+import { sign } from './jwt.js'
+
+export type { SignOptions, TokenClaims }
+
+/**
+ * Signs a JSON Web Token (RFC 7519) for nodes with `--auth jwt`.
+ *
+ *     const token = await signToken({ sub: 'alice', subscribe: ['user:alice', 'news'] }, secret)
+ *
+ * `key` is the text of the nodes' secret file (HS256), or a private key (RS256 or ES256). In an edge runtime,
+ * import `signToken` from `carillon/token`.
+ */
+// biome-ignore lint/suspicious/useAwait: wrong arguments reject
+export const signToken = async (
+  claims: TokenClaims,
+  key: string | KeyObject,
+  options: SignOptions = {},
+): Promise<string> => {
+  const { keyId } = options
+  if (typeof key !== 'string' && !(key instanceof KeyObject))
+    throw new TypeError('the key must be the secret as a string, or a private KeyObject')
+  const signer = typeof key === 'string' ? Buffer.from(parseFirstSecret(key, 'createPrivateKey(pem)')) : key
+  return sign(completeClaims(claims, options), signer, keyId === undefined ? {} : { kid: keyId })
+}

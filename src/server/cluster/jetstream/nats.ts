@@ -1,0 +1,156 @@
+// Loads the optional NATS packages, and builds the options for connecting to NATS.
+import type * as JetStream from '@nats-io/jetstream'
+import type * as Transport from '@nats-io/transport-node'
+import type { NodeConnectionOptions } from '@nats-io/transport-node'
+import { NodeError } from '../../../shared/errors.js'
+import type { BackendOptions } from '../backend.js'
+
+/** The NATS packages. They are optional and loaded only with `--jetstream`. */
+export interface Nats {
+  readonly transport: typeof Transport
+  readonly jetstream: typeof JetStream
+}
+
+export interface NatsAccess {
+  readonly nats: Nats
+  readonly connection: Transport.NatsConnection
+  readonly manager: JetStream.JetStreamManager
+  /** The subjects that NATS has lately refused for lack of a permission, with `*` as their last token. */
+  readonly denied?: { has(subject: string): boolean }
+}
+
+/** The JetStream API expresses times in nanoseconds. */
+export const nanosPerMs = 1_000_000
+/** The timeout for a request to the JetStream API. */
+export const requestMs = 3000
+
+/**
+ * The first release of NATS that may replicate JetStream streams. The scripts in `findings/` show how earlier ones lose
+ * data.
+ */
+const replicatesFrom = '2.10.27'
+
+/** Returns why the connected server may not have a JetStream stream with this many replicas, or undefined if it may. */
+export const checkVersion = (
+  connection: Transport.NatsConnection | undefined,
+  replicas: number,
+): string | undefined => {
+  const { version = replicatesFrom } = connection?.info ?? {}
+  if (replicas === 1 || version.localeCompare(replicatesFrom, 'en', { numeric: true }) >= 0) return undefined
+  return `NATS ${version} can lose data in replicated streams: upgrade NATS to ${replicatesFrom} or later`
+}
+
+/**
+ * The JetStream error codes for a JetStream stream or a message that exceeds a limit of the account or of the servers.
+ */
+const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047]
+
+/**
+ * True if a limit of NATS causes this error. A full JetStream stream and full servers have no error codes of their own.
+ */
+export const isFull = ({ code, message }: Error & { readonly code?: unknown }): boolean =>
+  noRoom.includes(code) || /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
+
+/** True if repeating the request cannot help until an operator has changed NATS. */
+export const isLasting = (error: unknown): error is Error =>
+  error instanceof Error && (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1/.test(error.message))
+
+const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
+
+/** Imports the optional NATS packages. Tests pass their own `load` function. */
+export const loadNats = async (
+  load = (name: string): Promise<unknown> => import(/* webpackIgnore: true */ name),
+): Promise<Nats> => {
+  try {
+    const [transport, jetstream] = await Promise.all(packages.map(load))
+    return { transport, jetstream } as Nats
+  } catch (error) {
+    const advice = `run "npm install ${packages.join(' ')}", with --global if Carillon is installed globally`
+    throw new NodeError('bad_option', `--jetstream needs packages that are not installed: ${advice}`, { cause: error })
+  }
+}
+
+export const jetStreamDefaults = {
+  /**
+   * The JetStream stream's duplicate window: for this long, NATS recognizes a message that a node sends again, and does
+   * not store it twice.
+   */
+  duplicateWindowMs: 120_000,
+  /** The maximum size of one page of old messages that is fetched from a JetStream stream, in bytes. */
+  pageBytes: 2 ** 20,
+}
+
+export type JetStreamLimits = Readonly<typeof jetStreamDefaults>
+
+/** The options for JetStream. `src/server/config` documents them. */
+export interface JetStreamOptions extends JetStreamLimits {
+  readonly name: string
+  readonly retentionSeconds: number
+  readonly channelRetention: readonly string[]
+  readonly presenceTimeout: number
+  readonly jetstream: string
+  readonly jetstreamPrefix: string
+  readonly jetstreamReplicas: number
+  readonly jetstreamStorage: 'file' | 'memory'
+  readonly jetstreamRetentionSeconds: number
+  readonly jetstreamRetentionBytes: number
+  readonly jetstreamTlsCa: string
+}
+
+const parseUrls = (log: string): readonly URL[] =>
+  log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
+
+/** The certificates and credentials for NATS, which a reload may replace. */
+export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
+
+/**
+ * Returns the credentials for one connection attempt: a user and password from the server URLs, a token, or a
+ * credentials file, which signs the server's `nonce`.
+ */
+const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {
+  const { servers = '', token, credentials } = natsLogin ?? {}
+  const login = parseUrls(servers).find(({ username }) => username !== '')
+  return {
+    ...(login && { user: decodeURIComponent(login.username), pass: decodeURIComponent(login.password) }),
+    ...(token && { auth_token: token }),
+    ...(credentials && transport.credsAuthenticator(Buffer.from(credentials))(nonce)),
+  } as Transport.Auth
+}
+
+/**
+ * Returns the connection options for the NATS client. Credentials and certificates are read again at each connection
+ * attempt, so that a reload takes effect.
+ */
+export const connectionOptions = (
+  { name, jetstream, jetstreamTlsCa }: JetStreamOptions,
+  nats: Nats,
+  secrets: () => NatsSecrets,
+): NodeConnectionOptions => {
+  // The node presents its own certificate to NATS servers that request a client certificate.
+  const tls = {
+    get ca() {
+      return secrets().natsLogin?.ca ?? ''
+    },
+    get cert() {
+      return secrets().tls?.cert ?? ''
+    },
+    get key() {
+      return secrets().tls?.key ?? ''
+    },
+  }
+  const usesTls = jetstreamTlsCa !== '' || jetstream.includes('tls://')
+
+  return {
+    name: `carillon ${name}`.trim(),
+    servers: parseUrls(jetstream).map(({ protocol, host }) => `${protocol}//${host}`),
+    maxReconnectAttempts: -1,
+    reconnectTimeWait: 250,
+    reconnectJitter: 100,
+    timeout: 3000,
+    // The NATS connection is considered lost after two unanswered pings.
+    pingInterval: 2000,
+    maxPingOut: 2,
+    ...(usesTls && { tls }),
+    authenticator: (nonce) => authenticate(nats, secrets(), nonce),
+  }
+}

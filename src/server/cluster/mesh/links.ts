@@ -1,0 +1,487 @@
+// Keeps exactly one authenticated WebSocket, a link, to each peer of this node.
+//
+// `Mesh` calls `Links` to send messages and to start or stop dialling. `Links` owns the peer port, the dialer and the
+// handshake, and reports each new link, lost link and received message to the core. A link may lose messages when it is
+// replaced, so the core retransmits whatever matters.
+
+import { randomBytes } from 'node:crypto'
+import { setMaxListeners } from 'node:events'
+import type { NodeId } from '../../../core/log/node-id.js'
+import type { LinkMessage } from '../../../core/peer-messages.js'
+import type { Report } from '../../../shared/report.js'
+import type { Tls } from '../../runtime/tls.js'
+import type { BackendOptions } from '../backend.js'
+import { encode } from '../wire/codec.js'
+import { closeCodes, describeCloseCode, isAnswer, PeerError } from '../wire/peer-error.js'
+import { agree, type Protocols } from '../wire/versions.js'
+import { type DialFailure, dial } from './dial.js'
+import { Dialer, type DialerDependencies, type DialOutcome } from './dialer.js'
+import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
+import { checksUntilSilent, Link, type LinkEvents, type PeerConnection } from './link.js'
+import { PeerListener, type UnauthenticatedPeer } from './listener.js'
+
+export interface LinksOptions extends BackendOptions, Pick<DialerDependencies, 'options' | 'random' | 'resolve'> {
+  readonly cluster: string
+  readonly protocols: Protocols
+}
+
+/** Reasons for a failed connection that occur in normal operation, and so are not logged. */
+const unreported = new Set<number | string>([
+  closeCodes.itself,
+  closeCodes.doubled,
+  closeCodes.goingAway,
+  'ECONNREFUSED',
+])
+
+const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
+
+/**
+ * All links of a node to its peers.
+ * 1. A peer has at most one link. If both nodes dial simultaneously, the link dialled by the node with the lower id is
+ *    kept, unless that link is dead.
+ * 2. A node dials a peer only if it has no link to that peer, or only a silent link. So when a peer dials again, its
+ *    old link can be replaced without waiting for a TCP timeout.
+ * 3. The accepting node decides last, by sending the final handshake frame. So the dialling node never has a link that
+ *    the other node has refused.
+ * 4. When a secret or CA is removed, all existing links are replaced by newly authenticated links.
+ */
+export class Links {
+  readonly #links = new Map<NodeId, Link>()
+  /** All open links, including those that were replaced but have not closed yet. */
+  readonly #open = new Set<Link>()
+  readonly #blockedUntil = new Map<NodeId, number>()
+  /**
+   * The peers with which an outgoing handshake is in progress. Tracking them prevents two links to a peer that is
+   * reachable at two addresses.
+   */
+  readonly #inProgress = new Set<NodeId>()
+  readonly #listener: PeerListener
+  readonly #dialer: Dialer
+  readonly #refusals: RefusalLog
+  readonly #abort = new AbortController()
+  readonly #events: LinkEvents
+  /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
+  readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
+  #tls: Tls | undefined
+  #trust: readonly string[]
+  #trustRemovedMs = Number.NEGATIVE_INFINITY
+  #checkTimer: NodeJS.Timeout | undefined
+
+  constructor(private readonly dependencies: LinksOptions) {
+    const { options, step, report, tls } = dependencies
+    this.#tls = tls
+    this.#trust = listTrusted(dependencies.secrets, tls)
+    // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
+    setMaxListeners(0, this.#abort.signal)
+    this.#refusals = new RefusalLog(options.reportMs, report)
+
+    this.#listener = new PeerListener(dependencies, {
+      accepted: (peer) => this.#accept(peer),
+      refused: (from, reason, code) => this.#refusals.add(from, reason, code),
+    })
+    this.#dialer = new Dialer({
+      ...dependencies,
+      linked: (peer) => this.#links.has(peer),
+      cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.peer.observes === true,
+      blockedMs: (peer) => this.#blockedMs(peer),
+      connect: (address, ip) => this.#connect(address, ip),
+    })
+
+    this.#events = {
+      message: ({ peer }, message) => {
+        if (message.type === 'survey') dependencies.surveyed?.(peer.id, message)
+        else step({ type: 'received', from: peer.id, message })
+      },
+      receiving: ({ peer }) => step({ type: 'receiving', from: peer.id }),
+      broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
+      full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
+      closed: (link, code) => this.#closed(link, code),
+    }
+  }
+
+  listen(addresses: readonly string[], port: number): Promise<{ port: number }> {
+    if (this.dependencies.secrets.length === 0 && !this.dependencies.tls?.peerCa)
+      this.dependencies.report({ event: 'peer_secret_missing', detail: { host: addresses.join() } })
+    return this.#listener.listen(addresses, port)
+  }
+
+  /**
+   * Applies reloaded secrets and certificates. If a secret or CA was removed, all peers must authenticate again on new
+   * links.
+   */
+  applyConfig(tls: Tls | undefined): void {
+    if (tls) {
+      this.#listener.applyConfig(tls)
+      // Merge the new TLS settings into the old ones. A worker's `isLocal` flag is not read from any file, so replacing
+      // the settings would lose it.
+      this.#tls = { ...this.#tls, ...tls }
+    }
+
+    const before = this.#trust
+    this.#trust = listTrusted(this.dependencies.secrets, this.#tls)
+    const isAllStillTrusted = before.every((credential) => this.#trust.includes(credential))
+    if (isAllStillTrusted) return
+
+    this.#trustRemovedMs = performance.now()
+    this.dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
+    for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.peer.observes))
+    this.#replaceLinks()
+  }
+
+  /**
+   * Returns the deadline for closing a link after a secret or CA was removed. Links between cluster members get a grace
+   * period in which to be replaced, because a member that lost all its links would be partitioned from the cluster.
+   * Links to observers are closed immediately.
+   */
+  #endMsFor(isObserver: boolean): number {
+    const { self, options } = this.dependencies
+    const graceMs = isObserver || self.observes ? 0 : options.proveAgainMs
+    return this.#trustRemovedMs + graceMs
+  }
+
+  /** Adds the addresses of `--join` or `--observe`, which are dialled for as long as the node runs. */
+  seeds(addresses: readonly string[]): void {
+    this.#dialer.seeds(addresses)
+  }
+
+  /** Dials this peer, and redials whenever its link is lost, until `forget` is called. */
+  dial(peer: NodeId, address: string): void {
+    if (peer !== this.dependencies.self.id && address !== this.dependencies.self.address)
+      this.#dialer.learn(peer, address)
+  }
+
+  /** Stops dialling this peer. An open link stays until the peer closes it. */
+  forget(peer: NodeId): void {
+    this.#dialer.forget(peer)
+  }
+
+  /** The nodes and workers to which this node has a link. */
+  get peers(): readonly NodeId[] {
+    return [...this.#links.keys()]
+  }
+
+  /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
+  send(to: readonly NodeId[], message: LinkMessage): void {
+    const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
+    if (links.length === 0) return
+    const bytes = encode(message)
+    if (bytes.length <= this.dependencies.options.frameBytes) {
+      for (const link of links) this.#count(link.send(bytes))
+    } else {
+      // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
+      // again after each retransmission.
+      const detail = { type: message.type, bytes: bytes.length }
+      this.dependencies.report({ event: 'peer_frame_too_large', detail })
+    }
+  }
+
+  /** Drops the link to this peer and discards its send queue. The peer is then dialled again. */
+  reconnect(peer: NodeId): void {
+    this.#links.get(peer)?.destroy()
+  }
+
+  /** Closes the link of a peer that has violated the protocol, and refuses that peer for a while. */
+  hangup(peer: NodeId, code: number, reason: string): void {
+    const now = performance.now()
+    for (const [id, until] of this.#blockedUntil) if (until <= now) this.#blockedUntil.delete(id)
+    this.#blockedUntil.set(peer, now + this.dependencies.options.blockedMs)
+
+    const link = this.#links.get(peer)
+    if (!link) return
+    this.#refusals.add(link.peer.address, reason, code)
+    this.#dialer.markIncompatible(peer, reason)
+    link.abort(code)
+    this.#unlink(link, code)
+  }
+
+  /** Returns the current links, the dialled addresses, and the numbers of unauthenticated and refused connections. */
+  status() {
+    return {
+      links: [...this.#links.values()].map(({ peer, queued }) => ({ ...peer, queued })),
+      addresses: this.#dialer.all,
+      unauthenticated: this.#listener.unauthenticated,
+      refused: this.#refusals.count,
+    }
+  }
+
+  /** Closes all links. Resolves when every socket is closed. */
+  async close(): Promise<void> {
+    this.#abort.abort()
+    this.#dialer.close()
+    for (const link of this.#open) link.close(closeCodes.goingAway, 'going away')
+    await Promise.all([this.#listener.close(), ...[...this.#open].map(({ closed }) => closed)])
+  }
+
+  /**
+   * Runs the handshake with an incoming peer. Returns a function that refuses the peer, for use if the handshake takes
+   * too long.
+   */
+  #accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
+    const { options, protocols } = this.dependencies
+    const agreed = agree(protocols, announced)
+    const handshake = this.#createHandshake('accept', agreed instanceof PeerError ? protocols.max : agreed)
+
+    const greeting = new HandshakeExchange({
+      socket,
+      raw,
+      handshake,
+      options,
+      on: {
+        met: (hello) => this.#reasonToRefuse(hello.id),
+        admit: (hello, decide) => this.#admit(hello.id, decide),
+        greeted: (connection) => {
+          release()
+          this.#addLink(connection, sinceMs)
+        },
+        refused: ({ code, reason }) => {
+          if (!unreported.has(code)) this.#refusals.add(from, reason, code)
+        },
+      },
+    })
+
+    if (agreed instanceof PeerError) greeting.refuse(agreed)
+    return (refusal) => greeting.refuse(refusal)
+  }
+
+  /**
+   * Dials an address once, and adds the link if the handshake succeeds. The attempt is given up as soon as the peer's
+   * hello shows that it already has a working link, or that another attempt to reach it is in progress.
+   */
+  async #connect(address: string, ip?: string): Promise<DialOutcome> {
+    const sinceMs = performance.now()
+    let reached: Hello | undefined
+    let isInProgress = false
+
+    const failure = await dial({
+      ...this.dependencies,
+      address,
+      ip,
+      tls: this.#tls,
+      signal: this.#abort.signal,
+      handshake: (protocol) => this.#createHandshake('dial', protocol),
+      met: (hello) => {
+        reached = hello
+        const old = this.#links.get(hello.id)
+        const hasWorkingLink = old !== undefined && !old.isQuiet && !old.isOutdated
+        const refusal = this.#reasonToRefuse(hello.id)
+        if (refusal) return refusal
+        if (hasWorkingLink || this.#inProgress.has(hello.id)) return alreadyLinked
+
+        isInProgress = true
+        this.#inProgress.add(hello.id)
+        // The old link to this peer was authenticated before a secret or CA was removed. Close it now, or the peer
+        // would keep it and refuse the new link. The interruption is short, because the new link needs only one more
+        // round trip.
+        if (old?.isOutdated) old.abort(closeCodes.doubled)
+        return undefined
+      },
+      greeted: (connection) => this.#dialled(connection, sinceMs),
+    })
+
+    if (isInProgress && reached) this.#inProgress.delete(reached.id)
+    return this.#outcome(address, reached, failure)
+  }
+
+  #createHandshake(role: Role, protocol: number): PeerHandshake {
+    const { self, cluster, secrets } = this.dependencies
+    const { id, name, address, observes = false } = self
+    const hello = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
+    return new PeerHandshake({ role, self: hello, secrets, protocol })
+  }
+
+  /**
+   * Returns a reason to refuse this peer before it has authenticated itself, or undefined if the handshake may
+   * continue.
+   */
+  #reasonToRefuse(peer: NodeId): PeerError | undefined {
+    const { self, options } = this.dependencies
+    if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
+    if (this.#blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
+    if (this.#links.size >= options.linksMax && !this.#links.has(peer))
+      return new PeerError(closeCodes.tryLater, 'too many links')
+    return undefined
+  }
+
+  /**
+   * Decides whether to accept an incoming link from a peer that may already have a link.
+   * - If the peer dialled the old link, the new link wins, because a peer dials again only if its link is dead.
+   * - If this node dialled the old link, both may have dialled simultaneously. The link dialled by the node with the
+   *   lower id wins.
+   * - Before the old link is kept, a ping checks that it still works.
+   */
+  #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
+    const old = this.#links.get(peer)
+    const newLinkWins = !old?.peer.dialled || old.isQuiet || peer < this.dependencies.self.id
+    if (newLinkWins) decide()
+    else old.probe((alive) => decide(alive ? alreadyLinked : undefined))
+  }
+
+  /**
+   * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other simultaneously,
+   * the link dialled by the node with the lower id is kept.
+   */
+  #dialled(connection: PeerConnection, sinceMs: number): void {
+    const { socket, peer } = connection
+    const old = this.#links.get(peer.id)
+    const oldLinkWins = old?.open && !old.isQuiet && peer.id < this.dependencies.self.id
+    if (oldLinkWins) socket.close(closeCodes.doubled)
+    else this.#addLink(connection, sinceMs)
+  }
+
+  /**
+   * Classifies a connection attempt for the dialer, and logs unusual failures. `reached` is the peer's hello, if it has
+   * sent one.
+   */
+  #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
+    if (reached?.id === this.dependencies.self.id) return { type: 'self' }
+    const isLinked = !failure || failure.code === closeCodes.doubled
+    if (reached && isLinked) return { type: 'found', peer: reached.id, own: reached.address === address }
+    if (failure?.code === 'ECONNREFUSED') return { type: 'nobody' }
+    // A stopping node ends its own attempts.
+    if (!failure || unreported.has(failure.code) || this.#abort.signal.aborted) return { type: 'failed' }
+
+    const reason = failure.reason ?? describeCloseCode(failure.code)
+    this.#refusals.add(address, reason, failure.code)
+    return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
+  }
+
+  /** Counts a sent frame of this size. A size of 0 means that nothing was sent. */
+  #count(bytes: number): void {
+    if (bytes > 0) this.counters.peer_frames_sent++
+    this.counters.peer_bytes_sent += bytes
+  }
+
+  #blockedMs(peer: NodeId): number {
+    return Math.max(0, (this.#blockedUntil.get(peer) ?? 0) - performance.now())
+  }
+
+  /**
+   * Creates a link from a connection that both nodes have authenticated and decided to keep. `sinceMs` is the time when
+   * the connection was opened.
+   */
+  #addLink(connection: PeerConnection, sinceMs: number): void {
+    if (this.#abort.signal.aborted) {
+      connection.socket.terminate()
+      return
+    }
+
+    // A connection that was opened before a secret or CA was removed may have been authenticated with it.
+    const { id, name, address, observes, dialled, protocol } = connection.peer
+    const isOutdated = sinceMs <= this.#trustRemovedMs
+    const endMs = isOutdated ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
+    if (endMs <= performance.now()) {
+      connection.socket.close(closeCodes.tryLater)
+      return
+    }
+
+    const old = this.#links.get(id)
+    const link = new Link(connection, this.dependencies.options, this.#events)
+    link.endMs = endMs
+    this.#open.add(link)
+    this.#checkTimer ??= setInterval(() => this.#checkLinks(), this.dependencies.options.silentMs / checksUntilSilent)
+    if (old) {
+      old.close(closeCodes.doubled, '')
+      this.#unlink(old, closeCodes.doubled)
+    }
+    this.#links.set(id, link)
+
+    const isAmongMembers = !observes && !this.dependencies.self.observes
+    if (isAmongMembers) this.dial(id, address)
+    this.#dialer.linked(id)
+    this.dependencies.report({ event: 'linked', detail: { peer: name, id, address, dialled, protocol } })
+    if (isAmongMembers || this.#isToFollow(link)) this.dependencies.step({ type: 'linked', peer: id })
+  }
+
+  /**
+   * True if this node is an observer and may copy messages from the peer of this link. It copies only from nodes that
+   * it reaches through `--observe`.
+   */
+  #isToFollow({ peer: { id, address, dialled } }: Link): boolean {
+    return this.dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
+  }
+
+  /** Removes a peer's current link, and tells the log and the core. */
+  #unlink(link: Link, code: number): void {
+    const { id, name } = link.peer
+    this.#links.delete(id)
+    this.dependencies.report({ event: 'unlinked', detail: { peer: name, id, code } })
+    this.dependencies.step({ type: 'unlinked', peer: id })
+  }
+
+  /**
+   * Handles a link whose socket has closed. If the peer has no other link, it is dialled again. The periodic check
+   * stops with the last link.
+   */
+  #closed(link: Link, code: number): void {
+    const { id } = link.peer
+    this.#open.delete(link)
+
+    if (this.#links.get(id) === link && code === closeCodes.badFrame)
+      this.#dialer.markIncompatible(id, 'it cannot read a frame of this node')
+    if (this.#links.get(id) === link) this.#unlink(link, code)
+    if (!this.#links.has(id)) this.#dialer.unlinked(id)
+
+    if (this.#open.size > 0) return
+    clearInterval(this.#checkTimer)
+    this.#checkTimer = undefined
+  }
+
+  #checkLinks(): void {
+    for (const link of this.#open) link.check()
+    this.#replaceLinks()
+  }
+
+  /**
+   * Closes the links whose deadline for authenticating again has passed. Dials a replacement for each link that is
+   * silent or must authenticate again.
+   */
+  #replaceLinks(): void {
+    const nowMs = performance.now()
+    for (const link of this.#open) if (link.endMs <= nowMs) link.abort(closeCodes.tryLater)
+    for (const [peer, link] of this.#links) {
+      if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
+    }
+  }
+}
+
+const entriesMax = 1024
+
+/**
+ * Logs refused connections, but each combination of address and reason only once per interval, so that unauthenticated
+ * clients cannot flood the log.
+ */
+export class RefusalLog {
+  readonly #reported = new Map<string, number>()
+  /** The total number of refused peer connections, including those that were not logged. */
+  count = 0
+
+  constructor(
+    readonly everyMs: number,
+    readonly report: (report: Report) => void,
+  ) {}
+
+  /** Counts a refusal, and logs it unless the same address and reason were logged within `everyMs`. */
+  add(address: string, reason: string, code: number | string): void {
+    this.count++
+    const now = performance.now()
+    const key = `${address} ${reason}`
+    const last = this.#reported.get(key)
+    if (last !== undefined && now - last < this.everyMs) return
+    // Clear the map when it is full, to bound its memory. Some refusals are then logged more than once per interval.
+    if (this.#reported.size >= entriesMax) this.#reported.clear()
+    this.#reported.set(key, now)
+    // Silence is no warning, because each rollout in Kubernetes leaves addresses behind at which nothing responds.
+    const event = isAnswer(code) ? 'peer_rejected' : 'peer_unreachable'
+    this.report({ event, detail: { address, reason, code } })
+  }
+}
+
+/**
+ * Lists the credentials by which this node authenticates peers: its secrets, and the certificates of `--peer-ca`. If a
+ * reload removes an item from this list, connected peers must authenticate again. Having no secret, which admits
+ * everyone, counts as an item too, so adding the first secret has the same effect.
+ */
+const listTrusted = (secrets: readonly Uint8Array[], tls: Tls | undefined): readonly string[] => [
+  ...(secrets.length === 0 ? ['everyone'] : secrets.map((secret) => Buffer.from(secret).toString('hex'))),
+  ...(tls?.peerCa?.match(/-----BEGIN .*?-----END /gs) ?? []),
+]

@@ -1,0 +1,213 @@
+// Reads and checks the files that hold secrets: cluster secrets, API keys, token keys, revocations, certificates,
+// webhook secrets and the NATS login. A node calls it at start-up and on each reload.
+import type { X509Certificate } from 'node:crypto'
+import { createSecureContext } from 'node:tls'
+import { NodeError } from '../../shared/errors.js'
+import { readApiKey } from '../auth/api-keys.js'
+import { fileKeys, RemoteKeys, secretKeys } from '../auth/keys.js'
+import { readRevokedTokens } from '../auth/revoked-tokens.js'
+import type { KeySource, Secrets } from '../auth/secrets.js'
+import type { NatsLogin } from '../cluster/backend.js'
+import { messageOf } from '../runtime/error-message.js'
+import { readText } from '../runtime/text-file.js'
+import { certificateEnds, certificatesIn, formatDay, privateKeyIn, type Tls } from '../runtime/tls.js'
+import type { Options } from './options.js'
+import { brokenRule, refuse } from './validate.js'
+
+/** Returns the text of a file. */
+type ReadFile = (file: string) => Promise<string>
+
+/**
+ * True if the certificate belongs to a certificate authority. Self-signed certificates count, too, because old root
+ * certificates lack the CA flag.
+ */
+const isAuthority = (certificate: X509Certificate): boolean => certificate.ca || certificate.checkIssued(certificate)
+
+/**
+ * Reads the files of `--tls-cert`, `--tls-key` and `--peer-ca`. Throws NodeError `bad_option` if a file is empty or has
+ * the wrong content. This check is needed because Node.js accepts such files: given an empty CA file, it trusts all of
+ * the system's CAs.
+ */
+const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
+  if (tlsCert === '') return undefined
+  const cert = await read(tlsCert)
+  const key = await read(tlsKey)
+  const [certificate] = certificatesIn(cert)
+  if (!certificate) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
+
+  const privateKey = privateKeyIn(key)
+  if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
+  if (!certificate.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
+
+  const ca = peerCa === '' ? undefined : await read(peerCa)
+  if (ca !== undefined && !certificatesIn(ca).some(isAuthority)) refuse(peerCa, 'holds no CA certificate (--peer-ca)')
+  try {
+    createSecureContext({ cert, key, ca })
+  } catch (error) {
+    refuse(tlsCert, `can't be used: ${messageOf(error)}`)
+  }
+  return { cert, key, peerCa: ca }
+}
+
+type Secret = 'secret' | 'apiKey' | 'jwtSecret'
+
+const refuseSecret = (name: Secret, file: string, rule: string): never =>
+  refuse(`the ${name} in ${file}`, `${rule}: make one with "openssl rand -base64 32 > ${file}"`)
+
+const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
+
+/** Throws if a line with an API key is invalid. `location` names the line in the error message. */
+const checkApiKey = (line: string, location: string): void => {
+  const rule = brokenRule('apiKey', keyOf(line))
+  if (rule) refuse(`${location}: the key`, rule)
+  try {
+    readApiKey(line)
+  } catch (error) {
+    throw error instanceof NodeError ? new NodeError(error.code, `${location} ${error.message}`) : error
+  }
+}
+
+/**
+ * Refuses a key file that lists an API key twice. Only the first line would apply, so limits on the later line would be
+ * ignored.
+ */
+const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
+  const lineNumberByKey = new Map<string, number>()
+  for (const [i, key] of lines.map(keyOf).entries()) {
+    const first = lineNumberByKey.get(key)
+    if (first !== undefined) refuse(`line ${i + 1} of ${file}`, `repeats the key of line ${first}: keep one of them`)
+    if (key !== '') lineNumberByKey.set(key, i + 1)
+  }
+}
+
+/**
+ * True if the text is a certificate or key in PEM format. Such a file must not be used as a secrets file, where each
+ * line is a secret: the `-----BEGIN` line would be a secret that everyone knows.
+ */
+const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN ')
+
+/**
+ * Reads secrets from a file, one per line, and checks each. If no file is given, returns the secret given directly in
+ * `text`.
+ */
+const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
+  if (isPem(text)) refuse(name, 'must not be a certificate or a key')
+  if (name === 'apiKey' && text !== '') checkApiKey(text, name)
+  if (file === '') return text === '' ? [] : [text]
+
+  const lines = (await read(file)).split('\n').map((line) => line.trim())
+  const found = lines.filter((line) => line !== '')
+  if (found.length === 0) refuseSecret(name, file, 'is missing')
+  // Refuse a file with `#` comments. A comment line would be accepted as a guessable secret, and a trailing comment
+  // would become part of the secret.
+  if (found.some((line) => /(?:^|\s)#/.test(line)))
+    refuse(file, 'has a comment, but each line counts as a secret: no line may begin with #, or have # after a space')
+  if (found.some(isPem)) refuseSecret(name, file, 'must not be a certificate or a key')
+
+  for (const each of found) {
+    const rule = brokenRule(name, each)
+    if (rule) refuseSecret(name, file, rule)
+    if (name === 'apiKey') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
+  }
+  if (name === 'apiKey') refuseRepeatedKeys(lines, file)
+  return found
+}
+
+/** The timeout of a request for the token issuer's JSON Web Key Set, and the minimum time between two such requests. */
+const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
+
+/**
+ * Returns the source of the keys that verify tokens: a key file, a JWKS URL, or shared secrets. Returns undefined
+ * without `--auth jwt`.
+ */
+const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
+  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
+  if (auth !== 'jwt') return undefined
+  if (jwtKeyFile !== '') return fileKeys(await read(jwtKeyFile), jwtKeyFile)
+  if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
+  return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
+}
+
+/**
+ * Reads the token, credentials and CA files for connecting to NATS, and throws if a file has the wrong content. A value
+ * is '' if its file is not configured, or if the node does not use JetStream.
+ */
+const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogin> => {
+  const readChecked = async (file: string, content: string, isValid: (text: string) => boolean): Promise<string> => {
+    if (file === '' || options.jetstream === '') return ''
+    const text = await read(file)
+    return isValid(text) ? text : refuse(file, `holds no ${content}`)
+  }
+  const isCredentials = (text: string): boolean => /^-{3,}.*\n.+\n\s*-{3,}[\s\S]*\nSU\w{56}\n\s*-{3,}.*\n/m.test(text)
+  const { jetstream: servers, jetstreamTokenFile, jetstreamCredentials, jetstreamTlsCa } = options
+  return {
+    servers,
+    token: (await readChecked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
+    credentials: await readChecked(jetstreamCredentials, 'NATS credentials', isCredentials),
+    ca: await readChecked(jetstreamTlsCa, 'certificate', (text) => certificatesIn(text).length > 0),
+  }
+}
+
+/** A secret of the Standard Webhooks specification: 24 to 64 bytes in base64. The prefix `whsec_` is optional. */
+const webhookSecret = /^(?:whsec_)?((?:[A-Za-z0-9+/]{4}){8,21}(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?)$/
+
+/** Reads the keys that sign webhooks, one per line of the file. Throws if a line is not a valid webhook secret. */
+const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly Uint8Array[]> => {
+  if (file === '') return []
+  const rule = `must be 24 to 64 bytes in base64: make one with "echo whsec_$(openssl rand -base64 32) > ${file}"`
+  const lines = (await read(file)).trim().split(/\s*\n\s*/)
+  return lines.map((line) => {
+    const base64 = webhookSecret.exec(line)?.[1] ?? refuse(`each line of ${file}`, rule)
+    return Buffer.from(base64, 'base64')
+  })
+}
+
+/**
+ * Reads and checks all secret files, each once. A worker passes a `readFile` that returns the contents that its main
+ * process has read.
+ */
+export const readSecrets = async (options: Options, readFile: ReadFile = readText): Promise<Secrets> => {
+  const { secret, secretFile, apiKey, apiKeyFile, revokedTokens } = options
+  const files = new Map<string, string>()
+  const read = async (file: string): Promise<string> => {
+    const text = files.get(file) ?? (await readFile(file))
+    files.set(file, text)
+    return text
+  }
+  const secrets = await readLines('secret', secret, secretFile, read)
+  return {
+    secrets: secrets.map((each) => Buffer.from(each)),
+    apiKeys: await readLines('apiKey', apiKey, apiKeyFile, read),
+    jwt: await readJwt(options, read),
+    revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
+    tls: await readTls(options, read),
+    natsLogin: await readNatsLogin(options, read),
+    webhookKeys: await readWebhookKeys(options.webhookSecretFile, read),
+    files,
+  }
+}
+
+/**
+ * Reads the secret files again for a reload. Rejects if a valid certificate would be replaced by an expired one, or if
+ * the keys that verify tokens cannot be fetched from a new `--jwks-url`.
+ */
+export const rereadSecrets = async (options: Options, before: Secrets): Promise<Secrets> => {
+  const secrets = await readSecrets(options)
+  const { tls, jwt } = secrets
+  const oldEnds = before.tls ? certificateEnds(before.tls) : []
+  const newEnds = tls ? certificateEnds(tls) : []
+  for (const [i, { option, endMs }] of newEnds.entries()) {
+    const isExpired = endMs < Date.now()
+    const endsSooner = endMs < (oldEnds[i]?.endMs ?? 0)
+    if (isExpired && endsSooner) refuse(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
+  }
+
+  if (!(jwt instanceof RemoteKeys)) return secrets
+  const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
+  jwt.adopt(old?.known)
+  // If the JWKS URL is new, fetch its keys now. A failure then aborts the reload, instead of replacing working keys
+  // with none. `known` holds the keys that were fetched so far, if any.
+  const hadWorkingKeys = !old || old.known
+  if (!jwt.known && hadWorkingKeys) await jwt.fetch()
+  return secrets
+}

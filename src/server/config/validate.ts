@@ -1,0 +1,374 @@
+// Parses and checks the values of options, alone and in combination. `createNode` and the commands call
+// `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
+// option and the rule. Combinations that would open a node to everyone by accident are refused.
+
+import { parseRetentionRule } from '../../core/channels/retention.js'
+import { refuseOption } from '../../shared/errors.js'
+import { missing } from '../../shared/missing.js'
+import { isOrigin } from '../http/access/cors.js'
+import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
+import {
+  defaults,
+  type OptionKind,
+  type OptionName,
+  type Options,
+  optionNames,
+  parseTrytondUrl,
+  type Spec,
+  specOf,
+} from './options.js'
+
+type Range = Pick<Spec, 'min' | 'max'>
+
+const isText = (value: unknown): value is string => typeof value === 'string'
+
+const isAddress = (value: unknown): boolean => isText(value) && parseAddress(value) !== undefined
+
+/** True if the URL contains a user name or password. */
+const hasCredentials = (value: unknown): boolean => isText(value) && /^[^/?#]*\/\/[^/?#]*@/.test(value)
+
+/** True for an HTTP or HTTPS URL. A URL with a password is refused here, because `fetch` would refuse it later. */
+const isUrl = (value: unknown, range: Range): boolean =>
+  isText(value) &&
+  inRange(value.length, range) &&
+  URL.canParse(value) &&
+  /^https?:$/.test(new URL(value).protocol) &&
+  !hasCredentials(value)
+
+/** True for a PostgreSQL URL that includes a database name. Clients use that name in the path of their requests. */
+const isDatabase = (value: string): boolean => {
+  if (!URL.canParse(value)) return false
+  const { protocol, pathname } = new URL(value)
+  return /^postgres(?:ql)?:$/.test(protocol) && /^\/[^/]+$/.test(pathname)
+}
+
+/** True for a list of NATS servers in the form that NATS clients accept. */
+const isServers = (value: unknown, range: Range): boolean =>
+  isText(value) && inRange(value.length, range) && /^(?:nats|tls):\/\//.test(value) && value.split(',').every(isServer)
+
+/** True for one NATS server. Its scheme may be left out. */
+const isServer = (server: string): boolean => {
+  const url = server.includes('://') ? server : `nats://${server}`
+  if (!URL.canParse(url)) return false
+  const { protocol, hostname } = new URL(url)
+  return /^(?:nats|tls):$/.test(protocol) && hostname !== ''
+}
+
+const isWord = (value: unknown, range: Range): boolean =>
+  isText(value) && inRange(value.length, range) && /^[\w-]+$/.test(value)
+
+const isAuth = (value: unknown): boolean =>
+  isText(value) && (value === 'none' || value === 'jwt' || isUrl(parseTrytondUrl(value), { max: 2048 }))
+
+const inRange = (value: unknown, { min = 0, max = Number.MAX_SAFE_INTEGER }: Range): boolean =>
+  typeof value === 'number' && value >= min && value <= max
+
+const isInteger = (value: unknown, range: Range): boolean => Number.isSafeInteger(value) && inRange(value, range)
+
+const isHost = (text: string): boolean => text === '*' || /^[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/.test(text)
+
+export const splitList = (text: string): readonly string[] =>
+  text
+    .split(',')
+    .map((item) => item.trim())
+    .filter((item) => item !== '')
+
+export const parseNumber = (text: string): number => (text.trim() === '' ? Number.NaN : Number(text))
+
+const timeUnits = new Map(Object.entries({ ms: 0.001, '': 1, s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
+const byteUnits = new Map(Object.entries({ '': 1, k: 1024, m: 2 ** 20, g: 2 ** 30 }))
+
+/** Parses a number followed by one of these units, and returns it in the base unit. Returns NaN for any other text. */
+const parseAmount = (text: string, units: ReadonlyMap<string, number>): number => {
+  const [, number, unit = ''] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? []
+  return Number(number) * (units.get(unit.toLowerCase()) ?? Number.NaN)
+}
+
+/** Parses a duration such as 90, 1.5s, 500ms, 5m, 2h or 1d, and returns it in seconds. */
+export const parseSeconds = (text: string): number => parseAmount(text, timeUnits)
+
+/** Parses a size such as 65536, 64k or 64KiB, and returns it in bytes. */
+export const parseBytes = (text: string): number => parseAmount(text.trim().replace(/i?b$/i, ''), byteUnits)
+
+const truths = new Map(Object.entries({ true: true, 1: true, yes: true, false: false, 0: false, no: false }))
+
+const range = ({ min = 0, max }: Range): string => `from ${min} to ${max}`
+
+const addressForm = 'host:port or [IPv6]:port'
+
+interface KindRules {
+  /** The placeholder for the option's value in `--help`, such as `seconds`. */
+  readonly placeholder: string
+  /**
+   * Converts the text of a flag or environment variable to an option value. This function must not throw: for invalid
+   * text, it returns a value that the later validation (`holds`) rejects.
+   */
+  parse?(text: string): unknown
+  holds(value: unknown, spec: Spec): boolean
+  /** Describes the valid values, to complete the error message "… must be …". */
+  rule(spec: Spec): string
+}
+
+/** Returns the rules for an option that is a list of strings. In a flag or variable, commas separate the items. */
+const createListRules = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
+  placeholder: `${item},…`,
+  parse: splitList,
+  holds: (value) => Array.isArray(value) && value.every((each) => isText(each) && holds(each)),
+  rule: () => `a list of ${rule}`,
+})
+
+/** Returns the rules for an option that is a number within a range. */
+const createNumberRules = (
+  placeholder: string,
+  parse: (text: string) => number,
+  holds: KindRules['holds'],
+  noun: string,
+): KindRules => ({ placeholder, parse, holds, rule: (spec) => `${noun} ${range(spec)}` })
+
+export const kinds: { readonly [Name in OptionKind]: KindRules } = {
+  text: {
+    placeholder: 'text',
+    holds: (value, spec) => isText(value) && inRange(value.length, spec),
+    rule: (spec) => (spec.max === undefined ? 'text' : `text, ${range(spec)} characters long`),
+  },
+  word: { placeholder: 'word', holds: isWord, rule: (spec) => `${range(spec)} letters, digits, - or _` },
+  choice: {
+    placeholder: 'word',
+    holds: (value, { choices = [] }) => isText(value) && choices.includes(value),
+    rule: ({ choices = [] }) => `one of ${choices.join(', ')}`,
+  },
+  flag: {
+    placeholder: '',
+    parse: (text) => truths.get(text.toLowerCase()),
+    holds: (value) => typeof value === 'boolean',
+    rule: () => 'true or false',
+  },
+  count: createNumberRules('number', parseNumber, isInteger, 'a whole number'),
+  bytes: createNumberRules('bytes', parseBytes, isInteger, 'a whole number of bytes'),
+  seconds: createNumberRules('seconds', parseSeconds, inRange, 'a number of seconds'),
+  processes: {
+    placeholder: 'number|auto',
+    parse: (text) => (text === 'auto' ? text : parseNumber(text)),
+    holds: (value, spec) => value === 'auto' || isInteger(value, spec),
+    rule: (spec) => `auto or a whole number ${range(spec)}`,
+  },
+  address: { placeholder: 'host:port', holds: isAddress, rule: () => addressForm },
+  url: {
+    placeholder: 'url',
+    holds: isUrl,
+    rule: ({ max }) => `an http:// or https:// URL of at most ${max} characters, without a password`,
+  },
+  servers: {
+    placeholder: 'nats://host:port,…',
+    holds: isServers,
+    rule: () => 'nats://host:port,… or tls://host:port,…',
+  },
+  auth: { placeholder: 'none|jwt|trytond=url', holds: isAuth, rule: () => 'none, jwt, or trytond=URL' },
+  addresses: createListRules('host:port', isAddress, addressForm),
+  origins: createListRules('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
+  hosts: createListRules('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
+  networks: createListRules('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
+  retentions: createListRules(
+    'rule',
+    (text) => parseRetentionRule(text) !== undefined,
+    'rules such as answer:*=100000, user:*=100:24h, state:*=newest or sensor:*=newest:30d',
+  ),
+  patterns: createListRules('pattern', (text) => text !== '', 'channel patterns such as feed:*'),
+  databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
+}
+
+export const parseOption = (name: OptionName, text: string): unknown => {
+  const { parse } = kinds[specOf(name).kind]
+  return parse ? parse(text) : text
+}
+
+/** Returns the edit distance: how many letters must be inserted, removed or replaced to turn `a` into `b`. */
+const distance = (a: string, b: string): number => {
+  let row = Array.from({ length: b.length + 1 }, (_, i) => i)
+  for (let i = 1; i <= a.length; i++) {
+    const next = [i]
+    for (let j = 1; j <= b.length; j++) {
+      const replacement = (row[j - 1] ?? missing()) + (a[i - 1] === b[j - 1] ? 0 : 1)
+      const removal = (row[j] ?? missing()) + 1
+      const insertion = (next[j - 1] ?? missing()) + 1
+      next.push(Math.min(replacement, removal, insertion))
+    }
+    row = next
+  }
+  return row[b.length] ?? missing()
+}
+
+/** Longer input gets no "did you mean" suggestion, because the edit distance takes quadratic time. */
+const comparedMax = 64
+
+/** Returns `; did you mean …?` with the closest name, or an empty string if none is similar. */
+export const didYouMean = (written: string, names: readonly string[]): string => {
+  if (written.length > comparedMax) return ''
+  const distances = names.map((name) => distance(written.toLowerCase(), name.toLowerCase()))
+  const least = Math.min(...distances)
+  const isSimilar = least <= Math.max(1, written.length / 3)
+  return isSimilar ? `; did you mean ${names[distances.indexOf(least)]}?` : ''
+}
+
+export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
+
+/** Returns the rule that the value breaks (`must be …`), or undefined if the value is valid. */
+export const brokenRule = (name: OptionName, value: unknown): string | undefined => {
+  const spec = specOf(name)
+  if (spec.blank && value === '') return undefined
+  const kind = kinds[spec.kind]
+  return kind.holds(value, spec) ? undefined : `must be ${kind.rule(spec)}`
+}
+
+/** Throws NodeError `bad_option`. `subject` names what breaks the rule: an option, a variable or a file. */
+export const refuse = (subject: string, rule: string): never => refuseOption(`${subject} ${rule}`)
+
+/** True if the value is secret. Error messages must then not repeat it, because they are logged. */
+export const isSensitive = (name: OptionName, value: unknown): boolean =>
+  specOf(name).secret === true || specOf(name).masked === true || hasCredentials(value)
+
+const displayed = (name: OptionName, value: unknown): string =>
+  isSensitive(name, value) ? 'what was given' : (JSON.stringify(value) ?? String(value))
+
+/** Parses an address that has already been checked. */
+export const checkAddress = (text: string): Address =>
+  parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
+
+/** Returns the address on which the node listens for peers, or undefined on JetStream, where nodes have no peers. */
+const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
+  jetstream === '' ? parseAddress(peerListen) : undefined
+
+/**
+ * Refuses options that would give everyone access by accident, such as a public port without authentication. Also
+ * refuses conflicting access options, and a wildcard peer address without `--advertise`.
+ */
+const refuseOpenAccess = (options: Options): void => {
+  const client = parseAddress(options.listen)
+  const peer = peerOf(options)
+  const isClientPortPublic = client !== undefined && !isLoopback(client.host)
+  const isPeerPortPublic = peer !== undefined && !isLoopback(peer.host)
+  const hasApiKeys = options.apiKey !== '' || options.apiKeyFile !== ''
+  const authenticatesPeers = options.secret !== '' || options.secretFile !== '' || options.peerCa !== ''
+
+  if (isClientPortPublic && !options.insecure && options.auth === 'none') {
+    const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
+    refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
+  }
+  if (options.auth === 'none' && hasApiKeys) {
+    refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
+  }
+
+  if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey are mutually exclusive')
+  if (options.proxyHops > 0 && options.trustProxy.length > 0)
+    refuse('proxyHops', 'and trustProxy are mutually exclusive')
+  if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret are mutually exclusive')
+
+  if (isPeerPortPublic && !authenticatesPeers) {
+    const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
+    refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
+  }
+  if (peer && isWildcard(peer.host) && options.advertise === '') {
+    refuse(
+      'advertise',
+      `must be the address at which other nodes reach this node, since peerListen is ${options.peerListen}`,
+    )
+  }
+}
+
+/** Throws unless the TLS certificate and key are given together. `--peer-ca` requires both. */
+const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
+  const hasCertificate = tlsCert !== ''
+  const hasKey = tlsKey !== ''
+  if (hasCertificate !== hasKey)
+    refuse('tlsCert', 'and tlsKey must be set together: give both --tls-cert and --tls-key')
+  if (peerCa !== '' && !hasCertificate)
+    refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
+}
+
+/** Throws unless the webhook URL and secret are given together, and users or channels are tracked for the webhooks. */
+const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, trackChannels }: Options): void => {
+  const hasUrl = webhookUrl !== ''
+  const hasSecret = webhookSecretFile !== ''
+  if (hasUrl !== hasSecret)
+    refuse(
+      'webhookUrl',
+      'and webhookSecretFile must be set together: give both --webhook-url and --webhook-secret-file',
+    )
+  const tracksOccupancy = trackUsers || trackChannels.length > 0
+  if (hasUrl && !tracksOccupancy) refuse('webhookUrl', 'has no effect without --track-users or --track-channels')
+}
+
+const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
+
+/**
+ * With `--auth jwt`, requires exactly one source of the keys that verify tokens. With several sources, a forged token
+ * could select the key that is used to verify it.
+ */
+const refuseMissingKeys = (options: Options): void => {
+  const given = jwtKeys.filter((name) => options[name] !== '')
+  const [first, second] = given
+  if (options.auth !== 'jwt') {
+    if (first) refuse(first, 'has no effect without --auth jwt')
+    if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
+  } else if (second) refuse(second, `and ${first} are mutually exclusive`)
+  else if (!first) {
+    const ways = '--jwt-secret-file, --jwt-key-file or --jwks-url'
+    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for testing`)
+  }
+}
+
+/**
+ * Throws if options contradict each other, such as `--join` with `--jetstream`, or a batch limit below the message
+ * limit.
+ */
+const refuseContradictions = (options: Options): void => {
+  const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
+  if (jetstream !== '' && join.length > 0)
+    refuse('join', 'has no effect with jetstream (--jetstream): nodes on JetStream have no peers')
+  if (observe.length > 0 && join.length > 0)
+    refuse('observe', 'and join are mutually exclusive: a node follows a cluster or is a member of it')
+  if (observe.length > 0 && jetstream !== '')
+    refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
+  if (options.quorum > 1 && jetstream !== '')
+    refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
+  if (workers !== 0 && jetstream !== '')
+    refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
+  const isMeshMember = jetstream === '' && observe.length === 0
+  if (options.stateFile !== '' && !isMeshMember)
+    refuse(
+      'stateFile',
+      '(--state-file) must be removed with --jetstream or --observe: NATS or the members save the state',
+    )
+
+  if (keptSeconds > 0 && keptSeconds < retentionSeconds)
+    refuse(
+      'jetstreamRetentionSeconds',
+      `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
+    )
+  // `maxBatchBytes` and `retentionBytes` must each be at least `maxMessageBytes`, so that the largest allowed message
+  // can be published and retained. A `retentionBytes` of 0 is chosen by the node.
+  for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
+    if (options[name] > 0 && options[name] < options.maxMessageBytes)
+      refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)
+}
+
+/** Fills in the defaults and checks all options. Throws NodeError `bad_option` with option, rule and value. */
+export const resolveOptions = (given: Partial<Options>): Options => {
+  const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
+  for (const [name, value] of entries) {
+    if (!optionNames.includes(name)) {
+      const hint = didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`
+      refuse(name, `is not an option${hint}`)
+    }
+    const rule = brokenRule(name, value)
+    if (rule) refuse(name, `${rule}, not ${displayed(name, value)}`)
+  }
+
+  const options = { ...defaults, ...Object.fromEntries(entries) }
+  refuseOpenAccess(options)
+  refuseIncompleteTls(options)
+  refuseIncompleteWebhooks(options)
+  refuseMissingKeys(options)
+  refuseContradictions(options)
+  return options
+}

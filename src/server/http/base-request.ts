@@ -1,0 +1,407 @@
+// The base class of every request to a node, over HTTP or on a WebSocket. It authenticates the client, checks its
+// permissions, charges its quota and hands publishes to the engine. All protocols go through it, so no transport can
+// bypass an access check.
+
+import type { IncomingHttpHeaders } from 'node:http'
+import { isPatternName, kindOf, namesIn, plainName, splitPresenceName } from '../../core/channels/names.js'
+import { sizeOfAll } from '../../core/log/block.js'
+import type { TrackedName } from '../../core/occupancy/tracker.js'
+import type { Delivery, Effect, Membership, Outcome, Publish, Subscribe } from '../../core/step.js'
+import { NodeError } from '../../shared/errors.js'
+import { refuse } from '../json/fields.js'
+import type { WorkQueue } from '../runtime/work-queue.js'
+import type { WriteBatch } from '../runtime/write-batch.js'
+import type { AllowedHosts } from './access/allowed-hosts.js'
+import {
+  type Authenticator,
+  type AuthRequest,
+  anonymous,
+  type Identity,
+  type Permission,
+} from './access/authenticator.js'
+import { addressKey, type TrustedProxies } from './access/client-address.js'
+import type { Cors } from './access/cors.js'
+import type { PublishRate } from './access/publish-rate.js'
+import type { Concerned } from './client-events.js'
+import type { Inbound } from './connections/body.js'
+import type { Connection, Connections } from './connections/connection.js'
+import type { Counters } from './counters.js'
+import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, hasExpired, toErrorResponse } from './errors.js'
+import type { HttpOptions } from './limits.js'
+import type { NodeHandle, ResultHandler } from './node-handle.js'
+import type { Responses } from './response.js'
+
+/**
+ * The services that all requests on one port share. Keep them plain fields: with even one getter on this object, V8
+ * would slow down access to all of its fields.
+ */
+export interface PortContext {
+  readonly node: NodeHandle
+  readonly options: HttpOptions
+  /** The port's access control, or undefined if everyone may publish and subscribe. */
+  readonly authenticator: Authenticator | undefined
+  readonly allowedHosts: AllowedHosts
+  readonly cors: Cors
+  readonly trustedProxies: TrustedProxies
+  readonly publishRate: PublishRate
+  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent' | 'unsentCopyBytes'>
+  readonly inbound: Inbound
+  readonly responses: Responses
+  readonly writeBatch: WriteBatch
+  readonly workQueue: WorkQueue
+  readonly counters: Counters
+}
+
+/** Formats the body of the response to a successful publish, as latin1 text with one character for each byte. */
+export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
+
+/** A publish request in the form that the core expects, plus the function that formats its response. */
+export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
+  readonly format: PublishFormat
+}
+
+/**
+ * True for a 401 error about credentials that a node with different keys might accept. False for an expired or revoked
+ * token, which every node would refuse.
+ */
+const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
+  error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
+
+/** The number of channels that the log of per-user events names for one gap. */
+const reportedChannelsMax = 3
+
+/** The channels and room memberships that a subscriber has been granted. */
+export type Authorized = Pick<Subscribe, 'channels' | 'memberships'>
+
+/**
+ * A request over HTTP or on a WebSocket, with its client's identity and permissions. With access control, each decision
+ * is logged as the event `access`.
+ */
+export abstract class BaseRequest implements ResultHandler {
+  identity: Identity = anonymous
+  #format: PublishFormat | undefined
+
+  constructor(
+    readonly context: PortContext,
+    readonly connection: Connection,
+    public headers: IncomingHttpHeaders,
+    public tenant = '',
+  ) {}
+
+  /** Sends the body of a successful response. */
+  protected abstract succeed(body: string): void
+  abstract refuse(response: ErrorResponse): void
+
+  get clientAddress(): string {
+    return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
+  }
+
+  /** The user, IP address and tenant under which this client's errors and gaps are logged. */
+  get concerned(): Concerned {
+    return { user: this.identity.publisher, address: this.clientAddress, tenant: this.tenant }
+  }
+
+  /** Records in the log of per-user events that this client was sent a gap for these channels. */
+  reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
+    const names = channels.slice(0, reportedChannelsMax).map(plainName).join(', ')
+    const others = channels.length > reportedChannelsMax ? ' or others' : ''
+    this.context.counters.events.add('gap', `${reason}: ${names}${others}`, this.concerned)
+  }
+
+  /** Who is charged for this request's CPU time: the user that its token names, or else the client's address. */
+  get principal(): string {
+    return this.identity.principal ?? addressKey(this.clientAddress)
+  }
+
+  /**
+   * The user or IP address whose memory quota this request counts against. Undefined, which means no quota, for API
+   * keys, because they are trusted. Also undefined without access control, because many users may then share one
+   * address.
+   */
+  get memoryPrincipal(): string | undefined {
+    return isUnnamed(this.identity) ? undefined : this.principal
+  }
+
+  /** Charges the connection's further input to this client. */
+  assignConnection(): void {
+    const isAuthenticated = this.identity !== anonymous
+    this.connection.charges.assign(this.principal, isAuthenticated)
+    if (!this.connection.charges.isAnonymous) this.connection.assignMemory(this.memoryPrincipal)
+  }
+
+  /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */
+  tryNow(work: () => void): boolean {
+    this.assignConnection()
+    return this.connection.charges.tryNow(work)
+  }
+
+  /**
+   * Authenticates the client and sets `identity`. Throws or rejects with a NodeError if the client lacks this
+   * permission.
+   */
+  authenticate(
+    permission: Permission,
+    more?: Pick<AuthRequest, 'path' | 'query' | 'known'>,
+  ): Promise<void> | undefined {
+    const { authenticator } = this.context
+    if (!authenticator) return undefined
+    const { tenant, headers, clientAddress } = this
+    const { address } = this.connection
+    const { path, query, known } = more ?? {}
+    try {
+      const identity = authenticator.admit({ permission, tenant, headers, address, clientAddress, path, query, known })
+      if (identity instanceof Promise)
+        return identity.then(
+          (admitted) => {
+            this.identity = admitted
+          },
+          (error) => this.deny(permission, error),
+        )
+      this.identity = identity
+      return undefined
+    } catch (error) {
+      return this.deny(permission, error)
+    }
+  }
+
+  /**
+   * Authenticates an open connection again, with a new token or else with its original credentials. Rejects with a
+   * NodeError and changes nothing if the user has changed, if a room member's `info` has changed, or if the client may
+   * no longer read the channels of its primary subscription.
+   */
+  async readmit(
+    permission: Permission,
+    token: string | undefined,
+    pushConnection: { readonly primary: Authorized | undefined; readonly hasMember: boolean },
+  ): Promise<void> {
+    const { authenticator } = this.context
+    if (!authenticator) return
+    const { tenant, clientAddress } = this
+    const { address } = this.connection
+    const headers = token === undefined ? this.headers : { ...this.headers, authorization: `Bearer ${token}` }
+    try {
+      const identity = await authenticator.admit({ permission, tenant, headers, address, clientAddress })
+      if (identity.user !== this.identity.user)
+        throw new NodeError('forbidden', 'this token is for another user: open a new connection with it')
+      // Refuse a renewed token that changes the client's `info`, the profile that other members of a presence room see.
+      // Member lists keep the `info` from the time of subscribing, so the client must reconnect to change it.
+      if (pushConnection.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
+        throw new NodeError('forbidden', 'this token has a different info claim: open a new connection with it')
+      checkAccess(identity, pushConnection.primary ?? { channels: [] })
+
+      this.identity = identity
+      if (!identity.isSelfContained) this.headers = headers
+      this.reportAccess(permission)
+    } catch (error) {
+      this.deny(permission, error)
+    }
+  }
+
+  /**
+   * Returns the permissions of a token for one subscription, or undefined without access control. Rejects with a
+   * NodeError unless the token is valid for the client's user and tenant.
+   */
+  async admitSubscription(token: string): Promise<Identity | undefined> {
+    const { tenant, clientAddress } = this
+    const { address } = this.connection
+    const headers = { authorization: `Bearer ${token}` }
+    const caller = { permission: 'subscribe', tenant, headers, address, clientAddress } as const
+    try {
+      const grant = await this.context.authenticator?.admit(caller)
+      if (!grant) return undefined
+      // Refuse a login session, which is not self-contained. Its permissions can change at any time, but the node
+      // checks only the session of a whole connection again, and not that of a single subscription.
+      if (grant.user !== this.identity.user || !grant.isSelfContained)
+        throw new NodeError('forbidden', "a subscription token must be a token with the sub of the connection's user")
+      return grant
+    } catch (error) {
+      return this.deny('subscribe', error)
+    }
+  }
+
+  /**
+   * Checks that the client may subscribe to the `wanted` channels, and returns the channels to subscribe it to. Throws
+   * NodeError if it may not.
+   */
+  authorizeChannels(
+    wanted: readonly string[],
+    memberships?: readonly Membership[],
+    identity = this.identity,
+  ): readonly string[] {
+    let channels = wanted
+    try {
+      channels = checkAccess(identity, { channels, memberships })
+    } catch (error) {
+      this.deny('subscribe', error, wanted)
+    }
+    if (channels.length === 0) refuse('channels must name at least one channel')
+
+    // Joining a presence room causes a publish, so each join counts towards the publish rate limit.
+    const { options, node, publishRate } = this.context
+    const joins = memberships && options.publishRate > 0 ? node.countJoins(this.tenant, memberships) : 0
+    if (joins > 0) publishRate.charge(joins, this)
+    if (this.context.authenticator) this.reportAccess('subscribe', channels)
+    return channels
+  }
+
+  /**
+   * Counts this client as a subscriber of these channels. If `isConnection` is true, its user also counts as online.
+   * Returns the counted names, which the caller must later pass to `OccupancyTracker.leave`. Throws NodeError if a
+   * limit is reached.
+   */
+  occupy(channels: readonly string[], isConnection: boolean): readonly TrackedName[] | undefined {
+    const { identity, context } = this
+    const isUser = isConnection && identity.principal !== undefined && !identity.isServer
+    return context.node.occupancy?.enter(
+      this.tenant,
+      channels,
+      isUser ? identity.publisher : undefined,
+      this.memoryPrincipal,
+    )
+  }
+
+  /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
+  publish({ messages, ack, minReplicas, format }: PublishCommand): void {
+    const { authenticator, publishRate, node, options } = this.context
+    if (authenticator) this.#authorizePublish(messages)
+    if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
+    this.#format = format
+    node.step({ type: 'publish', publisher: this, messages, ack, minReplicas, principal: this.memoryPrincipal })
+  }
+
+  /**
+   * Throws NodeError unless the client may publish these messages. A message that updates the client's state in a
+   * presence room, or leaves that room, needs the same permissions as joining the room.
+   */
+  #authorizePublish(messages: Publish['messages']): void {
+    // Handle a publish with a single message separately. It is the usual case, and collecting its channels with
+    // `flatMap` and a Set would cost several times as much as the permission check itself.
+    const onlyMessage = messages.length === 1 ? messages[0] : undefined
+    const names = onlyMessage ? namesIn(onlyMessage.channel) : messages.flatMap(({ channel }) => namesIn(channel))
+
+    // The channel name of a presence update combines the room with the member. The permission applies to the room.
+    const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
+    const members = isPresence ? names.map(splitPresenceName) : undefined
+    const targets = members?.map(([room]) => room) ?? names
+    const channels = onlyMessage && !isPresence ? targets : [...new Set(targets)]
+
+    try {
+      for (const [, member] of members ?? []) checkUser(this.identity, member)
+      for (const channel of channels) this.identity.checkPublish?.(channel)
+    } catch (error) {
+      this.deny('publish', error, channels)
+    }
+    this.reportAccess('publish', channels)
+  }
+
+  /**
+   * Logs that access was denied, and throws the error. If this node's auth configuration differs from that of most
+   * nodes, another node might accept credentials that this one does not recognize. The client then gets a retryable
+   * error, because clients and proxies do not retry a 401.
+   */
+  deny(action: Permission, error: unknown, channels?: readonly string[]): never {
+    this.reportAccess(action, channels, error)
+    const mayPassElsewhere = this.context.node.health?.hasAuthMismatch && action !== 'admin' && isUnrecognized(error)
+    if (!mayPassElsewhere) throw error
+
+    // If a publish has the header `X-Carillon-Redirect`, which the shipped nginx.conf sets, the error response tells
+    // nginx to redirect it internally to another node. nginx needs this help, because it has no active health checks
+    // and cannot tell from a status code that a publish is safe to retry.
+    const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
+    const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
+    const advice = "this node's auth configuration differs from that of the other nodes: retry at another node"
+    throw new ErrorWithHeaders('auth_unavailable', `${error.message}; ${advice}`, headers)
+  }
+
+  /**
+   * Logs one access decision. The action `connected` means that a client lost its permissions while it was connected.
+   */
+  reportAccess(action: Permission | 'connected', channels?: readonly string[], error?: unknown): void {
+    const refusedIdentity = error instanceof ErrorWithHeaders ? error.identity : undefined
+    const identity = refusedIdentity ?? this.identity
+    const detail = {
+      allowed: error === undefined,
+      action,
+      user: identity.user,
+      address: this.clientAddress,
+      tenant: this.tenant || undefined,
+      channels: channels?.map(plainName),
+      reason: error instanceof Error ? error.message : undefined,
+    }
+    this.context.node.report({ event: 'access', detail })
+  }
+
+  /** Responds to a publish once the core has reported its outcome: refused, stored only in part, or fully stored. */
+  settle(effect: Effect): void {
+    if (effect.type !== 'published' || !this.#format) return
+    const { outcome } = effect
+    if (!outcome.ok) this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
+    else if (outcome.errors) {
+      const why = `all messages are stored except those in errors (${outcome.errors[0]?.message})`
+      this.refuse(createErrorResponse('key_conflict', why, { errors: outcome.errors, stored: this.#format(outcome) }))
+    } else this.succeed(this.#format(outcome))
+  }
+
+  /** Returns the response for an error. Anything but a NodeError is a bug, which is logged. */
+  toRefusal(error: unknown): ErrorResponse {
+    if (!(error instanceof NodeError)) this.context.counters.internalError(error)
+    return toErrorResponse(error)
+  }
+
+  /**
+   * Refuses an invalid or forbidden publish request, and charges its size in bytes to the client's publish rate limit,
+   * because parsing it was as much work as for a valid one.
+   */
+  failPublish(error: unknown, bytes: number): void {
+    if (error instanceof NodeError && !error.limit) this.context.publishRate.chargeRefused(this, bytes)
+    this.fail(error)
+  }
+
+  fail(error: unknown): void {
+    this.refuse(this.toRefusal(error))
+  }
+}
+
+/**
+ * True if the client may join a presence room under any member id, which holds for anonymous clients and API keys. A
+ * user must join under the `sub` claim of its token.
+ */
+export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
+
+/** Throws NodeError if a client with a user token acts as a room member other than its own user. */
+const checkUser = (identity: Identity, member: string): void => {
+  if (!isUnnamed(identity) && member !== identity.user)
+    throw new NodeError('forbidden', 'member must be the user of the token: its claim sub')
+}
+
+/** Throws NodeError unless a client may publish this message, or this update of a presence room's member. */
+export const checkMayPublish = (identity: Identity, { tenant, channel }: Publish['messages'][number]): void => {
+  if (kindOf(tenant) === 'leases') {
+    const [room, member] = splitPresenceName(channel)
+    checkUser(identity, member)
+    identity.checkPublish?.(room)
+  } else {
+    for (const name of namesIn(channel)) identity.checkPublish?.(name)
+  }
+}
+
+/**
+ * Checks that a client may read these channels and join these rooms, and returns the channels to subscribe it to.
+ * Throws NodeError if it may not.
+ */
+export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
+  if (!identity.readsPatterns && channels.some(isPatternName))
+    throw new NodeError(
+      'forbidden',
+      'patterns need a token with the claim "patterns": true, or an API key with patterns',
+    )
+  for (const { channel, id } of memberships ?? []) {
+    checkUser(identity, id)
+    identity.checkPublish?.(channel)
+  }
+  return identity.reads(channels)
+}
+
+/** Counts messages for the publish rate limit. A message counts once for each of its channels. */
+export const countNames = (messages: Publish['messages']): number =>
+  messages.reduce((count, { channel }) => count + namesIn(channel).length, 0)

@@ -1,0 +1,645 @@
+// A client's TCP connection, and the limits that all connections of a port share.
+//
+// `HttpServer` opens a `Connection` for each socket. The connection passes its input to its current handler (HTTP, SSE
+// or WebSocket) one request or frame at a time, and applies backpressure in both directions. So a client can make the
+// node buffer little more than one read, and cannot block the event loop while other clients wait.
+import type { Socket } from 'node:net'
+import { Readable } from 'node:stream'
+import type { Limit } from '../../../shared/errors.js'
+import { Quota, SharedLimit } from '../../../shared/quota.js'
+import { type Output, plain } from '../../runtime/rope.js'
+import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
+import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
+import { addressKey, type TrustedProxies } from '../access/client-address.js'
+import { type Concerned, readsTooSlowly } from '../client-events.js'
+import type { Counters } from '../counters.js'
+import { connectionMemoryFull, createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
+import type { HttpOptions } from '../limits.js'
+import { Charges, unmeasuredMs } from './charges.js'
+import { type Allocation, ConnectionMemory, connectionCosts, trustedUser } from './memory.js'
+
+/**
+ * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an SSE response or a WebSocket later.
+ */
+export interface ConnectionHandler {
+  /** True while the handler cannot accept input. When it can again, it must call `Connection.proceed`. */
+  readonly isBusy: boolean
+  /** True if nothing is in progress, so that a stopping node may close the connection immediately. */
+  readonly isIdle: boolean
+  /** The time of `performance.now()` at which the handler's current timeout expires and `expire` is called. */
+  readonly deadlineMs?: number | undefined
+  /** The memory that the handler holds for input that it has not parsed completely, in bytes. */
+  readonly parserBytes?: number
+  /**
+   * Handles at most one request or frame, starting at index `at`, and returns the index of the remaining input. The
+   * buffer is valid only during this call.
+   */
+  read(bytes: Buffer, at: number, size: number): number
+  /**
+   * Called when the client has closed its sending side, and again after each later `Connection.proceed`. All input has
+   * been passed to the handler by then, unless the handler is busy.
+   */
+  inputEnded(): void
+  /** Called when a socket whose send buffer was full has sent everything. */
+  drained?(): void
+  expire?(): void
+  /** The request in progress on this connection, so that the node can say which client a problem concerns. */
+  readonly request?: Readonly<{ concerned: Concerned; answered: boolean; missingBytes: number }> | undefined
+  /** Called when the connection has ended. Nothing more is read or written after it. */
+  closed(): void
+}
+
+/**
+ * While its handler is busy, a connection keeps reading until it has buffered this many bytes. Without reading, the
+ * node would not notice that the client has disconnected.
+ */
+const heldMax = 4096
+
+/**
+ * How long a connection stays open after the last event of an SSE response, so that a proxy has time to forward that
+ * event.
+ */
+const passOnMs = 500
+
+/**
+ * One client connection, which passes its input to its handler one request or frame at a time.
+ * 1. Input waits while the handler is busy or the client is not reading its responses. The socket is then paused.
+ * 2. When the time slice of an event-loop turn is used up, the remaining input waits until other connections have had
+ *    their turn.
+ * 3. The input of a throttled client waits for the turn of throttled clients.
+ */
+export class Connection implements Sheddable {
+  protocol: ConnectionHandler
+  /** True once the last bytes are written or the socket has closed. Further input is discarded. */
+  ended = false
+  /**
+   * True if the connection closes after its next response, so that its client reconnects elsewhere. See
+   * `HttpServer.move`.
+   */
+  isLeaving = false
+  readonly charges: Charges
+  /**
+   * The connection limit that this connection exceeds, if any. Such a connection may make only one request, to an admin
+   * route such as a health check.
+   */
+  exceededLimit: Limit | undefined
+  /** The connection's memory. Undefined for a client in the same process. */
+  allocation: Allocation | undefined
+  /** The input that has been received, but not yet passed to the handler. */
+  #held: Buffer | undefined
+  #pauses = 0
+  #isInputEnded = false
+  #isScheduled = false
+  #unsent: { readonly principal: string; readonly bytes: number } | undefined
+  /** This connection's part of `Connections.unsentCopyBytes`. */
+  #copyBytes = 0
+  #heapBytes = 0
+  /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
+  #readByMs: number | undefined
+
+  constructor(
+    readonly socket: Socket,
+    readonly address: string,
+    private readonly all: Connections,
+    createProtocol: (connection: Connection) => ConnectionHandler,
+  ) {
+    const connectionMs = 'encrypted' in socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection
+    const proxyPort = all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined
+    this.charges = new Charges(this, all, proxyPort, connectionMs)
+    this.protocol = createProtocol(this)
+  }
+
+  /** True if received input is waiting to be handled. */
+  get hasInput(): boolean {
+    return this.#held !== undefined
+  }
+
+  /**
+   * True if the node has not finished handling what the client has sent. A reply that the node expects, such as a pong,
+   * may be part of that input, so the client must not be blamed for the delay.
+   */
+  get isWaitingForNode(): boolean {
+    return this.hasInput || this.#pauses > 0
+  }
+
+  /** True if the client has closed the connection, or at least its sending side. */
+  get isAbandoned(): boolean {
+    return this.#isInputEnded || this.ended
+  }
+
+  /**
+   * Takes the first `size` bytes of a buffer as input. They go to the handler immediately, unless earlier input is
+   * still waiting (`#held`). The caller reuses the buffer, so input that must wait is copied.
+   */
+  received(bytes: Buffer, size: number): void {
+    const held = this.#held
+    this.#meter(size, () => {
+      if (held) this.#held = Buffer.concat([held, bytes.subarray(0, size)])
+      else this.#read(bytes, size, true)
+    })
+    // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
+    const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
+    if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.#pauseSocket()
+    this.#countInput()
+  }
+
+  /**
+   * Pauses the socket. Unless it uses the shared read buffer, Node.js still reads ahead until the stream's buffer is
+   * full. No event reports that input, so it is counted when it is pushed into the stream.
+   */
+  #pauseSocket(): void {
+    const { socket } = this
+    socket.pause()
+    if (socket instanceof BufferedSocket) return
+    socket.push = (chunk, encoding) => {
+      const hasRoom = Readable.prototype.push.call(socket, chunk, encoding)
+      this.#countInput()
+      return hasRoom
+    }
+  }
+
+  /** Records the memory of the input that waits in the connection, in its handler and in its socket. */
+  #countInput(): void {
+    const { allocation, socket } = this
+    if (!allocation) return
+    let bytes = this.#heldBytes + (this.protocol.parserBytes ?? 0)
+    // A user's request head is charged with its subscription, so only what exceeds the largest head counts here.
+    const headBytes = allocation.user === undefined ? 0 : this.all.options.maxHeaderBytes
+    bytes += Math.max(0, this.#heapBytes - headBytes)
+    // A TLS socket holds what it has read ahead twice: encrypted and decrypted.
+    bytes += 2 * socket.readableLength
+    this.all.memory.resize(allocation, allocation.socketBytes, bytes)
+  }
+
+  /** Charges the connection's memory to an authenticated client. A trusted client has no `user`. */
+  assignMemory(user = trustedUser): void {
+    if (this.allocation) this.all.memory.assign(this.allocation, user)
+  }
+
+  get account(): string {
+    return this.charges.account
+  }
+
+  /** Closes the connection to free its memory, also if it is already closing gracefully. */
+  evict(): void {
+    this.shed(connectionMemoryFull)
+    this.socket.destroy()
+  }
+
+  /**
+   * Runs `work`, which handles `size` bytes of input. Charges the client for the CPU time, and for the memory of any
+   * input that is still waiting afterwards. Closes the connection if that memory exceeds the client's quota.
+   */
+  #meter(size: number, work: () => void): void {
+    this.charges.meter(work, size)
+    if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
+  }
+
+  /** Passes input to the handler until it must wait. `isShared` is true if the caller will reuse the buffer. */
+  #read(bytes: Buffer, size: number, isShared: boolean): void {
+    let at = 0
+    while (at < size && !this.ended) {
+      if (!this.protocol.request) this.charges.beginRequest()
+      const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
+      if (isBlocked || this.#mustYield(at)) {
+        const rest = bytes.subarray(at, size)
+        this.#held = isShared ? Buffer.from(rest) : rest
+        if (!isBlocked) this.proceed()
+        return
+      }
+      at = this.protocol.read(bytes, at, size)
+    }
+    if (this.all.isClosing && this.protocol.isIdle) this.end()
+  }
+
+  /** True if the input from index `at` on must wait in the work queue, so that other clients go first. */
+  #mustYield(at: number): boolean {
+    const { workQueue } = this.all
+    if (at > 0 && workQueue.isTurnOver()) return true
+    return this.#isThrottled && !workQueue.isThrottledTurn
+  }
+
+  /** True if the next input belongs to a throttled client, and must wait for the turn of throttled clients. */
+  get #isThrottled(): boolean {
+    const { charges } = this
+    if (!charges.isThrottled) return false
+    const request = charges.isOfProxy ? this.protocol.request : undefined
+    if (!request) return true
+
+    // The connection belongs to a proxy, which shares it among clients, so the rest of a body is not throttled in two
+    // cases. If the request already has its response, the proxy may send another client's request next, which must not
+    // wait behind this body. If the request has no valid token, it may get its response at any moment, and its head has
+    // already waited.
+    const isAnonymousBody = charges.isAnonymous && request.missingBytes > 0
+    return !request.answered && !isAnonymousBody
+  }
+
+  /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */
+  proceed(): void {
+    const hasWork = this.hasInput || this.#isInputEnded
+    if (this.#isScheduled || !hasWork) return
+    this.#isScheduled = true
+
+    const { workQueue } = this.all
+    const { isAnonymous, account, principal } = this.charges
+    const read = (): void => {
+      this.#isScheduled = false
+      this.#readHeld()
+    }
+    if (this.#isThrottled) workQueue.deferThrottled(read, account, isAnonymous ? this : undefined)
+    else workQueue.defer(read, principal)
+  }
+
+  /**
+   * Passes the waiting input to the handler, and resumes the socket if little input remains. If the client has closed
+   * its sending side, tells the handler once it has taken all input or is busy.
+   */
+  #readHeld(): void {
+    const held = this.#held
+    this.#held = undefined
+    if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
+    if (this.ended) return
+    if (this.#heldBytes < heldMax) this.socket.resume()
+    this.#countInput()
+    if (!this.#isInputEnded) return
+    if (!this.hasInput || this.protocol.isBusy) this.protocol.inputEnded()
+  }
+
+  /** Closes the connection under overload, without the cost of reading its request and responding. */
+  shed(refusal = shedding): void {
+    if (this.ended) return
+    const concerned = this.protocol.request?.concerned ?? { address: this.address, tenant: '' }
+    this.all.counters.refuse(this.charges.toCounted(refusal), concerned)
+    this.destroy()
+  }
+
+  /**
+   * The connection limit that this connection exceeds, if any. Behind a trusted proxy, the limit per address applies to
+   * the forwarded address, but only until the client has shown a valid token.
+   */
+  get limit(): Limit | undefined {
+    const { isOfProxy, account } = this.charges
+    const isOverAddressLimit =
+      isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress
+    if (isOverAddressLimit) return 'connections_per_address'
+    const isNew = this.allocation !== undefined && this.allocation.user === undefined
+    return isNew && this.all.memory.userCapacity <= 0 ? 'connection_memory' : this.exceededLimit
+  }
+
+  get #heldBytes(): number {
+    return this.#held?.length ?? 0
+  }
+
+  /** Stops passing input to the handler until `resume` is called. Calls may be nested. */
+  pause(): void {
+    this.#pauses++
+  }
+
+  resume(): void {
+    this.#pauses--
+    this.proceed()
+  }
+
+  /**
+   * Undoes a pause of this connection, and handles its buffered input in this call, whereas `resume` schedules that for
+   * later. Only a task that the work queue is running may call it.
+   */
+  resumeNow(): void {
+    this.#pauses--
+    this.#readHeld()
+  }
+
+  /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
+  inputEnded(): void {
+    this.#isInputEnded = true
+    if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.abandoned()
+    this.proceed()
+  }
+
+  /** Called when the socket has sent all buffered output. Continues with the input that had to wait for that. */
+  drained(): void {
+    if (this.#held) this.#readHeld()
+    if (!this.ended) this.protocol.drained?.()
+  }
+
+  /**
+   * Calls `sent` once the pending response, of size `bytes`, has been flushed to the operating system. If the client
+   * reads too slowly, it is disconnected and `sent` is not called.
+   */
+  whenSent(bytes: number, sent: () => void): void {
+    const { options } = this.all
+    this.countUnsent(bytes)
+    if (this.all.isBacklogged(this.charges.principal)) {
+      this.#cut()
+      return
+    }
+    this.#readByMs = performance.now() + options.writeTimeoutMs + readingMs(this.socket.writableLength, options)
+    this.socket.write('', () => {
+      this.#readByMs = undefined
+      this.countUnsent(0)
+      if (!this.ended) sent()
+    })
+  }
+
+  /**
+   * Records how many bytes of output this connection's client has not read yet. They count against the limit on unread
+   * responses. `newCopyBytes` is the size of the buffer that was built for the latest write, if any.
+   */
+  countUnsent(bytes: number, newCopyBytes = 0): void {
+    const change = bytes > 0 ? newCopyBytes : -this.#copyBytes
+    this.#copyBytes += change
+    this.all.unsentCopyBytes += change
+
+    const { principal } = this.charges
+    if (this.#unsent) this.all.unsent.add(this.#unsent.principal, -this.#unsent.bytes)
+    this.#unsent = bytes > 0 ? { principal, bytes } : undefined
+    this.all.unsent.add(principal, bytes)
+  }
+
+  /**
+   * Charges the client for `bytes` of heap memory, which a large request head or an incomplete WebSocket message takes.
+   * An anonymous client is also charged for its buffered input beyond `heldMax`. Returns false if the total would
+   * exceed the client's quota.
+   */
+  holdHeap(bytes: number): boolean {
+    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - heldMax) : 0
+    const fits = this.charges.hold(bytes + bufferedBytes)
+    if (fits) this.#heapBytes = bytes
+    return fits
+  }
+
+  /** True if a deadline has passed: that for reading a pending response, or else that of the handler. */
+  isLate(nowMs: number): boolean {
+    if (this.ended) return false
+    const deadlineMs = this.#readByMs ?? this.protocol.deadlineMs ?? Number.POSITIVE_INFINITY
+    return nowMs >= deadlineMs
+  }
+
+  /**
+   * Handles a timeout of this connection. The deadline is checked again first, because the client may have caught up
+   * since this call was scheduled.
+   */
+  expire(): void {
+    if (!this.isLate(performance.now())) return
+    if (this.#readByMs === undefined) this.protocol.expire?.()
+    else this.#cut()
+  }
+
+  /**
+   * Sends the last bytes and closes the connection gracefully, even if the client is still sending. See
+   * `Connections.linger`.
+   */
+  end(last: Output = ''): void {
+    if (this.ended) return
+    this.abandon()
+    this.all.linger(this.socket, last)
+  }
+
+  /**
+   * Sends the last bytes of an open-ended response, such as SSE, and closes the connection after a short delay. If it
+   * closed immediately, a proxy would discard the bytes that it has not forwarded yet.
+   */
+  breakOff(last: Output): void {
+    if (this.ended) return
+    this.abandon()
+    const { socket } = this
+    const timer = setTimeout(() => this.all.linger(socket, ''), passOnMs).unref()
+    socket.once('end', () => socket.destroySoon())
+    socket.once('close', () => clearTimeout(timer))
+    socket.resume()
+    socket.write(plain(last), 'latin1')
+  }
+
+  /**
+   * Closes the connection of a client that is known to send nothing more. The client may still read what is pending.
+   */
+  close(): void {
+    // Destroy a plain TCP socket that has nothing left to send, which is cheaper than a graceful close and has the same
+    // effect. A TLS socket must still send its close_notify alert.
+    if (this.socket instanceof BufferedSocket && this.socket.writableLength === 0) this.destroy()
+    else {
+      this.end()
+      this.socket.destroySoon()
+    }
+  }
+
+  /** Closes the connection immediately. Bytes that were not sent yet are lost. */
+  destroy(): void {
+    this.abandon()
+    this.socket.destroy()
+  }
+
+  /** Disconnects a client that reads its responses too slowly. */
+  #cut(): void {
+    this.all.counters.cutOff('slow_subscriber', this.address)
+    if (this.protocol.request)
+      this.all.counters.events.add('disconnect', readsTooSlowly, this.protocol.request.concerned)
+    this.destroy()
+  }
+
+  /** Tells the handler that the connection has ended, and releases the memory that the connection is charged for. */
+  abandon(): void {
+    if (this.ended) return
+    this.ended = true
+    this.#held = undefined
+    this.protocol.closed()
+    this.countUnsent(0)
+    this.charges.close()
+  }
+}
+
+/**
+ * The most memory that one client may use, as a fraction of what all other clients leave free. It applies separately to
+ * the memory for incoming requests and to the memory for unread responses.
+ */
+const addressShare = 0.8
+
+/**
+ * A client with at most this many bytes of unread responses is never throttled or disconnected for exceeding its share
+ * of the memory.
+ */
+export const smallUnsentBytes = 2 ** 14
+
+const ignore = (): void => {}
+
+/** All client connections of a port, with the limits that they share. */
+export class Connections {
+  /** The bytes of responses that clients have not read yet, by client. */
+  readonly unsent: SharedLimit
+  /** The memory of the unread deliveries to push connections. A buffer that many subscribers share counts once. */
+  unsentCopyBytes = 0
+  /** True once the server has begun to close, and accepts no further connections. */
+  isClosing = false
+  readonly requestMemory: Quota<Charges>
+  readonly forwarded = new SharedLimit(Number.POSITIVE_INFINITY, 1)
+  readonly accountPrefix: string
+  readonly #all = new Map<Socket, Connection>()
+  /** The connections whose timeout is waiting in the work queue. */
+  readonly #expiring = new Set<Connection>()
+  readonly #lingering = new Set<Socket>()
+  /** The sockets that were accepted although they exceed a connection limit, oldest first. */
+  readonly #excess = new Set<Socket>()
+  /**
+   * The number of connections by address. They count from the moment they are accepted, even before a TLS handshake.
+   */
+  readonly #accepted: SharedLimit
+  /** One set of event listeners for all sockets, which saves four closures for each connection. */
+  readonly #listeners: { readonly [event in 'error' | 'end' | 'drain' | 'close']: (this: Socket) => void }
+  #onEmpty: (() => void) | undefined
+
+  constructor(
+    readonly options: HttpOptions,
+    readonly counters: Counters,
+    readonly workQueue: WorkQueue,
+    readonly proxies: Pick<TrustedProxies, 'has'>,
+    readonly hasAccessControl = false,
+    readonly memory = new ConnectionMemory(options),
+    /** Given only for the health port, whose connections count against the limits of the client port. */
+    clientPort?: Connections,
+  ) {
+    this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
+    this.accountPrefix = clientPort ? 'health ' : ''
+    this.requestMemory = new Quota(options.requestMemoryBytes, { maxTenantShare: 100 * addressShare })
+    this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
+    const all = this.#all
+    const closed = (socket: Socket): void => this.#closed(socket)
+    this.#listeners = {
+      // Destroy the socket explicitly, because a TLS socket stays open after an error.
+      error() {
+        this.destroy()
+      },
+      end() {
+        all.get(this)?.inputEnded()
+      },
+      drain() {
+        all.get(this)?.drained()
+      },
+      close() {
+        closed(this)
+      },
+    }
+  }
+
+  get size(): number {
+    return this.#all.size
+  }
+
+  /** True if this client has left more bytes unread than its share of the node's limit. */
+  isBacklogged(principal: string): boolean {
+    return this.unsent.usedBy(principal) > smallUnsentBytes && this.unsent.capacityFor(principal) < 0
+  }
+
+  [Symbol.iterator](): Iterator<Connection> {
+    return this.#all.values()
+  }
+
+  /**
+   * Counts a new connection until `release` is called. If the connection would exceed a limit, it is not counted, and
+   * the name of that limit is returned.
+   */
+  admit(address: string): Limit | undefined {
+    if (this.#accepted.used >= this.options.maxConnections) return 'connections'
+    const key = addressKey(address)
+    const isAtLimit = this.#accepted.usedBy(key) >= this.options.maxConnectionsPerAddress
+    // A trusted proxy is exempt from the limit per address, because all of its clients share that address.
+    if (isAtLimit && !this.proxies.has(address)) return 'connections_per_address'
+    this.#accepted.add(key, 1)
+    return undefined
+  }
+
+  /**
+   * Keeps a socket that exceeds a connection limit open for one request, which may be a health check. If there are too
+   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks. The closed socket
+   * counts as a refusal. Otherwise a flood of silent connections would appear in no metric.
+   */
+  addExcess(socket: Socket, address: string, limit: Limit): void {
+    const excess = this.#excess
+    excess.add(socket)
+    socket.once('close', () => excess.delete(socket))
+    if (excess.size <= this.options.excessMax) return
+
+    const [oldest = socket] = excess
+    oldest.destroy()
+    excess.delete(oldest)
+    this.counters.refuse(createErrorResponse('overloaded', 'too many connections', { limit }), { address, tenant: '' })
+  }
+
+  release(address: string): void {
+    this.#accepted.add(addressKey(address), -1)
+  }
+
+  /** Starts reading from a socket. If `admit` has counted it, the count is released when it closes. */
+  open(socket: Socket, address: string, createProtocol: (connection: Connection) => ConnectionHandler): Connection {
+    const { error, end, drain, close } = this.#listeners
+    const connection = new Connection(socket, address, this, createProtocol)
+    // The health port shares the memory of the client port, but never has TLS.
+    const socketBytes = 'encrypted' in socket ? this.memory.costs.anonymous : connectionCosts.plain
+    connection.allocation = this.memory.allocate(connection, socketBytes)
+    this.#all.set(socket, connection)
+    socket.on('error', error).on('end', end).on('drain', drain).on('close', close)
+    readFrom(socket, connection)
+    return connection
+  }
+
+  /**
+   * Sends the last bytes, and then reads and discards the socket's input for a while (a lingering close). Closing a
+   * socket with unread input would cause a TCP reset, and the client could lose the last response.
+   */
+  linger(socket: Socket, last: Output): void {
+    const timer = setTimeout(() => socket.destroy(), this.options.lingerMs).unref()
+    socket.on('error', ignore).once('close', () => {
+      clearTimeout(timer)
+      this.#lingering.delete(socket)
+    })
+    socket.resume()
+    socket.end(plain(last), 'latin1')
+    if (this.#lingering.size < this.options.lingerMax) this.#lingering.add(socket)
+    else socket.destroySoon()
+  }
+
+  /**
+   * Ends the connections that have exceeded a time limit. The work is deferred, because many may expire at the same
+   * moment.
+   */
+  check(nowMs: number): void {
+    for (const connection of this) {
+      if (!connection.isLate(nowMs) || this.#expiring.has(connection)) continue
+      this.#expiring.add(connection)
+      this.workQueue.defer(() => {
+        this.#expiring.delete(connection)
+        connection.expire()
+      }, connection.charges.principal)
+    }
+  }
+
+  /** Closes idle connections now, and every other one after its response. Resolves when no connection is left. */
+  close(): Promise<void> {
+    this.isClosing = true
+    for (const connection of this) {
+      if (connection.protocol.isIdle && !connection.ended) connection.destroy()
+    }
+    return new Promise((resolve) => {
+      if (this.size === 0) resolve()
+      else this.#onEmpty = resolve
+    })
+  }
+
+  destroy(): void {
+    for (const socket of [...this.#all.keys(), ...this.#lingering]) socket.destroy()
+  }
+
+  /** Forgets a socket that has closed, and releases its place in the connection limits. */
+  #closed(socket: Socket): void {
+    const connection = this.#all.get(socket)
+    if (!connection) return
+    this.#all.delete(socket)
+    if (connection.allocation) this.memory.free(connection.allocation)
+    if (!connection.exceededLimit) this.release(connection.address)
+    connection.abandon()
+    if (this.size === 0) this.#onEmpty?.()
+  }
+}
+
+/** Returns how many milliseconds a client needs to read this many bytes at the lowest speed that the node accepts. */
+export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number =>
+  (bytes / writeBytesPerSecond) * 1000

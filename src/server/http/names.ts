@@ -1,0 +1,58 @@
+// Checks the names that clients send: of channels, tenants, users and idempotency keys.
+
+import { NodeError } from '../../shared/errors.js'
+import { readInteger, readString, refuse } from '../json/fields.js'
+import type { JsonReader } from '../json/reader.js'
+import type { HttpOptions } from './limits.js'
+
+/**
+ * Matches the characters that names must not contain: control characters and lone surrogates. UTF-8 encodes every lone
+ * surrogate as U+FFFD, so different names would collide.
+ */
+const forbidden = /[\p{Cc}\p{Cs}]/u
+
+/** Matches ASCII names, whose length in bytes equals their length in characters. */
+const plain = /^[ -~]+$/
+
+/** True if the text has 1 to `bytesMax` bytes, and no control characters. */
+export const fits = (text: string, bytesMax: number): boolean => {
+  if (text === '' || text.length > bytesMax) return false
+  if (plain.test(text)) return true
+  return Buffer.byteLength(text) <= bytesMax && !forbidden.test(text)
+}
+
+/** Maximum length of names, in bytes. */
+export type NameLimits = Pick<HttpOptions, 'channelBytes' | 'keyBytes'>
+
+export const checkChannel = (name: string, { channelBytes }: NameLimits): string => {
+  if (fits(name, channelBytes)) return name
+  throw new NodeError('bad_channel', `a channel's name is 1 to ${channelBytes} bytes without control characters`)
+}
+
+/**
+ * Returns the name of a tenant if it is valid, or throws. `.` and `..` are refused, because clients and proxies
+ * resolve them in paths.
+ */
+export const checkTenant = (name: string, { channelBytes }: NameLimits): string => {
+  if (fits(name, channelBytes) && name !== '.' && name !== '..') return name
+  return refuse(`a tenant's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)
+}
+
+/** The longest `sub`, in bytes. OpenID Connect allows 255. */
+export const userBytes = 256
+
+export const checkUser = (user: string): string =>
+  fits(user, userBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
+
+const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
+
+/** Reads a user id. Like the claim `sub`, it may be a string or an integer. */
+export const readUser = (reader: JsonReader): string => {
+  const user = reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user')
+  return checkUser(user)
+}
+
+export const checkKey = (key: string, { keyBytes }: NameLimits): string => {
+  if (fits(key, keyBytes)) return key
+  throw new NodeError('bad_key', `an idempotency key is 1 to ${keyBytes} bytes without control characters`)
+}

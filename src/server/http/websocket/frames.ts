@@ -1,0 +1,459 @@
+// WebSocket framing (RFC 6455). This file builds outgoing frames itself, so that one encoding serves all subscribers.
+// The `ws` library parses incoming frames, but receives them one at a time, so that a connection can be paused between
+// frames and its incomplete messages count towards the client's memory quota.
+//
+// Most clients send only short, unfragmented frames. This file parses such frames directly, so a socket needs no `ws`
+// object until a different kind of frame arrives, or until the socket closes.
+
+import { isUtf8 } from 'node:buffer'
+import type { IncomingMessage } from 'node:http'
+import { Duplex } from 'node:stream'
+import type { WebSocket, WebSocketServer } from 'ws'
+import { NodeError } from '../../../shared/errors.js'
+import { missing } from '../../../shared/missing.js'
+import type { ConnectionHandler } from '../connections/connection.js'
+import type { PushConnection } from '../push/connection.js'
+import { chargedHeadBytes, type HttpRequest } from '../request.js'
+import { MessagePreview, maskBytes } from './preview.js'
+
+/** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
+const wholeText = 0x81
+const wholeBinary = 0x82
+const wholePong = 0x8a
+/** The bits of the first header byte that mark the last frame of a message, and a control frame such as a ping. */
+const finalBit = 0x80
+const controlBit = 0x08
+
+/** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `shortMax`. */
+const maskBit = 0x80
+const shortMax = 125
+/** In place of a length, these values say that the length follows in 2 bytes (up to `mediumMax`) or in 8 bytes. */
+const mediumMark = 126
+const longMark = 127
+const mediumMax = 0xffff
+
+/**
+ * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
+ */
+export const encodeFrameHead = (bytes: number, isBinary = false): string => {
+  const firstByte = isBinary ? wholeBinary : wholeText
+  if (bytes <= shortMax) return String.fromCharCode(firstByte, bytes)
+  if (bytes <= mediumMax) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
+  // A long header has two bytes, followed by the length in eight bytes.
+  const head = Buffer.alloc(10)
+  head.set([firstByte, longMark])
+  head.writeBigUInt64BE(BigInt(bytes), 2)
+  return head.toString('latin1')
+}
+
+/** Wraps latin1 text, with one character for each byte, in a WebSocket frame. */
+export const encodeFrame = (text: string, isBinary = false): string => encodeFrameHead(text.length, isBinary) + text
+
+/**
+ * The heap memory that one Buffer object takes, whatever its length. `ws` keeps a Buffer for each part of an incomplete
+ * message.
+ */
+const bufferBytes = 256
+/**
+ * How many buffers a partly received WebSocket message may occupy before further buffers count against the client's
+ * memory quota. The fixed memory budget of each WebSocket covers this many.
+ */
+const freeBuffers = 4
+/** While a message is being handled, this many bytes are not charged to the client's memory quota. */
+const freeBusyBytes = 2048
+
+/** The callbacks through which a `FrameReader` reports to the protocol that runs on its WebSocket. */
+export interface FrameListener {
+  /**
+   * Receives a complete WebSocket message. `isLate` is true if the node is so overloaded that the message was queued
+   * for too long and should be refused. If it returns a promise, which must not reject, later messages wait for it.
+   */
+  received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
+  ponged(): void
+  /** Called when a socket whose send buffer was full has sent everything. */
+  drained(): void
+  /** Called when the client has exceeded a limit. The connection is closed after this call. */
+  overrun(error: unknown): void
+  readonly pushConnection: PushConnection
+  /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
+  readonly deadlineMs?: number | undefined
+  /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
+  readonly maxBytes?: number
+  /** If defined, reading a longer WebSocket message stops after this many bytes, until `preview` allows the rest. */
+  readonly previewBytes?: number | undefined
+  /** Receives the start of a longer message. Resolves with true if the rest may be read, and must not reject. */
+  preview?(start: Buffer): Promise<boolean>
+}
+
+/**
+ * A fake socket that the `ws` library is given instead of the real socket. It feeds `ws` one frame at a time, so that
+ * the node can pause between frames and measure the memory of an incomplete message. Whatever `ws` writes goes straight
+ * to the real socket, in order with the node's own frames.
+ */
+class WebSocketLink extends Duplex {
+  /**
+   * The WebSocket object of the `ws` library. Undefined until `ws` has written its upgrade response, which is discarded
+   * because the node has already sent its own response.
+   */
+  ws: WebSocket | undefined
+
+  constructor(private readonly request: HttpRequest) {
+    super()
+  }
+
+  override _read(): void {}
+
+  /**
+   * Forwards output of the `ws` library to the real socket, and pauses input until that output has been sent. Otherwise
+   * a flood of pings could pile up thousands of pongs in memory.
+   */
+  override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
+    const { connection } = this.request
+    if (this.ws && !connection.ended) {
+      connection.pause()
+      connection.socket.write(chunk, () => connection.resume())
+    }
+    done()
+  }
+
+  override _final(done: () => void): void {
+    this.request.connection.end()
+    done()
+  }
+
+  override _destroy(_error: Error | null, done: () => void): void {
+    const { connection } = this.request
+    if (!connection.ended) connection.destroy()
+    done()
+  }
+}
+
+/** A fake upgrade request, which makes the `ws` library take over a WebSocket whose handshake is already complete. */
+const upgrade = {
+  method: 'GET',
+  headers: { upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': `${'A'.repeat(22)}==` },
+} as unknown as IncomingMessage
+
+/**
+ * Splits a WebSocket's input into frames, and passes each complete message to the listener through the work queue,
+ * which schedules clients fairly.
+ */
+export class FrameReader implements ConnectionHandler {
+  readonly isBusy = false
+  /** The deadline by which the incomplete message must have arrived in full. */
+  #deadlineMs: number | undefined
+  /** The header bytes of the current frame, collected until its length is known. */
+  #head: number[] = []
+  /** How many bytes of the current frame are still to come. Undefined until its length is known. */
+  #missing: number | undefined
+  /** True between the first and the last fragment of a message. */
+  #isFragmented = false
+  /** The number of bytes of the incomplete message that the `ws` library is buffering. */
+  #keptBytes = 0
+  /** The size that the headers of the incomplete message's frames have announced. */
+  #payloadBytes = 0
+  /** The number of buffers in which the `ws` library holds the incomplete message. */
+  #keptParts = 0
+  /** Reports the buffered bytes to the client's memory quota. See `Inbound.openAccount`. */
+  #hold: ((bytes: number) => void) | undefined
+  /** The size in bytes of the received WebSocket message that is queued for processing, or 0 if none is queued. */
+  #waitingBytes = 0
+  /** The size in bytes of the message that the listener is still handling. Undefined if there is none. */
+  #busyBytes: number | undefined
+  #link: WebSocketLink | undefined
+  #preview: MessagePreview | undefined
+
+  constructor(
+    readonly request: HttpRequest,
+    private readonly server: WebSocketServer,
+    private readonly listener: FrameListener,
+  ) {}
+
+  /** False once either side has begun to close the WebSocket. */
+  get isOpen(): boolean {
+    const ws = this.#link?.ws
+    return !this.request.connection.ended && (!ws || ws.readyState === ws.OPEN)
+  }
+
+  /**
+   * True until the client has authenticated. A stopping node closes such a connection as idle, because the registry of
+   * push connections does not know it yet and so would not end it.
+   */
+  get isIdle(): boolean {
+    return this.listener.deadlineMs !== undefined
+  }
+
+  get deadlineMs(): number | undefined {
+    return this.listener.deadlineMs ?? this.#deadlineMs
+  }
+
+  /** Starts the closing handshake of the WebSocket, with this close code and reason. */
+  close(code: number, reason: string): void {
+    if (!this.request.connection.ended) this.#openLink().ws?.close(code, reason)
+    // Stop waiting for the listener, so that the client's close frame is read.
+    this.#finish()
+  }
+
+  /** Hands the parsing of this socket's incoming frames over to the `ws` library, for the rest of the connection. */
+  #openLink(): WebSocketLink {
+    if (this.#link) return this.#link
+    const link = new WebSocketLink(this.request)
+    this.#link = link
+    this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
+      link.ws = ws
+      ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+      // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
+      // a close frame, which must be the last frame on the socket.
+      ws.on('error', () => this.listener.pushConnection.close())
+      ws.on('pong', () => this.listener.ponged())
+    })
+    return link
+  }
+
+  /**
+   * The fast path for incoming frames. Handles a complete, valid, unfragmented message or pong below 64 KiB, and
+   * returns the frame's length in bytes. Returns undefined for any other input.
+   */
+  #readPlain(input: Buffer): number | undefined {
+    const [firstByte, secondByte = 0] = input
+    const isMessage = firstByte === wholeText || firstByte === wholeBinary
+    if (!isMessage && firstByte !== wholePong) return undefined
+
+    // The payload starts after the header and the masking key. The header has 2 bytes, or 4 with a 16-bit length. A
+    // frame without a mask is invalid. It lacks `maskBit`, so its `length` comes out negative, and it is left to `ws`.
+    const isMedium = isMessage && secondByte === (maskBit | mediumMark)
+    const maskStart = isMedium ? 4 : 2
+    const payloadStart = maskStart + maskBytes
+    const length = isMedium && input.length >= payloadStart ? input.readUInt16BE(2) : secondByte - maskBit
+    const { maxBytes = this.request.context.options.frameBytes, previewBytes = maxBytes } = this.listener
+    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, previewBytes)
+    if (length < 0 || length > lengthMax) return undefined
+    if (payloadStart + length > input.length) return undefined
+
+    const data = Buffer.allocUnsafe(length)
+    // Unmask the payload: each byte is XORed with the next byte of the four-byte masking key.
+    for (let i = 0; i < length; i++)
+      data[i] = (input[payloadStart + i] as number) ^ (input[maskStart + (i & 3)] as number)
+
+    if (firstByte === wholePong) this.listener.ponged()
+    else if (firstByte === wholeBinary || isUtf8(data)) this.#pass(data, firstByte === wholeBinary)
+    else return undefined
+    return payloadStart + length
+  }
+
+  /**
+   * Consumes at most one frame, and returns the index of the remaining input. Simple frames are parsed directly, until
+   * the first other frame has handed the socket to the `ws` library.
+   */
+  read(bytes: Buffer, at: number, size: number): number {
+    const plainBytes = this.#link ? undefined : this.#readPlain(bytes.subarray(at, size))
+    const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
+    this.charge()
+    return end
+  }
+
+  /**
+   * Passes the input to the `ws` library up to the end of the current frame, and returns the index of the first
+   * unconsumed byte.
+   */
+  #feed(bytes: Buffer, at: number, size: number): number {
+    // Collect header bytes until the header's length field is complete. It tells how many bytes of the frame follow.
+    let end = at
+    while (this.#missing === undefined && end < size) {
+      this.#head.push(bytes[end] ?? missing())
+      end++
+      this.#missing = parseRemainingLength(this.#head)
+      this.#payloadBytes += Math.max(0, (this.#missing ?? 0) - maskBytes)
+    }
+    const { maxBytes = Number.POSITIVE_INFINITY, previewBytes = Number.POSITIVE_INFINITY } = this.listener
+    if (this.#payloadBytes > maxBytes) {
+      this.#stop(new NodeError('too_large', `a message is at most ${maxBytes} bytes`))
+      return size
+    }
+
+    // Take as much of the frame as has arrived, but stop where the listener wants its preview.
+    const untilPreview = previewBytes - (this.#preview?.text.length ?? 0)
+    const taken = Math.min(this.#missing ?? 0, size - end, untilPreview)
+    if (Number.isFinite(previewBytes) && !this.#isControl) {
+      this.#preview ??= new MessagePreview()
+      this.#preview.add(bytes.subarray(end, end + taken), taken === this.#missing)
+    }
+    end += taken
+    if (this.#missing !== undefined) this.#missing -= taken
+    if (this.#missing === 0) this.#endFrame()
+
+    const isMessageComplete = !this.#isFragmented && this.#head.length === 0
+    if (isMessageComplete) {
+      this.#endMessage()
+    } else {
+      this.#keptBytes += end - at
+      this.#keptParts++
+      this.#deadlineMs ??= this.#timeLimit()
+    }
+
+    this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
+    if (this.#preview?.text.length === previewBytes) void this.#showPreview(this.#preview)
+    return end
+  }
+
+  /**
+   * Shows the start of a long message to the listener. If the listener refuses the message, the connection stays paused
+   * until the client's deadline.
+   */
+  async #showPreview({ text }: MessagePreview): Promise<void> {
+    const { connection } = this.request
+    connection.pause()
+    const mayContinue = await this.listener.preview?.(Buffer.from(text, 'latin1'))
+    this.#preview = undefined
+    if (!this.isOpen) connection.end()
+    else if (mayContinue) connection.resume()
+  }
+
+  get #isControl(): boolean {
+    return ((this.#head[0] ?? 0) & controlBit) !== 0
+  }
+
+  /** Resets the state for the next frame. A data frame without the FIN bit means that more fragments will follow. */
+  #endFrame(): void {
+    const [first = 0] = this.#head
+    if (!this.#isControl) this.#isFragmented = (first & finalBit) === 0
+    this.#head = []
+    this.#missing = undefined
+  }
+
+  /** Resets the sizes and the deadline of the incomplete message, once its last frame has arrived. */
+  #endMessage(): void {
+    this.#payloadBytes = 0
+    this.#keptBytes = 0
+    this.#keptParts = 0
+    this.#deadlineMs = undefined
+    this.#preview = undefined
+  }
+
+  #timeLimit(): number {
+    return performance.now() + this.request.context.options.bodyTimeoutMs
+  }
+
+  /** Passes a complete message to the listener: immediately if the node has time, or else through the work queue. */
+  #pass(data: Buffer, isBinary: boolean): void {
+    const { request } = this
+    const { connection, context } = request
+    if (request.tryNow(() => this.#handle(data, isBinary, false))) return
+
+    // Count an empty message as one byte, because 0 means that no message is waiting.
+    this.#waitingBytes = Math.max(1, data.length)
+    connection.pause()
+    const pass = (isLate = false): void => {
+      // Pass the queued WebSocket message to the listener. Skip it if the client has exceeded a limit in the meantime,
+      // which resets `#waitingBytes` to 0.
+      if (this.#waitingBytes > 0) this.#handle(data, isBinary, isLate)
+      this.#waitingBytes = 0
+      this.charge()
+      connection.resume()
+    }
+    // Process the queued message even if the socket has closed meanwhile, because a client may close its socket without
+    // waiting for the response to its last publish.
+    context.workQueue.defer(pass, request.principal, { isAbandoned: false, shed: () => pass(true) })
+  }
+
+  /**
+   * Passes a message to the listener. If the listener handles it asynchronously, reading pauses until it has finished.
+   */
+  #handle(data: Buffer, isBinary: boolean, isLate: boolean): void {
+    const pending = this.listener.received(data, isBinary, isLate)
+    if (!pending || !this.isOpen) return
+    this.#busyBytes = data.length
+    this.request.connection.pause()
+    void pending.then(() => this.#finish())
+  }
+
+  /** Resumes reading after the listener has handled a message asynchronously. */
+  #finish(): void {
+    if (this.#busyBytes === undefined) return
+    this.#busyBytes = undefined
+    this.charge()
+    this.request.connection.resume()
+  }
+
+  /**
+   * Releases the charged memory. The next charge opens a new account under the client's identity at that time. So a
+   * client that has just authenticated is charged as its user from then on, and no longer as its address.
+   */
+  closeAccount(): void {
+    this.#hold?.(0)
+    this.#hold = undefined
+  }
+
+  /**
+   * Charges the client's memory quota for a message that is incomplete, queued, or being handled.
+   *
+   * While the listener builds a large response, it passes the response's current size as `responseBytes`. Each call
+   * replaces the previous size, and the charge ends when the listener has handled the current message.
+   */
+  charge(responseBytes = 0): void {
+    const { request } = this
+    const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
+    const previewBytes = 2 * (this.#preview?.text.length ?? 0)
+    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + previewBytes
+    if (request.connection.ended) return
+    if (bytes === 0 && !this.#hold) return
+
+    try {
+      this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
+      this.#hold(bytes)
+      const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
+      if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))
+        throw new NodeError('overloaded', 'too many partial WebSocket messages are being received', {
+          limit: 'request_memory',
+        })
+    } catch (error) {
+      this.#stop(error)
+    }
+  }
+
+  expire(): void {
+    this.#stop(new NodeError('timeout', 'a message did not arrive in time'))
+  }
+
+  /**
+   * Reports the error and ends the connection immediately, to free its buffers. With a normal WebSocket close, the `ws`
+   * library would keep them until the client replied.
+   */
+  #stop(error: unknown): void {
+    this.#waitingBytes = 0
+    this.listener.overrun(error)
+    this.request.connection.end()
+  }
+
+  inputEnded(): void {
+    if (this.#link) this.#link.push(null)
+    else this.request.connection.end()
+  }
+
+  drained(): void {
+    this.listener.drained()
+  }
+
+  closed(): void {
+    this.closeAccount()
+    this.#link?.destroy()
+    this.listener.pushConnection.close()
+  }
+}
+
+/**
+ * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
+ * incomplete.
+ */
+const parseRemainingLength = (head: readonly number[]): number | undefined => {
+  const [, secondByte] = head
+  if (secondByte === undefined) return undefined
+  const lengthField = secondByte & ~maskBit
+  let lengthBytes = 0
+  if (lengthField === mediumMark) lengthBytes = 2
+  else if (lengthField === longMark) lengthBytes = 8
+  if (head.length < 2 + lengthBytes) return undefined
+  // An extended length follows the first two bytes, in big-endian order.
+  const length = lengthBytes === 0 ? lengthField : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
+  return length + (secondByte & maskBit ? maskBytes : 0)
+}

@@ -1,0 +1,130 @@
+// Reads the fields of a request's JSON body with `JsonReader`, and refuses a value of the wrong type.
+import { NodeError } from '../../shared/errors.js'
+import type { JsonReader } from './reader.js'
+
+export const refuse = (message: string): never => {
+  throw new NodeError('bad_request', message)
+}
+
+type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
+
+/**
+ * A parser for a JSON object, defined by one function for each known property. Each function reads its property's value
+ * from the `JsonReader`, and also gets `source`, an arbitrary context value from the caller.
+ */
+export class Fields<Values extends object, Source> {
+  readonly names: readonly string[]
+  readonly #readers: readonly FieldReader<unknown, Source>[]
+  readonly #refused: readonly [name: string, message: string][]
+
+  /**
+   * `refused` maps each forbidden JSON property to the error message that a request with that property gets. Other
+   * unknown properties are skipped.
+   */
+  constructor(
+    readers: { readonly [Name in keyof Values]: FieldReader<Values[Name], Source> } & {
+      readonly [name: string]: FieldReader<unknown, Source>
+    },
+    refused: { readonly [name: string]: string } = {},
+  ) {
+    this.names = Object.keys(readers)
+    this.#readers = Object.values(readers)
+    this.#refused = Object.entries(refused)
+  }
+
+  /**
+   * Reads one object. Unknown properties are skipped, because newer clients may send them. A known property that occurs
+   * twice is an error, because JSON parsers differ on which one counts.
+   */
+  read(reader: JsonReader, what: string, source: Source, values: Partial<Values> = {}): Partial<Values> {
+    if (reader.kind !== 'object') wrongType(reader, `${what} must be an object`)
+    const { names } = this
+    // One bit for each known property that has been read.
+    let seen = 0
+    reader.open()
+    while (reader.nextMember()) {
+      // Find the property by comparing the key's bytes with each known name, which is faster than creating a string for
+      // the key.
+      let index = 0
+      while (index < names.length && !reader.keyIs(names[index] ?? '')) index++
+      const name = names[index] as keyof Values
+      const read = this.#readers[index]
+      if (!read) {
+        for (const [key, message] of this.#refused) if (reader.keyIs(key)) refuse(message)
+        reader.skip()
+        continue
+      }
+
+      values[name] = read(reader, source) as Values[keyof Values]
+      const bit = 1 << index
+      if ((seen & bit) !== 0) refuse(`${what} has ${String(name)} twice`)
+      seen |= bit
+    }
+    return values
+  }
+
+  /** Reads a request body that consists of exactly one JSON object. */
+  readBody(reader: JsonReader, source: Source, values?: Partial<Values>): Partial<Values> {
+    const read = this.read(reader, 'the body', source, values)
+    reader.end()
+    return read
+  }
+}
+
+/**
+ * Throws `bad_request` with this message, for a value of the wrong type. If the value is not even valid JSON, the
+ * syntax error is thrown instead.
+ */
+export const wrongType = (reader: JsonReader, message: string): never => {
+  reader.skip()
+  return refuse(message)
+}
+
+export const readString = (reader: JsonReader, name: string): string =>
+  reader.kind === 'string' ? reader.string() : wrongType(reader, `${name} must be a string`)
+
+/** Reads the next value, and returns it if it is a string. Any other value is skipped, and undefined is returned. */
+export const readStringOrNone = (reader: JsonReader): string | undefined => {
+  if (reader.kind === 'string') return reader.string()
+  reader.skip()
+  return undefined
+}
+
+/** Reads a JSON array, calling `readItem` with the index of each element. `name` names the field in the error. */
+export const readList = <Item>(
+  reader: JsonReader,
+  name: string,
+  readItem: (index: number) => Item,
+): readonly Item[] => {
+  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
+  const items: Item[] = []
+  reader.open()
+  while (reader.nextItem()) items.push(readItem(items.length))
+  return items
+}
+
+export const readInteger = (reader: JsonReader, name: string, { min, max }: { min: number; max: number }): number => {
+  const value = reader.kind === 'number' ? reader.number() : Number.NaN
+  if (Number.isSafeInteger(value) && value >= min && value <= max) return value
+  return refuse(`${name} must be a whole number from ${min} to ${max}`)
+}
+
+/** Reads a string, or a whole number of 0 or more. */
+export const readStringOrInteger = (reader: JsonReader, name: string): string | number => {
+  if (reader.kind === 'string') return reader.string()
+  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or an integer`)
+  return readInteger(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER })
+}
+
+export const readSeconds = (reader: JsonReader, name: string): number => {
+  const value = reader.kind === 'number' ? reader.number() : Number.NaN
+  if (!Number.isFinite(value) || value < 0) refuse(`${name} must be a number of seconds, 0 or more`)
+  return value === 0 ? 0 : value // Turns -0 into 0.
+}
+
+/** If the next value is `null`, skips it and returns true. Otherwise returns false without reading the value. */
+export const isNull = (reader: JsonReader): boolean => {
+  if (reader.kind !== 'null') return false
+  reader.skip()
+  return true
+}

@@ -1,0 +1,307 @@
+// Divides the memory of a process among everything that clients can make it hold. `README.md` has the rules.
+//
+// At start-up, the budget lowers each limit to its share of the memory. What the fixed shares leave is the *shared
+// memory*. Users, channels and dedup keys take what they need of it, and retained messages get the rest.
+
+import { costs, messageShare } from '../../core/channels/usage.js'
+import { wasteShare } from '../../core/log/arena.js'
+import { recordOverhead } from '../../core/log/block.js'
+import { typicalRowBytes } from '../../core/log/record-store.js'
+import type { CoreOptions } from '../../core/options.js'
+import type { CoreMemory } from '../../core/status.js'
+import type { Report } from '../../shared/report.js'
+import type { Limits } from '../config/limits.js'
+import { connectionCosts } from '../http/connections/memory.js'
+import type { HttpOptions } from '../http/limits.js'
+import type { ProcessMemory } from './process-memory.js'
+
+const mib = 2 ** 20
+
+/** The fraction of the memory that the process may fill. The rest is for the kernel's socket buffers. */
+export const usableShare = 0.9
+
+/**
+ * What Node.js itself takes under load: its code, the young generation, and buffers that await garbage collection. In a
+ * small container these are smaller too, so at most `share` of the memory is set aside.
+ */
+const runtime = { bytes: 192 * mib, share: 0.6 }
+
+/**
+ * The fixed shares, as fractions of the memory that Node.js leaves.
+ * - `inbound`: request bodies that are still arriving.
+ * - `outbound`: responses that clients have not read.
+ * - `unacknowledged`: published messages that the cluster or JetStream has not accepted yet.
+ * - `heavySubscriber`: the subscriptions of one user.
+ * - `heavyPublisher`: the channels and dedup keys of one user, while the memory for messages is full.
+ * - `connections`, `tlsConnections`: the reserve of `ConnectionMemory`.
+ */
+const fixedShares = {
+  inbound: 0.04,
+  outbound: 0.04,
+  unacknowledged: 0.04,
+  heavySubscriber: 0.07,
+  heavyPublisher: 0.03,
+  connections: 0.1,
+  tlsConnections: 0.14,
+}
+
+/**
+ * For each limit, the largest fraction of the JavaScript heap that it may be set to. The rest of the heap is for
+ * requests in progress and for garbage.
+ */
+const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
+
+/** The retention that does not yield to users: 256 MiB, or this share of a smaller container. */
+const protectedRetention = { bytes: 256 * mib, share: 0.25 }
+
+/**
+ * With TLS, users get up to `share` of the memory that the protected retention leaves. They get at least `leastShare`
+ * of the shared memory, however small the container is.
+ */
+const tlsUsers = { share: 0.65, leastShare: 0.4 }
+
+/**
+ * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
+ * fraction of the total.
+ */
+const addressShare = 0.25
+
+/**
+ * The user and the message for which `Capacity` is given. A user has one connection and a private channel. A message
+ * has a payload of 200 bytes, and a channel name of 10.
+ */
+const typical = { userBytes: costs.subscriber + costs.channel + 500, messageBytes: 200 + 10 + recordOverhead }
+
+export interface BudgetOptions extends ProcessMemory {
+  readonly hasTls?: boolean
+  /** True if messages may use all memory that is free, instead of `retentionBytes`. */
+  readonly retainsAll?: boolean
+  /** The number of the node's processes that serve clients. Default: 1. */
+  readonly servingProcesses?: number
+}
+
+/** The memory of the client port, in bytes. */
+export interface PortMemory {
+  /** See `ConnectionMemory.userBytes`. */
+  readonly userBytes: number
+  /** The request bodies that are still arriving, and the responses that clients have not read. */
+  readonly transitBytes: number
+}
+
+/** The fields of the engine's input `retain`. */
+export interface RetentionBudget {
+  readonly bytes: number
+  readonly reclaimedBytes: number
+}
+
+/** How much fits into a node. Each `raise_` field names the setting that limits the figure before it. */
+export type Capacity = {
+  /** Users of one tenant, each with one streaming connection and one private channel. */
+  readonly users: number
+  readonly raise_users: string
+  /** Retained messages of 200 bytes, without users and with the number of `users`. */
+  readonly messages: number
+  readonly messages_with_all_users: number
+  readonly raise_messages: string
+}
+
+const settings = {
+  memory: 'the memory limit',
+  heap: 'the heap size (--max-old-space-size in NODE_OPTIONS)',
+}
+
+export class MemoryBudget {
+  /** The given limits, lowered where necessary. */
+  readonly limits: Limits
+  readonly #lowered: string[] = []
+  readonly #heapBytes: number
+  /** The memory that Node.js leaves for messages and clients. */
+  readonly #availableBytes: number
+  /** The part of `#availableBytes` that the fixed shares leave. */
+  readonly #sharedBytes: number
+  readonly #protectedBytes: number
+  /** The memory of a typical user, including its connection. */
+  readonly #userBytes: number
+  #peakTableBytes = 0
+
+  constructor(
+    private readonly given: Limits,
+    private readonly options: BudgetOptions,
+  ) {
+    const { heapBytes, totalBytes, hasTls } = options
+    this.#heapBytes = Math.min(heapBytes, totalBytes / 2)
+    this.#availableBytes = totalBytes * usableShare - Math.min(runtime.bytes, totalBytes * runtime.share)
+    this.#protectedBytes = Math.min(protectedRetention.bytes, totalBytes * protectedRetention.share)
+    this.#userBytes = typical.userBytes + (hasTls ? connectionCosts.tls : connectionCosts.plain)
+
+    const fixed = this.#fitFixedShares()
+    const fixedBytes = Object.values({ ...fixed.core, ...fixed.http }).reduce((sum, bytes) => sum + bytes)
+    this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
+
+    const { users, messagesMax } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
+    const core = { ...given.core, ...fixed.core, ...this.#fitCore(), messagesMax }
+    const requestMemoryBytes = Math.max(given.http.requestMemoryBytes, core.maxMemory / 4)
+    const http = { ...given.http, ...fixed.http, ...this.#fitConnections(users), requestMemoryBytes }
+    this.limits = { ...given, core, http }
+  }
+
+  /**
+   * Returns how many bytes of messages the node may retain beside everything else that it holds now. The fixed shares
+   * count as full, so nothing that happens within them evicts a message. Below `protectedRetention`, messages are
+   * evicted only if the container would overflow, so only the connections' reserve counts as full there.
+   */
+  fitRetention(core: CoreMemory, port: PortMemory): RetentionBudget {
+    const { retentionBytes, userMemoryMax, publisherMemoryMax } = this.limits.core
+    // Record tables count at their peak, because malloc does not return their memory to the operating system.
+    this.#peakTableBytes = Math.max(this.#peakTableBytes, core.tableBytes)
+    const unchargedBytes = Math.max(0, this.#peakTableBytes + core.contentBytes - core.retainedBytes)
+    const usedBytes = unchargedBytes + core.clientBytes + port.userBytes
+
+    const heavyUserBytes = Math.min(core.heavySubscriberBytes, userMemoryMax) + core.heavyPublisherBytes
+    const freeSharedBytes = this.#sharedBytes - usedBytes + heavyUserBytes
+    const freeBytes = this.#availableBytes - usedBytes - this.limits.http.connectionReserveBytes - port.transitBytes
+    const fitting = Math.min(freeBytes, Math.max(freeSharedBytes, this.#protectedBytes))
+    const bytes = Math.floor(Math.min(retentionBytes, Math.max(this.limits.http.maxBatchBytes, fitting)))
+
+    // Beyond its fixed share, a heavy publisher may use only the shared memory that messages leave free.
+    const spareBytes = Math.max(0, freeSharedBytes - core.retainedBytes)
+    const reclaimedBytes = Math.max(0, core.heavyPublisherBytes - publisherMemoryMax - spareBytes)
+    return { bytes, reclaimedBytes }
+  }
+
+  /** How many users and messages fit, and which setting raises each number. */
+  get capacity(): Capacity {
+    const { given, options } = this
+    const { core, http } = this.limits
+    const ofHeap = options.heapBytes < options.totalBytes / 3 ? settings.heap : settings.memory
+    const ofMaxMemory = core.maxMemory === given.core.maxMemory ? '--max-memory' : ofHeap
+
+    const tenantShare = core.maxTenantShare / 100
+    const [users, raiseUsers] = lowestOf([
+      [given.http.maxStreamingConnections * tenantShare, '--max-streaming-connections'],
+      [http.maxStreamingConnections * tenantShare, settings.memory],
+      [given.http.maxConnections, '--max-connections'],
+      [http.maxConnections, ofHeap],
+      [(core.maxMemory * (1 - messageShare) * tenantShare) / typical.userBytes, ofMaxMemory],
+    ])
+
+    const { messageBytes } = typical
+    const isAsGiven = !options.retainsAll && core.retentionBytes === given.core.retentionBytes
+    const [messages, raiseMessages] = lowestOf([
+      [core.retentionBytes / messageBytes, isAsGiven ? '--retention-bytes' : settings.memory],
+      [(core.maxMemory * messageShare) / costs.message, ofMaxMemory],
+      [core.messagesMax, settings.memory],
+    ])
+
+    const usersBytes = users * this.#userBytes
+    const protectedBytes = Math.min(this.#protectedBytes, this.#availableBytes - usersBytes)
+    const leftBytes = Math.max(http.maxBatchBytes, protectedBytes, this.#sharedBytes - usersBytes)
+    return {
+      users: users * (options.servingProcesses ?? 1),
+      raise_users: raiseUsers,
+      messages,
+      messages_with_all_users: Math.min(messages, Math.floor(leftBytes / messageBytes)),
+      raise_messages: raiseMessages,
+    }
+  }
+
+  /** The entries for the log at start-up: the capacity, and the limits that do not fit the memory, if any. */
+  get reports(): readonly Report[] {
+    const { core } = this.limits
+    const capacity: Report = { event: 'capacity', detail: this.capacity }
+    const wanted =
+      core.maxChannels * costs.channel +
+      core.subscribersMax * costs.subscriber +
+      core.subscriptionsMax * costs.subscription
+    if (wanted <= core.maxMemory && this.#lowered.length === 0) return [capacity]
+
+    const detail = { memory_mib: toMib(core.maxMemory), limits_mib: toMib(wanted), lowered: this.#lowered }
+    return [{ event: 'limits_exceed_memory', detail }, capacity]
+  }
+
+  #fitFixedShares() {
+    const { core, http } = this.given
+    const share = (name: keyof typeof fixedShares): number => Math.floor(this.#availableBytes * fixedShares[name])
+    const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * heapShares.unacknowledged)
+    const outbound = Math.min(share('outbound'), this.#heapBytes * heapShares.outbound)
+    const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
+    return {
+      core: {
+        unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
+        userMemoryMax: Math.min(core.userMemoryMax, share('heavySubscriber')),
+        publisherMemoryMax: Math.min(core.publisherMemoryMax, share('heavyPublisher')),
+      },
+      http: {
+        inboundBytes: this.#fit('inboundBytes', http.inboundBytes, share('inbound')),
+        outboundTotalBytes: this.#fit('outboundTotalBytes', http.outboundTotalBytes, outbound),
+        connectionReserveBytes: Math.min(http.connectionReserveBytes, connections),
+      },
+    }
+  }
+
+  #fitCore(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'lastValueBytesMax'> {
+    const { core } = this.given
+    const wantedBytes = this.options.retainsAll ? 0 : core.retentionBytes
+    return {
+      maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * heapShares.memory),
+      retentionBytes: this.#fit('retentionBytes', wantedBytes, this.#sharedBytes),
+      // Every node must hold all last values, so their limit does not grow with this node's container.
+      lastValueBytesMax: core.retentionBytes,
+    }
+  }
+
+  /**
+   * Divides the memory that the protected retention leaves between users and record tables, because neither ever gives
+   * its memory back to messages. That retention may consist of large messages, with holes between them.
+   */
+  #fitUsersAndTables(connectionReserveBytes: number): { users: number; messagesMax: number } {
+    const { core, http } = this.given
+    const protectedBytes = Math.min(this.#protectedBytes, core.retentionBytes)
+    const leftBytes = this.#availableBytes - connectionReserveBytes - protectedBytes * (1 + wasteShare)
+
+    // Most of a TLS connection lies outside the heap, so the heap's limit does not cover it.
+    const forUsers = Math.max(leftBytes * tlsUsers.share, this.#sharedBytes * tlsUsers.leastShare)
+    const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
+
+    const forTables = leftBytes - Math.min(users, http.maxStreamingConnections) * this.#userBytes
+    const messages = Math.max(forTables / typicalRowBytes, this.#protectedBytes / typical.messageBytes)
+    return { users, messagesMax: Math.min(core.messagesMax, Math.floor(messages)) }
+  }
+
+  #fitConnections(users: number): Pick<HttpOptions, ConnectionLimit> {
+    const { http } = this.given
+    const inHeap = Math.floor((this.#heapBytes * heapShares.connections) / costs.subscriber)
+    const maxConnections = this.#lower('maxConnections', http.maxConnections, inHeap)
+    const perAddressShare = Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections)
+    const perAddress = Math.ceil(maxConnections * perAddressShare)
+    return {
+      maxConnections,
+      maxConnectionsPerAddress: this.#lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
+      maxUserConnections: Math.min(http.maxUserConnections, users),
+      maxStreamingConnections: this.#lower('maxStreamingConnections', http.maxStreamingConnections, users),
+    }
+  }
+
+  /** Lowers a limit in bytes, but not below the size of one batch, or the node could not accept a valid request. */
+  #fit(name: string, given: number, bytes: number): number {
+    return this.#lower(name, given, Math.max(this.given.http.maxBatchBytes, Math.floor(bytes)))
+  }
+
+  /** Returns the limit `given`, but at most `most`, and records it if it was lowered. A limit of 0 becomes `most`. */
+  #lower(name: string, given: number, most: number): number {
+    if (given > most) this.#lowered.push(`${name}: ${given} to ${most}`)
+    return given > 0 ? Math.min(given, most) : most
+  }
+}
+
+type ConnectionLimit = `max${'' | 'User' | 'Streaming'}Connections` | 'maxConnectionsPerAddress'
+
+type Bound = readonly [count: number, setting: string]
+
+/** Returns the lowest bound, rounded down. Among equal bounds, the first one wins. */
+const lowestOf = (bounds: readonly Bound[]): Bound => {
+  const [count, setting] = bounds.reduce((lowest, bound) => (bound[0] < lowest[0] ? bound : lowest))
+  return [Math.floor(count), setting]
+}
+
+const toMib = (bytes: number): number => Math.round(bytes / mib)

@@ -1,0 +1,507 @@
+// The life cycle of a node: a `NodeRuntime` assembles the parts, and starts, reloads and stops them in the right order.
+// The parts are the loop that runs the engine, the backend that links it to other nodes, the client port and the
+// monitor. `create-node.ts` constructs it.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Logger } from 'pino'
+import type { Purges } from '../../core/channels/purges.js'
+import type { Revocations } from '../../core/channels/revocations.js'
+import type { Engine } from '../../core/engine.js'
+import type { NodeId } from '../../core/log/node-id.js'
+import type { Status } from '../../core/status.js'
+import type { Input, Membership } from '../../core/step.js'
+import { NodeError } from '../../shared/errors.js'
+import type { Report } from '../../shared/report.js'
+import { Surveys } from '../admin/inspect/surveys.js'
+import type { Siblings } from '../admin/siblings.js'
+import { ApiKeyAuthenticator } from '../auth/api-keys.js'
+import type { Secrets } from '../auth/secrets.js'
+import { type Authenticate, SessionAuthenticator } from '../auth/sessions.js'
+import { TokenAuthenticator } from '../auth/token-authenticator.js'
+import type { Backend, CreateBackend, Self } from '../cluster/backend.js'
+import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
+import { type Options, parseTrytondUrl } from '../config/options.js'
+import { rereadSecrets } from '../config/secrets.js'
+import { identifyCluster } from '../config/shared-settings.js'
+import { planReload, type Reload } from '../config/sources.js'
+import { checkAddress, isWildcard } from '../config/validate.js'
+import type { Health, NodeHandle } from '../http/node-handle.js'
+import { createBridges, type DatabaseBridge, TrytondAuthenticator } from '../protocols/tryton/index.js'
+import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
+import { clock, random } from '../runtime/clock.js'
+import { reservePort, resolveAddresses } from '../runtime/listening.js'
+import { ClientPort } from './client-port.js'
+import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, reportDiscarded, waitUntil } from './drain.js'
+import { LiveConfig } from './live-config.js'
+import { createLogger, logReport, type ProgramLogger } from './logger.js'
+import { type Capacity, MemoryBudget } from './memory-budget.js'
+import { Monitor } from './monitor.js'
+import { containerLimit, processMemory } from './process-memory.js'
+import { StateFile } from './state-file.js'
+import { StepLoop } from './step-loop.js'
+import { WebhookSender } from './webhooks.js'
+
+/**
+ * The role of one process in a node with `--workers`. The main process (`member`) takes part in the cluster, and serves
+ * no clients. Each `worker` copies messages from the main process, and serves clients on a port that all workers share.
+ */
+export type ProcessRole =
+  | { readonly part: 'member'; readonly processes: number }
+  | {
+      readonly part: 'worker'
+      readonly processes: number
+      /** The peer address of the main process, from which this worker copies messages. */
+      readonly member: string
+    }
+
+/** The engine's status, plus details of the node's configuration. */
+export interface NodeStatus extends Status {
+  /**
+   * A short hash of the secret that this node uses with its peers. Operators compare it between nodes while they rotate
+   * the secret.
+   */
+  readonly secret_fingerprint?: string
+  readonly quorum?: number
+  /** The host that runs this node, if `--machine` names it. */
+  readonly machine?: string
+  /** How many users and messages fit into the node. */
+  readonly capacity?: Capacity
+}
+
+export interface NodeParts {
+  readonly options: Options
+  readonly limits: Limits
+  readonly secrets: Secrets
+  readonly createBackend: CreateBackend
+  readonly role?: ProcessRole | undefined
+  readonly siblings?: Siblings
+  /** True if the node runs inside an application, whose memory it must leave free. */
+  readonly isEmbedded?: boolean
+  /** Called when the node's readiness, configuration or token keys have changed. */
+  readonly onChange?: () => void
+  readonly logger?: ProgramLogger | undefined
+  /** The embedding program's function that looks up clients' login sessions. It replaces the `auth` option. */
+  readonly authenticate?: Authenticate | undefined
+}
+
+/** How often the node adapts its retention to the memory that is free, in milliseconds. */
+const budgetCheckMs = 250
+
+export class NodeRuntime implements NodeHandle {
+  readonly config: LiveConfig
+  readonly #budget: MemoryBudget
+  #budgetTimer: NodeJS.Timeout | undefined
+  #log: Logger
+  readonly #backend: Backend
+  readonly #bridges: readonly DatabaseBridge[]
+  readonly #authenticator: ApiKeyAuthenticator | undefined
+  readonly #self: Self
+  readonly #loop: StepLoop
+  #engine: Engine | undefined
+  #webhooks: WebhookSender | undefined
+  /** Base URL for clients. It is known once the ports are open. */
+  url = ''
+  readonly http: ClientPort
+  readonly monitor: Monitor
+  readonly stateFile: StateFile | undefined
+  readonly #parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'authenticate'>
+  #reloading: Promise<unknown> = Promise.resolve()
+  #wasReady = false
+  /** The time until which a stopping node keeps serving, so that health checks can notice the stop. */
+  #noticeEndMs: number | undefined
+  #isDraining = false
+  #closing: Promise<void> | undefined
+
+  constructor({ options, limits, secrets, createBackend, logger, ...parts }: NodeParts) {
+    const { role, siblings, onChange, authenticate } = parts
+    this.#parts = parts
+    this.config = new LiveConfig(options, secrets, onChange)
+    this.#log = createLogger(options, logger)
+    const report = (report: Report): void => this.report(report)
+    this.stateFile = options.stateFile === '' ? undefined : new StateFile(options.stateFile, report)
+    this.#authenticator = authenticate
+      ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
+      : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
+
+    this.#budget = new MemoryBudget(limits, {
+      ...processMemory(role?.processes),
+      hasTls: secrets.tls !== undefined,
+      retainsAll: options.retentionBytes === 0 && containerLimit() !== undefined && !parts.isEmbedded,
+      servingProcesses: role ? role.processes - 1 : 1,
+    })
+    const { http, core } = this.#budget.limits
+    const surveys = new Surveys({
+      self: this,
+      status: () => this.http.state().status,
+      send: (survey, to) => this.#backend.survey(survey, to),
+      failed: (reason) => report({ event: 'survey_failed', detail: { reason } }),
+    })
+    this.http = new ClientPort({
+      node: this,
+      core,
+      siblings,
+      surveys,
+      removeNode: siblings?.removeNode ?? ((id) => this.monitor.remove(id)),
+      inspected: { surveys, stores: () => this.#engine?.channels ?? [] },
+      authenticator: this.#authenticator,
+      options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
+      adminListen: parseAddress(options.adminListen),
+      healthListen: parseAddress(options.healthListen),
+      tls: secrets.tls,
+    })
+
+    this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))
+    const bridged = { node: this, report, http, random }
+    this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
+
+    // Create this node's identity with a placeholder id and address. The real ones are filled in when the port for
+    // other nodes is bound, before any of them can connect.
+    this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
+    this.#backend = createBackend({
+      self: this.#self,
+      secrets: this.config.peerSecrets,
+      tls: secrets.tls,
+      natsLogin: secrets.natsLogin,
+      step: (input) => this.step(input),
+      surveyed: (from, survey) => surveys.receive(from, survey),
+      report,
+    })
+    this.#loop = new StepLoop({
+      backend: this.#backend,
+      report,
+      logError: (detail, event) => this.#log.error(detail, event),
+      defer: (work, principal) => this.http.server.context.workQueue.defer(work, principal),
+      afterSteps: (engine) => this.#passOnChanges(engine),
+    })
+  }
+
+  /** Resolves with the reason if this node has hit a fatal error and must be closed. See `StepLoop.failed`. */
+  get failed(): Promise<string> {
+    return this.#loop.failed
+  }
+
+  get hasFailed(): boolean {
+    return this.#loop.hasFailed
+  }
+
+  get id(): NodeId {
+    return this.#self.id
+  }
+
+  get name(): string {
+    return this.#self.name
+  }
+
+  get address(): string {
+    return this.#self.address
+  }
+
+  get ready(): boolean {
+    return !this.draining && this.#engine?.ready === true
+  }
+
+  /** True if the node can take requests. A worker cannot while its main process is not ready. */
+  get serves(): boolean {
+    return this.#engine?.serves === true && this.#parts.siblings?.unready?.code !== 'not_ready'
+  }
+
+  get health(): Health {
+    return this.#parts.siblings?.health ?? this.monitor.health
+  }
+
+  get draining(): boolean {
+    return this.#isDraining || this.hasFailed
+  }
+
+  get revocations(): Revocations | undefined {
+    return this.#engine?.revocations
+  }
+
+  purgesOf(tenant: string): Purges | undefined {
+    return this.#engine?.purgesOf(tenant)
+  }
+
+  get occupancy(): NodeHandle['occupancy'] {
+    return this.#engine?.occupancy
+  }
+
+  get balances(): boolean {
+    return this.config.options.balance === 'on'
+  }
+
+  get settings(): ReadonlyMap<string, number> {
+    return this.config.digest(this.http.isReachable && !this.#parts.authenticate)
+  }
+
+  /**
+   * Returns the engine's status, with the counters, gauges and warnings of the node's other parts. Throws NodeError
+   * while the node is starting.
+   */
+  status(): NodeStatus {
+    if (!this.#engine) throw new NodeError('not_ready', 'the node is starting')
+    const engine = this.#engine.status(clock.now())
+    const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
+    const failure = this.stateFile?.failure
+    const failures = [engine.warnings, failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
+    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
+
+    const feeds = this.#bridges.map((bridge) => bridge.status)
+    const { secretFingerprint } = this.config
+    const { machine } = this.config.options
+    return {
+      ...engine,
+      counters: { ...engine.counters, ...this.#backend.counters },
+      gauges: {
+        ...engine.gauges,
+        ...this.config.gauges,
+        ...this.#webhooks?.gauges,
+        ...processGauges(),
+        skew,
+        failover_shortfall: shortfall,
+        ...(failure && { state_file_failing: 1 }),
+      },
+      ...(lastingSkew && { skew: lastingSkew }),
+      quorum: this.config.options.quorum,
+      ...(machine !== '' && { machine }),
+      capacity: this.#budget.capacity,
+      node_internals: this.http.server.usesInternals,
+      ...(warnings.length > 0 && { warnings }),
+      ...(secretFingerprint && { secret_fingerprint: secretFingerprint }),
+      ...(feeds.length > 0 && { feeds }),
+    }
+  }
+
+  countJoins(tenant: string, memberships: readonly Membership[]): number {
+    return this.#engine?.countJoins(tenant, memberships, clock.now()) ?? 0
+  }
+
+  report(report: Report): void {
+    logReport(this.#log, report, (id) => this.#nameOf(id))
+  }
+
+  /**
+   * Opens the client port and the peer port, and then creates the engine, which needs the actual port numbers. Until
+   * then clients receive `not_ready`. With workers, the main process only reserves the client port, and each worker
+   * opens it later.
+   */
+  async start(): Promise<void> {
+    try {
+      await this.stateFile?.open()
+      const client = parseAddress(this.config.options.listen)
+      const addresses = client ? await resolveAddresses(client.host) : []
+      const configuredPort = client?.port ?? 0
+      const wanted =
+        this.#parts.role?.part === 'member' ? await reservePort(configuredPort, addresses[0]) : configuredPort
+      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, wanted)
+      this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
+      this.#startEngine()
+    } catch (error) {
+      await Promise.all([this.http.close(0), this.#backend.close(), this.stateFile?.close(false)])
+      throw error
+    }
+  }
+
+  /**
+   * Reads the secret files again, and applies those options that can change at run time. If the promise rejects,
+   * nothing has changed. Reloads run one at a time, so that an earlier reload cannot overwrite a later one.
+   */
+  reload(given: Options): Promise<void> {
+    const reloaded = this.#reloading.then(async () => {
+      const reload = planReload(this.config.options, given)
+      this.applyConfig(reload.options, await rereadSecrets(reload.options, this.config.secrets), reload)
+    })
+    this.#reloading = reloaded.catch(() => {})
+    return reloaded
+  }
+
+  /** Applies a checked configuration without closing connections. Logs the options that need a restart. */
+  applyConfig(options: Options, secrets: Secrets, { applied = [], pendingRestart = [] }: Partial<Reload> = {}): void {
+    const files = this.config.replace(options, secrets)
+    this.monitor.reloadedMs = performance.now()
+    this.#parts.onChange?.()
+    this.#log.level = options.logLevel
+    this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
+    this.#authenticator?.applyConfig(secrets)
+
+    // Accept the cluster's previous ids too. The id is derived from the cluster's secret, so a client that was idle
+    // throughout a secret rotation knows only an old id.
+    const clusterIds = [
+      ...new Set(identifyCluster(options, secrets).concat(this.http.server.context.options.clusterIds)),
+    ]
+    this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
+
+    const detail = { taken: applied, changed_files: files, needs_restart: pendingRestart }
+    if (pendingRestart.length > 0) this.#log.warn(detail, 'reloaded')
+    else this.#log.info(detail, 'reloaded')
+    this.#reportCertificates()
+  }
+
+  step(input: Input): void {
+    this.#loop.step(input)
+  }
+
+  /**
+   * Makes `/readyz` fail while the node keeps serving. Returns how many more milliseconds the node should keep serving,
+   * so that health checks can notice the failure.
+   */
+  announceStop(): number {
+    const { admin } = this.http
+    const drainMs = this.config.options.drainTimeout * 1000
+    const needsNotice = admin.isChecked && this.ready
+    const waitMs = needsNotice ? Math.min(noticeMs, drainMs / 2) : 0
+    this.#noticeEndMs ??= performance.now() + waitMs
+    admin.isStopping = true
+    this.#parts.onChange?.()
+    return this.#noticeEndMs - performance.now()
+  }
+
+  /**
+   * Stops the node gracefully. It announces the stop, refuses new requests, ends all subscriptions, waits for pending
+   * publishes until the drain timeout, and leaves the cluster. Publishes at other nodes continue meanwhile. Further
+   * calls return the same promise.
+   */
+  close(): Promise<void> {
+    this.#closing ??= this.#drain()
+    return this.#closing
+  }
+
+  /** Performs the steps of `close` in order. All waits together end within the drain timeout, which only `handOver` extends. */
+  async #drain(): Promise<void> {
+    let end = performance.now() + this.config.options.drainTimeout * 1000
+    const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
+    const waitMs = this.announceStop()
+    if (waitMs > 0) await sleep(waitMs)
+    if (isOnlySource(this)) end += await handOver(this, leftMs() - releaseMs)
+
+    this.#isDraining = true
+    this.monitor.stop()
+    this.#webhooks?.close()
+    for (const bridge of this.#bridges) bridge.close()
+
+    // Publish the occupancy heartbeat `stopped`. Without it, the other processes would take this stop for a crash, and
+    // report absent users as `unknown` for a minute. The heartbeat must be stored before the engine gets the input
+    // `drain`, because the log refuses any retry after that.
+    if (this.occupancy) this.occupancy.isStopping = true
+    await waitUntil(() => this.occupancy?.mayLeave ?? true, leftMs() / 2)
+
+    await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
+    await waitUntil(() => this.#loop.publishing === 0, leftMs())
+
+    this.step({ type: 'leave' })
+    const isReleased = waitUntil(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))
+    await Promise.all([this.http.close(leftMs()), isReleased])
+
+    if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
+    await this.#backend.close()
+    clearInterval(this.#budgetTimer)
+    this.#loop.close()
+    await this.stateFile?.close(!this.hasFailed)
+    this.report({ event: 'stopped' })
+  }
+
+  /**
+   * Sets the name, peer address and client URL that this node advertises. If the client port listens on a wildcard such
+   * as 0.0.0.0, the URL uses the host of the peer address.
+   */
+  #setIdentity(client: Address | undefined, peer: Address | undefined): void {
+    const { options } = this.config
+    const address = options.advertise || (peer ? formatAddress(peer) : '')
+    let forClients = ''
+    if (client) {
+      const usesPeerHost = isWildcard(client.host) && address !== ''
+      forClients = formatAddress(usesPeerHost ? { ...client, host: checkAddress(address).host } : client)
+    }
+
+    const name = options.name || address || forClients
+    Object.assign(this.#self, { name, address })
+    const scheme = options.tlsCert === '' ? 'http' : 'https'
+    this.url = options.url || (client ? `${scheme}://${forClients}` : '')
+    this.#log = this.#log.child({ at: name })
+  }
+
+  /**
+   * Creates the engine and restores its saved state. Then starts everything that needs it: the backend, the step loop,
+   * the monitor, webhooks and the bridges to Tryton's databases.
+   */
+  #startEngine(): void {
+    const { name, address, url } = this
+    const isWorker = this.#parts.role?.part === 'worker'
+    const { limits, reports } = this.#budget
+    const role = { founder: this.#backend.founds, isWorker, hasUsers: this.#authenticator !== undefined }
+    const engine = this.#backend.engine({ ...limits.core, name, address, url, ...role })
+    if (engine.durable) this.stateFile?.start(engine.durable, this.config.options.cluster)
+    this.#engine = engine
+    this.#self.id = engine.id
+    this.#authenticator?.enforce(engine.revocations)
+
+    this.report({ event: 'started', detail: { id: engine.id, pid: process.pid, url, address } })
+    // All processes of a node have the same budget, so only the main process logs it.
+    if (!isWorker) {
+      for (const report of reports) this.report(report)
+    }
+    this.#reportCertificates()
+
+    this.#backend.begin()
+    this.#loop.start(engine)
+    this.#budgetTimer = setInterval(() => this.#fitRetention(engine), budgetCheckMs).unref()
+    // Workers run no monitor, because the main process reports and balances for the whole node.
+    if (!isWorker) {
+      this.monitor.start()
+      const hasWebhook = this.config.options.webhookUrl !== ''
+      if (engine.occupancy && hasWebhook) this.#webhooks = new WebhookSender(this, engine.occupancy)
+    }
+    for (const bridge of this.#bridges) bridge.start()
+  }
+
+  /** Gives retained messages the memory that nothing else uses. */
+  #fitRetention(engine: Engine): void {
+    const { bytes, reclaimedBytes } = this.#budget.fitRetention(engine.measureMemory(), this.http.measureMemory())
+    if (bytes !== engine.retentionLimit || reclaimedBytes > 0) this.step({ type: 'retain', bytes, reclaimedBytes })
+  }
+
+  /** Tells the other parts of the node about new revocations, and about a change of readiness. */
+  #passOnChanges(engine: Engine): void {
+    if (engine.revocations.changed.size > 0) this.http.server.confirmUsers(engine.revocations.changed)
+    if (engine.ready === this.#wasReady) return
+    this.#wasReady = engine.ready
+    // Compute the node's health now, so that it is known before the node serves its first client.
+    if (engine.ready && this.#parts.role?.part !== 'worker') this.monitor.announce()
+    this.#parts.onChange?.()
+  }
+
+  #reportCertificates(): void {
+    for (const reason of this.config.warnings) this.report({ event: 'certificate_expiring', detail: { reason } })
+  }
+
+  /** Returns the name of a node for a log line, or its id if the node is unknown. */
+  #nameOf(id: string): string {
+    const members = this.#engine?.status(clock.now()).members
+    return members?.find((member) => member.id === id)?.name ?? id
+  }
+}
+
+/** Returns the uptime and the resident memory of this process. */
+const processGauges = (): Status['gauges'] => {
+  const uptime = { uptime_seconds: Math.round(process.uptime()) }
+  try {
+    return { ...uptime, resident_bytes: process.memoryUsage.rss() }
+  } catch {
+    // Leave out the memory size if it is unavailable. On Linux, `memoryUsage` reads a file, which fails when the
+    // process has run out of file descriptors.
+    return uptime
+  }
+}
+
+/** Creates the authenticator that the options ask for. Returns undefined if everyone may publish and subscribe. */
+export const createAuthenticator = (
+  options: Options & AuthLimits,
+  secrets: Secrets,
+  report: (report: Report) => void,
+): ApiKeyAuthenticator | undefined => {
+  const { jwt, tls, apiKeys } = secrets
+  const url = parseTrytondUrl(options.auth)
+  const users =
+    url === undefined
+      ? jwt && new TokenAuthenticator(options, jwt, secrets, report)
+      : new TrytondAuthenticator(url, options, tls !== undefined, report)
+  return users && new ApiKeyAuthenticator(apiKeys, users)
+}

@@ -1,0 +1,237 @@
+// The file of `--state-file` on a real disk: locks and reads it at the start, and saves to it once a second.
+// `state-journal.ts` defines its content, and `core/mesh/durable-state.ts` decides what is saved and restored.
+import { type FileHandle, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { SavedState } from '../../core/channels/saved-state.js'
+import { NodeError, refuseOption } from '../../shared/errors.js'
+import type { Report } from '../../shared/report.js'
+import { messageOf } from '../runtime/error-message.js'
+import { lockFile } from '../runtime/file-lock.js'
+import { type Disk, parseFile, StateJournal } from './state-journal.js'
+
+/**
+ * - `intervalMs`: the time between two saves.
+ * - `waitMs`: how long a revocation waits for the disk. It is shorter than the time for which other nodes wait for the
+ *   reply of this node.
+ * - `fileBytes`: the largest file that Node.js reads. The file is rewritten instead of growing beyond it.
+ */
+export const saveLimits = { intervalMs: 1000, waitMs: 2500, fileBytes: 2 ** 31 - 1 }
+
+export class StateFile {
+  /** Why the last save failed, with the remedy. Undefined if it succeeded. */
+  failure: string | undefined
+  #journal: StateJournal<Promise<unknown>> | undefined
+  #content: Buffer | undefined
+  #running: Promise<unknown> = Promise.resolve()
+  /** The save that starts when the running one has ended. All callers share it, as in a group commit. */
+  /** True once a stopping node has found that its file may still hold purged values. */
+  #mustRewrite = false
+  #queued: Promise<boolean> | undefined
+  #timer: NodeJS.Timeout | undefined
+  #unlock: (() => Promise<void>) | undefined
+
+  constructor(
+    private path: string,
+    private readonly report: (report: Report) => void,
+  ) {}
+
+  /**
+   * Locks and reads the file, if it exists. Throws NodeError if it cannot be read, or if saving can never work here.
+   * Saving may work later on a disk that is full or failing, so the node starts then, even without the lock.
+   */
+  async open(): Promise<void> {
+    try {
+      if (this.path.endsWith('/')) refuseOption(notAFile)
+      const existing = await stat(this.path).catch(() => undefined)
+      if (existing && !existing.isFile()) refuseOption(notAFile)
+
+      // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
+      this.path = await followLinks(this.path)
+      await this.#lock().catch(ignore(temporary))
+      this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
+
+      // Check the format before the trial save, so that another program's file is never replaced. An empty file is not
+      // checked: it is probably a mount point, and the trial save reports that with a more helpful error.
+      if (this.#content?.length) parseFile(this.#content)
+      if (this.#unlock) await this.#trySaving().catch(ignore(temporary)).finally(this.#removeNext)
+    } catch (error) {
+      this.#refuse(explain(error, 'used'))
+    }
+  }
+
+  /** Locks the file, unless this node has the lock already. Throws NodeError if another node has it. */
+  async #lock(): Promise<void> {
+    this.#unlock ??=
+      (await lockFile(this.path)) ?? refuseOption('is in use by another node: give each node its own --state-file')
+  }
+
+  /**
+   * Performs the operations of a save, without changing the content of the file. Only a real rename shows whether the
+   * file can be replaced. The rename is skipped on Windows, where a virus scanner can make a single rename fail.
+   */
+  async #trySaving(): Promise<void> {
+    const disk = diskAt(this.path)
+    await disk.create()
+    await disk.write('next', this.#content ?? Buffer.alloc(1), 0)
+    await disk.sync('next')
+    if (this.#content && process.platform !== 'win32') await disk.rename()
+  }
+
+  /** Deletes the temporary file of an incomplete rewrite. Without the lock, that file may belong to another node. */
+  readonly #removeNext = async (): Promise<void> => {
+    if (this.#unlock) await rm(`${this.path}.tmp`, { force: true }).catch(() => {})
+  }
+
+  /** Passes the content of the file to the engine, before its first step, and starts saving. Throws NodeError. */
+  start(state: SavedState, cluster: string): void {
+    const journal = new StateJournal(state, cluster, diskAt(this.path))
+    try {
+      if (this.#content) journal.load(this.#content)
+    } catch (error) {
+      this.#refuse(error instanceof NodeError ? error.message : `cannot be read: ${messageOf(error)}`)
+    }
+    this.#content = undefined
+    this.#journal = journal
+    this.#timer = setInterval(() => this.#save(), saveLimits.intervalMs).unref()
+  }
+
+  /** Resolves with true once everything that the node now holds is on disk, or with false if that fails or is slow. */
+  flush(waitMs = saveLimits.waitMs): Promise<boolean> {
+    return Promise.race([this.#save(), sleep(waitMs, false, { ref: false })])
+  }
+
+  /** Releases the file, after a last save if `isIntact`. A node that has hit a bug must not save its state. */
+  async close(isIntact: boolean): Promise<void> {
+    clearInterval(this.#timer)
+    if (isIntact) await this.#save()
+    if (isIntact && this.#journal?.mayHoldPurged) await this.#rewrite()
+    this.#journal = undefined
+    await this.#running
+    await this.#unlock?.()
+  }
+
+  /** Rewrites the whole file in one save, after the saves that are running or queued. */
+  #rewrite(): Promise<boolean> {
+    this.#mustRewrite = true
+    return this.#save()
+  }
+
+  /**
+   * Queues a save behind the running one, or joins the save that is already queued. Resolves with whether it succeeded.
+   */
+  #save(): Promise<boolean> {
+    this.#queued ??= this.#running.then(() => {
+      this.#queued = undefined
+      return this.#write()
+    })
+    this.#running = this.#queued
+    return this.#queued
+  }
+
+  /**
+   * Performs one save, and resolves with whether it succeeded. A failure is logged once, and makes the next save
+   * rewrite the whole file. An unfinished rewrite queues another save.
+   */
+  async #write(): Promise<boolean> {
+    const journal = this.#journal
+    if (!journal) return false
+    try {
+      await this.#lock()
+      if (this.#mustRewrite) journal.reset()
+      const operations = journal.save()
+      let step = operations.next()
+      while (!step.done) {
+        await step.value
+        step = operations.next()
+      }
+
+      if (this.failure) this.report({ event: 'state_saved', detail: { file: this.path } })
+      this.failure = undefined
+      if (journal.isRewriting) void this.#save()
+      return step.value
+    } catch (error) {
+      journal.reset()
+      const reason = `its state file ${this.path} ${explain(error, 'saved')}`
+      if (!this.failure) this.report({ event: 'state_not_saved', detail: { reason } })
+      this.failure = reason
+      await this.#removeNext()
+      return false
+    }
+  }
+
+  #refuse(reason: string): never {
+    throw new NodeError('bad_option', `the state file ${this.path} ${reason}`)
+  }
+}
+
+const notAFile = 'is a folder or a device: let --state-file name a file in a folder, and mount only the folder'
+
+// The following patterns match the text of `describe`. Node.js has no name for EDQUOT, which is -122 on Linux.
+/** The errors of a disk that is full or failing, or of a lost network volume. */
+const temporary = /ENOSPC|EDQUOT|-122|EFBIG|EIO|ESTALE|ENOTCONN|ETIMEDOUT|EHOSTDOWN/
+/** The cause and remedy of each error. The first match applies. */
+const remedies: readonly (readonly [RegExp, string])[] = [
+  // FAT, SMB, and the shared folders of virtual machines, such as vboxsf, 9p and virtiofs.
+  [/listen EPERM|EINVAL|ENOTSUP|ENOSYS/, 'its file system lacks Unix sockets for the lock, or fsync: use a local disk'],
+  [/rename EBUSY/, 'the file is a mount point, and cannot be replaced: mount its folder instead'],
+  [/EROFS/, 'its file system is read-only: mount a writable volume at its folder'],
+  [/EACCES|EPERM/, 'this user lacks permission: make it the owner of the folder and its content (chown -R, fsGroup)'],
+  [/ENOENT/, 'the file or its folder does not exist: create the folder'],
+  [/EISDIR|ENOTDIR|ELOOP|ENAMETOOLONG/, 'the path is invalid, or something is in its way: move that, or correct it'],
+  [/ENOSPC|EDQUOT|-122/, 'the disk is full, or the disk quota is used up: free some space, or enlarge the volume'],
+  [/EFBIG|EMFILE|ENFILE/, 'the process has reached a resource limit: raise it (ulimit)'],
+  [/FILE_TOO_LARGE/, 'a node reads at most 2 GiB: move it away so that the node copies the state from its cluster'],
+]
+
+const describe = ({ syscall, code, errno }: NodeJS.ErrnoException): string => `${syscall} ${code} ${errno}`
+
+/** Returns the cause and the remedy of an error, as a text that continues "the state file ...". */
+const explain = (error: unknown, verb: 'used' | 'saved'): string => {
+  if (error instanceof NodeError) return error.message
+  const remedy = remedies.find(([pattern]) => pattern.test(describe(error as Error)))?.[1]
+  return `cannot be ${verb} (${messageOf(error)}): ${remedy ?? 'the disk is failing: repair it, or mount it again'}`
+}
+
+/** Returns a handler for `catch` that ignores these errors, and throws all others. */
+const ignore = (errors: RegExp) => (error: Error) => {
+  if (errors.test(describe(error))) return undefined
+  return Promise.reject(error)
+}
+
+/** Like `realpath`, but the file that a link points to need not exist yet. */
+const followLinks = (path: string): Promise<string> =>
+  realpath(path).catch(async (error) => {
+    const target = error.code === 'ENOENT' && (await readlink(path).catch(() => undefined))
+    return target ? followLinks(resolve(dirname(path), target)) : resolve(path)
+  })
+
+/** Opens a file, passes its handle to `use`, and closes it. A new file is accessible only to its owner. */
+const withFile = async (path: string, flags: string, use?: (handle: FileHandle) => Promise<unknown>): Promise<void> => {
+  const handle = await open(path, flags, 0o600)
+  await Promise.resolve(use?.(handle)).finally(() => handle.close())
+}
+
+/** Returns the operations of the journal on the real state file at this path, and on its temporary file. */
+const diskAt = (current: string): Disk<Promise<unknown>> => {
+  const paths = { current, next: `${current}.tmp` }
+  return {
+    create: () => rm(paths.next, { force: true }).then(() => withFile(paths.next, 'wx')),
+    write: (file, bytes, at) =>
+      withFile(paths[file], 'r+', async (handle) => {
+        if (at + bytes.length > saveLimits.fileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
+        let done = 0
+        while (done < bytes.length) {
+          const { bytesWritten } = await handle.write(bytes, done, bytes.length - done, at + done)
+          done += bytesWritten
+        }
+      }),
+    sync: (file) => withFile(paths[file], 'r+', (handle) => handle.sync()),
+    rename: async () => {
+      await rename(paths.next, current)
+      // The new name is durable only once its folder is synced. Windows, SMB and many FUSE file systems cannot sync a
+      // folder. Like PostgreSQL, ignore their errors.
+      await withFile(dirname(current), 'r', (folder) => folder.sync().catch(ignore(/EPERM|EISDIR|EINVAL|ENOTSUP/)))
+    },
+  }
+}

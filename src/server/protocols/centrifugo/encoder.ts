@@ -1,0 +1,103 @@
+// Builds the WebSocket frames of one encoding. A delivery that goes to many subscribers is encoded only once.
+
+import { LRUCache } from 'lru-cache'
+import type { DeliveredMessage, Delivery } from '../../../core/step.js'
+import { LastResult } from '../../http/response.js'
+import { encodeFrame } from '../../http/websocket/frames.js'
+import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import type { Codec } from './codec.js'
+import { computeOffset } from './recovery.js'
+
+/** A member of a presence room, as the protocol's `ClientInfo`. */
+interface Member {
+  readonly user: string
+  readonly client: string
+  readonly conn_info: Buffer | undefined
+  readonly chan_info: Buffer | undefined
+}
+
+/** The members of a presence room by id. `members` is undefined if the room is too large to be listed. */
+export interface MemberList {
+  readonly count: number
+  readonly members: ReadonlyMap<string, Member> | undefined
+}
+
+/** The total length of the member lists that are cached, so that all subscribers of a room share one parsed list. */
+export const cachedListBytes = 2 ** 23
+
+/** Returns a message's JSON, with the field `message_id`, as the native transports deliver it. */
+const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer =>
+  Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1')
+
+/** Converts a message to the protocol's `Publication`. */
+export const toPublication = (message: DeliveredMessage) => {
+  const { id, late, attributes } = message
+  // `attributes` is a fragment of a JSON object that begins with a comma.
+  const { sender, traceparent } = attributes
+    ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
+    : noAttributes
+  return {
+    data: toPayload(message),
+    offset: computeOffset(id),
+    info: sender === undefined ? undefined : { user: sender },
+    tags: late || traceparent ? { ...(late && { late: 'true' }), ...(traceparent && { traceparent }) } : undefined,
+  }
+}
+
+const noAttributes = {}
+
+const toJsonBytes = (value: unknown): Buffer | undefined =>
+  value === undefined ? undefined : Buffer.from(JSON.stringify(value))
+
+/** Converts an element of a room's member list into an entry of `MemberList.members`. */
+export const toMemberEntry = ({ id, info, state }: { id: string; info: unknown; state: unknown }): [string, Member] => [
+  id,
+  { user: id, client: id, conn_info: toJsonBytes(info), chan_info: toJsonBytes(state) },
+]
+
+export class Encoder {
+  /** The pushes for the messages of a delivery, and the offset of the last one. */
+  readonly publications = new LastResult(({ messages }: Delivery) => {
+    const pushes = messages.map((message) => ({ push: { channel: message.channel, pub: toPublication(message) } }))
+    return { frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
+  })
+  /**
+   * The latest result of `encodeChanges`, with its arguments as `key`. It is cached, because the subscribers of a room
+   * ask for the same result one after the other.
+   */
+  #changes: { readonly key: readonly unknown[]; readonly frames: Output } | undefined
+  readonly #lists = new LRUCache<string, MemberList>({ maxSize: cachedListBytes })
+
+  constructor(readonly codec: Codec) {}
+
+  /** Returns one frame for each reply. */
+  encode(replies: readonly object[]): Output {
+    const builder = new RopeBuilder()
+    for (const reply of replies) builder.add(encodeFrame(this.codec.encode(reply), this.codec.isBinary))
+    return builder.end()
+  }
+
+  /** Parses a message of a presence channel. */
+  parseList(message: DeliveredMessage): MemberList {
+    const cached = this.#lists.get(message.tail)
+    if (cached) return cached
+    const { count, members } = JSON.parse(toPayload(message).toString())
+    const list: MemberList = { count, members: members && new Map(members.map(toMemberEntry)) }
+    this.#lists.set(message.tail, list, { size: message.tail.length })
+    return list
+  }
+
+  /** Returns the leave and join pushes that lead from one member list to the next. */
+  encodeChanges(channel: string, before: ReadonlyMap<string, Member>, after: ReadonlyMap<string, Member>): Output {
+    const key = [channel, before, after]
+    if (this.#changes?.key.every((each, i) => each === key[i])) return this.#changes.frames
+
+    /** Returns a push of this type for each of `members` that is not among `others`. */
+    const toPushes = (type: string, members: typeof before, others: typeof before) =>
+      [...members].flatMap(([id, info]) => (others.has(id) ? [] : { push: { channel, [type]: { info } } }))
+    const leaves = toPushes('leave', before, after)
+    const joins = toPushes('join', after, before)
+    this.#changes = { key, frames: this.encode([...leaves, ...joins]) }
+    return this.#changes.frames
+  }
+}

@@ -1,0 +1,146 @@
+// Turns the position that a Centrifugo SDK remembers into the messages that it has missed. README.md has the design.
+// This file does no I/O: `recover` yields the reads that it needs, so the simulator runs the same code as a node.
+
+import { hash } from 'node:crypto'
+import { identifyMessage, originMarks, parseCursor } from '../../../core/log/cursor.js'
+import type { DeliveredMessage, Delivery, From } from '../../../core/step.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { parseFrom } from '../../http/start-position.js'
+
+/**
+ * What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication.
+ */
+export interface ClientPosition {
+  /** The cursor at which the subscription began, or a keyword such as `last`. Empty means `earliest`. */
+  readonly epoch: string
+  /** The hash of the id of the last message that the client has received since, or 0 if there was none. */
+  readonly offset: number
+}
+
+/** The most that one subscribe reply may carry, in messages and in bytes of their payloads and ids. */
+export type RecoveryLimits = Pick<HttpOptions, 'recoveryMessages' | 'recoveryBytes'>
+
+/** A request for one page of the channel. */
+export interface Read {
+  readonly from: From
+  /** See `Subscriber.needsBarrier`. */
+  readonly needsBarrier?: boolean
+  /** The size of the messages that the recovery has collected so far. */
+  readonly heldBytes?: number
+}
+
+/** The messages for a subscribe reply. */
+export interface Backlog {
+  /** The position before the first of the messages. */
+  readonly epoch: string
+  readonly messages: readonly DeliveredMessage[]
+  /** The cursor after the messages, from which the subscription continues. */
+  readonly cursor: string
+}
+
+/** Yields reads, and takes their results. The result of a read from an invalid cursor is undefined. */
+export type Reads<Result> = Generator<Read, Result, Delivery | undefined>
+
+/**
+ * Returns the offset of the message with this id: a hash of the id, as a positive integer. It takes 13 hex digits (52
+ * bits), so that JavaScript's numbers can hold it exactly, and adds 1, because 0 means "no message".
+ */
+export const computeOffset = (id: string): number =>
+  1 + Number.parseInt(hash('sha256', identifyMessage(id)).slice(0, 13), 16)
+
+/** How many of the newest messages are searched first. Most clients have missed only a few. */
+const shortSearches = [8, 64]
+
+/**
+ * Searches the newest `count` messages for the message with this offset, and returns its id. The search includes the
+ * most recently evicted message, because a client that has received it has missed only messages that are still
+ * retained.
+ */
+function* findId(offset: number, count: number, needsBarrier: boolean): Reads<string | undefined> {
+  let page = yield { from: { last: count }, needsBarrier }
+  let left = count
+  while (page) {
+    const ids = page.messages.map(({ id }) => id)
+    if (page.evictedId) ids.unshift(page.evictedId)
+    const found = ids.findLast((id) => computeOffset(id) === offset)
+    left -= page.messages.length
+    if (found || !page.more || left <= 0) return found
+    page = yield { from: { cursor: page.cursor } }
+  }
+  return undefined
+}
+
+/** Returns the cursor that a position stands for, or undefined if the node does not have the client's last message. */
+function* resolve({ epoch, offset }: ClientPosition, { recoveryMessages }: RecoveryLimits): Reads<string | undefined> {
+  if (offset === 0) return epoch || 'earliest'
+  for (const count of shortSearches) {
+    const id = yield* findId(offset, count, false)
+    if (id) return id
+  }
+  // The client may come from a node that has already committed a message which this node has not committed yet. So the
+  // last search waits for the read barrier, after which this node has every acknowledged message.
+  return yield* findId(offset, recoveryMessages + 1, true)
+}
+
+/** Reads all messages after `start`. Returns undefined if some are missing, or if they exceed a limit. */
+export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backlog | undefined> {
+  const messages: DeliveredMessage[] = []
+  const from = parseFrom(start)
+  let heldBytes = 0
+  const hasCursor = typeof from === 'object' && 'cursor' in from
+  let page = yield { from, needsBarrier: !hasCursor }
+  for (; page && !page.gap; page = yield { from: { cursor: page.cursor }, heldBytes }) {
+    const { cursor, more } = page
+    messages.push(...page.messages)
+    for (const { id, head, tail, attributes = '' } of page.messages)
+      heldBytes += id.length + head.length + tail.length + attributes.length
+    if (messages.length > limits.recoveryMessages || heldBytes > limits.recoveryBytes) break
+    if (more) continue
+
+    // If the cursor comes from another cluster, a node that has just started does not report a gap yet, but marks the
+    // cursor. Messages may be missing in that case too, so the recovery fails.
+    const isGapPending = parseCursor(cursor, Number.POSITIVE_INFINITY)?.marks.includes(originMarks.gapPending)
+    if (isGapPending) break
+    return { epoch: messages.length > 0 ? start : cursor, messages, cursor }
+  }
+  return undefined
+}
+
+/** Returns all messages that a client at this position has missed, or undefined if it cannot be recovered. */
+export function* recover(position: ClientPosition, limits: RecoveryLimits): Reads<Backlog | undefined> {
+  const start = yield* resolve(position, limits)
+  return start === undefined ? undefined : yield* readBacklog(start, limits)
+}
+
+/** The position that a subscription has sent to its client: the epoch of its reply, and its latest offset. */
+export interface SentPosition extends ClientPosition {
+  /** The cursor that this position stands for, once the client has been told to subscribe again. */
+  readonly cursor?: string | undefined
+}
+
+/**
+ * Like `recover`, for a subscribe command that replaces a subscription on the same connection. The recovery fails
+ * unless the client is at the position that the earlier subscription has `sent` last. A client at any other position
+ * has discarded a reply, or has yet to process messages that a recovery would repeat.
+ */
+export function* resume(
+  position: ClientPosition,
+  sent: SentPosition,
+  limits: RecoveryLimits,
+): Reads<Backlog | undefined> {
+  const { epoch, offset, cursor } = sent
+  if (position.epoch !== epoch || position.offset !== offset) return undefined
+  if (cursor === undefined) return yield* recover(position, limits)
+
+  // Only check that the cursor is still valid, and let the messages after it follow as pushes. A reply with messages
+  // would make the client subscribe yet again (see `needsConfirmation`), which would never end on a busy channel.
+  const page = yield { from: { cursor } }
+  return page && !page.gap ? { epoch: cursor, messages: [], cursor } : undefined
+}
+
+/**
+ * True if the client must confirm the reply to this recovery, by subscribing again from the reply's position, before it
+ * gets any push. That is the case if the reply has messages or reports a loss. An SDK may discard a reply that arrives
+ * late, and still remember the offset of a later push. It would then never learn of those messages or of that loss.
+ */
+export const needsConfirmation = (missed: Backlog | undefined): boolean => !missed || missed.messages.length > 0

@@ -1,0 +1,154 @@
+// Connects the client library to a node in the same process. It calls the node's HTTP route handlers directly, without
+// HTTP or sockets. Each request is delayed to the next turn of the event loop, so that a loop of publishes cannot block
+// timers and sockets. Each result is delayed by a microtask, so that client code never runs in the middle of a call to
+// the core.
+
+import type { Socket } from 'node:net'
+import { Writable } from 'node:stream'
+import type { Connect, FetchEffect, Io, Open, Tell } from '../../../sdk/client/io.js'
+import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
+import type { ErrorResponse } from '../../http/errors.js'
+import type { ConnectionTransport } from '../../http/push/connection.js'
+import { PushConnection } from '../../http/push/connection.js'
+import { HttpRequest, type RequestContext } from '../../http/request.js'
+import type { HttpServer } from '../../http/server.js'
+import { JsonReader } from '../../json/reader.js'
+import type { Output } from '../../runtime/rope.js'
+import { Frames, readWanted, Subscriptions } from './subscriptions.js'
+
+/**
+ * The placeholder server URL for a client whose node runs in the same process. It is never looked up, and only appears
+ * in statuses and errors.
+ */
+export const inProcessUrl = 'http://in-process'
+
+/** Separates frames on the in-process connection. A NUL character never occurs in JSON text. */
+const separator = '\0'
+
+const frames = new Frames({
+  add(builder, before, middle, after) {
+    builder.add(before)
+    builder.add(middle)
+    builder.add(after + separator)
+  },
+  wrap: (body) => body,
+})
+
+const noInput: ConnectionHandler = {
+  isBusy: false,
+  isIdle: true,
+  read: (_bytes, _at, size) => size,
+  inputEnded() {},
+  closed() {},
+}
+
+/**
+ * Returns an in-process connection whose socket delivers every write immediately. The connection needs no backpressure,
+ * because the client library pauses slow subscriptions itself.
+ */
+const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
+  const socket = new Writable({
+    highWaterMark: Number.MAX_SAFE_INTEGER,
+    write(bytes, _encoding, done) {
+      received(bytes)
+      done()
+    },
+  })
+  return new Connection(socket as Socket, '127.0.0.1', connections, () => noInput)
+}
+
+/**
+ * A request from the client in the same process. Its response is handed to the client directly, without being written
+ * as HTTP.
+ */
+class InProcessRequest extends HttpRequest {
+  readonly isInProcess = true
+  readonly #body: Buffer
+
+  constructor(
+    context: RequestContext,
+    connection: Connection,
+    private readonly effect: Pick<FetchEffect, 'io' | 'url'> &
+      Partial<Pick<FetchEffect, 'method' | 'headers' | 'body'>>,
+    private readonly tell: Tell,
+  ) {
+    const { url, method = 'GET', headers = {} } = effect
+    const body = Buffer.from(effect.body ?? '')
+    const head = { method, url, headers, isHttp10: false, isLast: false, length: body.length, size: 0 }
+    super(context, { connection, hasPolled: false, finished() {} }, head)
+    this.#body = body
+  }
+
+  run(): void {
+    if (this.answered) return
+    this.begin()
+    this.receive(this.#body, 0, this.#body.length)
+  }
+
+  override respond(status: number, _headers: readonly string[], body: Output): void {
+    if (this.answered) return
+    this.abandon()
+    const reply = { status, text: Buffer.from(body.toString(), 'latin1').toString() }
+    queueMicrotask(() => this.tell({ type: 'response', io: this.effect.io, reply }))
+  }
+
+  protected override succeed(body: string): void {
+    this.respond(200, [], body)
+  }
+
+  override refuse({ status, body }: ErrorResponse): void {
+    this.respond(status, [], body)
+  }
+}
+
+/** Opens the in-process counterpart of a WebSocket. The client uses it only to add and remove subscriptions. */
+const openSocket = (server: HttpServer, context: RequestContext, effect: Connect, tell: Tell): Io => {
+  const { io, url } = effect
+  const connection = connectionTo(server, (bytes) =>
+    queueMicrotask(() => {
+      const texts = bytes.toString().split(separator).slice(0, -1)
+      tell({ type: 'frames', io, texts })
+    }),
+  )
+  const request = new InProcessRequest(context, connection, effect, tell)
+  request.tenant = context.router.find(new URL(url).pathname)?.tenant ?? ''
+
+  const transport: ConnectionTransport = {
+    counts: { open: 0, delivered: 0 },
+    end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
+  }
+  // The connection is not added to the registry, because it counts in neither the quota nor the metrics.
+  const pushConnection = new PushConnection(server.pushRegistry, request, transport)
+  const subscriptions = new Subscriptions(pushConnection, frames)
+
+  const take = (text: string): void => {
+    const { type, subscription } = JSON.parse(text)
+    const reader = new JsonReader(Buffer.from(text), context.options)
+    try {
+      if (type === 'subscribe') subscriptions.add(readWanted(reader))
+      else subscriptions.remove(subscription)
+    } catch (error) {
+      pushConnection.write(frames.one('error', subscription, request.toRefusal(error).body))
+    }
+  }
+
+  setImmediate(tell, { type: 'opened', io })
+  return { send: (text) => setImmediate(take, text), abort: () => pushConnection.close() }
+}
+
+/**
+ * Returns the function through which a client reaches a node that is embedded in the same program. That client is
+ * trusted: it needs no token, and has no limits on its publish rate or subscriptions.
+ */
+export const inProcess = (server: HttpServer): Open => {
+  const unlimited = Number.POSITIVE_INFINITY
+  const limits = { publishRate: 0, subscriptionsPerConnection: unlimited, channelsPerConnection: unlimited }
+  const context = { ...server.context, options: { ...server.context.options, ...limits }, authenticator: undefined }
+  const connection = connectionTo(server, () => {})
+  return (effect, tell) => {
+    if (effect.type === 'connect') return openSocket(server, context, effect, tell)
+    const request = new InProcessRequest(context, connection, effect, tell)
+    setImmediate(() => request.run())
+    return { abort: () => request.abandon() }
+  }
+}

@@ -1,0 +1,221 @@
+// Parses a publish request of the native API, which holds one message or a batch. A member of a presence room may send
+// a state update or a leave instead of a message: see ../member-updates.ts.
+
+import type { IncomingHttpHeaders } from 'node:http'
+import { kindOf } from '../../../core/channels/names.js'
+import type { NewMessage } from '../../../core/log/record.js'
+import { type MessageError, NodeError } from '../../../shared/errors.js'
+import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
+import { Fields, readInteger, readList, readString, refuse } from '../../json/fields.js'
+import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
+import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
+import {
+  createDedupKey,
+  createDedupKeySource,
+  type DedupKeySource,
+  type Defaults,
+  headerKey,
+  itemReaders,
+  type PublishItem,
+  publishedOne,
+  readMinReplicas,
+  toNewMessage,
+} from '../publishing.js'
+import { parseTraceparent } from '../traceparent.js'
+
+const nativeReaders = { ...itemReaders, ...memberReaders }
+
+const misplaced = 'min_replicas applies to the whole request: put it beside messages'
+
+export const nativeItemFields = new Fields(nativeReaders, { min_replicas: misplaced })
+
+/** One message of a batch, or the reason why it could not be parsed. */
+type BatchItem = (PublishItem & MemberFields) | NodeError
+
+/**
+ * Converts an item of a publish to a message or a presence update. Throws the item's error if it could not be parsed.
+ */
+const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults): NewMessage => {
+  if (item instanceof NodeError) throw item
+  if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
+  const isMemberUpdate = item.state !== undefined || item.leave !== undefined
+  return isMemberUpdate ? toMemberUpdate(item, source, defaults) : toNewMessage(item, source, defaults)
+}
+
+/**
+ * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
+ * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
+ */
+const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
+  const { messagesPerRequest } = source.options
+  const errors: MessageError[] = []
+  let index = 0
+
+  const read = (): BatchItem => {
+    const from = reader.at
+    const item = nativeItemFields.read(reader, 'each of messages', source)
+    reader.checkUtf8(from, reader.at)
+    return item
+  }
+  const skip = (error: unknown): BatchItem => {
+    if (!(error instanceof NodeError) || error instanceof TooManyValuesError) throw error
+    errors.push({ index, code: error.code, message: error.message })
+    const from = reader.at
+    reader.skipAnyDepth()
+    reader.checkUtf8(from, reader.at)
+    return error
+  }
+
+  try {
+    const items = readList(reader, 'messages', (position) => {
+      index = position
+      if (index >= messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+      return reader.attempt(read, skip)
+    })
+    return items.length > 0 ? items : refuse('messages must hold at least one message')
+  } catch (error) {
+    if (error instanceof NodeError && errors.length > 0) error.errors = errors
+    throw error
+  }
+}
+
+/**
+ * Validates each message of a refused batch separately, and returns the errors, so that the client can resend all valid
+ * messages in its next request.
+ */
+const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { identity }: BaseRequest): MessageError[] =>
+  items.flatMap((item, index) => {
+    try {
+      checkMayPublish(identity, toMessage(item, source, {}))
+      return []
+    } catch (error) {
+      if (!(error instanceof NodeError)) throw error
+      return { index, code: error.code, message: error.message }
+    }
+  })
+
+/**
+ * The valid range of the sequence numbers that a publishing client gives its messages for deduplication. A number may
+ * have at most 15 digits, because it may become part of an idempotency key when the message is retried.
+ */
+const numbers = { min: 0, max: 1e14 }
+
+const readProducer = (reader: JsonReader): string => {
+  const id = readString(reader, 'producer')
+  return /^[\w-]{16,64}$/.test(id) ? id : refuse('producer must be a random id of 16 to 64 letters, digits, - or _')
+}
+
+const readAck = (reader: JsonReader): 'all' | 'local' => {
+  const ack = readString(reader, 'ack')
+  return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
+}
+
+export const publishFields = new Fields({
+  ...nativeReaders,
+  messages: readItems,
+  producer: readProducer,
+  sequence: (reader: JsonReader) => readInteger(reader, 'sequence', numbers),
+  acked_below: (reader: JsonReader) => readInteger(reader, 'acked_below', numbers),
+  ack: readAck,
+  min_replicas: readMinReplicas,
+})
+
+/** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
+const publishedMany: PublishFormat = ({ ids, replicas, duplicates }) => {
+  const fields = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
+  if (!duplicates.includes(true)) return `{${fields}}`
+  const indexes = duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))
+  return `{${fields},"duplicates":[${indexes}]}`
+}
+
+/**
+ * Handles `POST /{tenant}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
+ * engine reports the outcome.
+ */
+export const publish = (
+  request: BaseRequest,
+  body: JsonReader,
+  headers: IncomingHttpHeaders = request.headers,
+): void => {
+  const source = createDedupKeySource(request)
+  const item = publishFields.readBody(body, source)
+  const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
+  const defaults: Defaults = { traceparent, producer: createProducer(item, source) }
+  const key = headerKey(headers)
+  if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
+    refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
+
+  const parsed = { request, item, source, defaults, key }
+  if (item.messages) publishBatch(parsed, item.messages)
+  else publishOne(parsed)
+}
+
+interface ParsedPublish {
+  readonly request: BaseRequest
+  readonly item: ReturnType<typeof publishFields.readBody>
+  readonly source: DedupKeySource
+  readonly defaults: Defaults
+  /** The value of the `Idempotency-Key` header. */
+  readonly key: string | undefined
+}
+
+/**
+ * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
+ * Throws NodeError if these fields are inconsistent.
+ */
+const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): Defaults['producer'] => {
+  const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
+  const hasProducer = producer !== undefined
+  const hasSequence = item.sequence !== undefined
+  if (hasProducer !== hasSequence) refuse('give both producer and sequence, or neither')
+  if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
+  return producer ? { dedupKey: createDedupKey(source, producer, undefined, ackedBelow), number } : undefined
+}
+
+/** Publishes a request's single message. Its idempotency key may come from the body or from the header. */
+const publishOne = (parsed: ParsedPublish): void => {
+  const { item, source, defaults, key } = parsed
+  item.key ??= key
+  if (key !== undefined && item.key !== key) throw new NodeError('bad_key', 'key and the Idempotency-Key header differ')
+  send(parsed, [toMessage(item, source, defaults)], publishedOne)
+}
+
+/** Returns the number of channels of a message in a batch. A message that could not be parsed counts as one. */
+const countChannels = (item: BatchItem): number => {
+  const listed = 'channels' in item ? item.channels : undefined
+  return Math.max(1, listed?.length ?? 0)
+}
+
+/** Validates and publishes a batch. If it is refused for its content, the error lists each invalid message. */
+const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
+  const { request, item, source, defaults, key } = parsed
+  const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
+  if (fieldOfOneMessage !== undefined) refuse('give either messages, or channel and message')
+  if (item.ttl !== undefined) refuse('ttl is for one message: set it on each item of messages')
+  if (key !== undefined)
+    throw new NodeError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
+
+  const { messagesPerRequest } = source.options
+  try {
+    const messages = items.map((each) => toMessage(each, source, defaults))
+    if (messages.some(({ tenant }) => tenant !== messages[0]?.tenant))
+      refuse('send states and leaves in a separate request, without other messages')
+    if (countNames(messages) > messagesPerRequest)
+      refuse(`at most ${messagesPerRequest} messages at a time, counting a message once for each of its channels`)
+    send(parsed, messages, publishedMany)
+  } catch (error) {
+    // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
+    // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
+    const channelCount = items.reduce((sum, each) => sum + countChannels(each), 0)
+    const isAboutContent = error instanceof NodeError && !error.limit
+    if (isAboutContent && channelCount <= messagesPerRequest) error.errors = findErrors(items, source, request)
+    throw error
+  }
+}
+
+/** Passes the messages to the core, with the request's options for acknowledgement. */
+const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
+  const { ack = 'all', min_replicas: minReplicas = 1 } = item
+  const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
+  request.publish({ messages, ack, minReplicas, format: isPresence ? withVersions(format) : format })
+}

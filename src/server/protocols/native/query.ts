@@ -1,0 +1,64 @@
+// Parses the query string of an SSE or WebSocket request, which names the channels and the position to start from.
+import type { From } from '../../../core/step.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { checkChannel } from '../../http/names.js'
+import { decoded } from '../../http/router.js'
+import { parseFrom } from '../../http/start-position.js'
+import { refuse } from '../../json/fields.js'
+import type { Interest } from '../subscribing.js'
+
+/** The channels, patterns, room membership and start position in the query string of an SSE or WebSocket request. */
+export interface SubscriptionQuery extends Interest {
+  readonly from: From | undefined
+}
+
+/** Decodes one value of a query string, in which a space may be written as `+`. */
+const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', '%20'))
+
+/**
+ * True if a query parameter carries the last event id, for clients that cannot set the header `Last-Event-ID`. Most
+ * such clients name the parameter `lastEventId`; others use `lastEventID`, `last_event_id`, `Last-Event-ID` or
+ * `evs_last_event_id`.
+ */
+const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
+
+/** True for the parameters that may be given only once. */
+const isSingleValued = (name: string) =>
+  name === 'from' || name === 'member' || name === 'presence_session' || name === 'info'
+
+/**
+ * Parses a query of the form
+ * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
+ * the last event id takes priority over `from`. Other parameters are ignored.
+ */
+export const readQuery = (query: string, options: HttpOptions): SubscriptionQuery => {
+  const channels = new Set<string>()
+  const patterns: string[] = []
+  const singleValues: { from?: string; member?: string; presence_session?: string; info?: string } = {}
+  let lastEventId = ''
+
+  for (const pair of query.split('&')) {
+    const [name = '', ...rest] = pair.split('=')
+    const value = rest.join('=')
+    if (name === 'channel') {
+      channels.add(checkChannel(decodeQueryValue(value), options))
+      if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
+    else if (isSingleValued(name)) {
+      if (singleValues[name] !== undefined) refuse(`${name} is given twice`)
+      singleValues[name] = decodeQueryValue(value)
+    } else if (value !== '' && isLastEventId(name)) {
+      // If the last event id is given several times, use the final value, because a reconnecting client appends its
+      // current id to the original URL.
+      lastEventId = decodeQueryValue(value)
+    }
+  }
+
+  const from = lastEventId || singleValues.from
+  return {
+    ...singleValues,
+    channels: [...channels],
+    ...(patterns.length > 0 && { patterns }),
+    from: from === undefined ? undefined : parseFrom(from),
+  }
+}

@@ -1,0 +1,320 @@
+// Numbered subscriptions, which let one connection carry many subscriptions with separate cursors. WebSocket, SSE and
+// long polling all use this file to parse subscriptions and to encode their frames. An error in one subscription ends
+// only that subscription.
+
+import type { Delivery, From } from '../../../core/step.js'
+import { NodeError } from '../../../shared/errors.js'
+import type { Authorized } from '../../http/base-request.js'
+import type { ErrorResponse } from '../../http/errors.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { LongPoll } from '../../http/long-poll.js'
+import type { PushConnection } from '../../http/push/connection.js'
+import type { Format, SubscriptionTransport } from '../../http/push/subscription.js'
+import type { HttpRequest } from '../../http/request.js'
+import { json } from '../../http/response.js'
+import { formatFrom, parseFrom } from '../../http/start-position.js'
+import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
+import type { JsonReader } from '../../json/reader.js'
+import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
+import { endText, headText, interestReaders } from '../subscribing.js'
+import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
+import { compactHead, type Previous } from './compact.js'
+
+/**
+ * Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
+ */
+export const readFrom = (reader: JsonReader): From => {
+  if (isNull(reader)) return 'now'
+  if (reader.kind !== 'string') throw new NodeError('bad_cursor', 'cursor must be a string')
+  return parseFrom(reader.string())
+}
+
+/** Reads the number that the client has given a subscription. */
+export const readSubscriptionId = (reader: JsonReader): number =>
+  readInteger(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
+
+/** One numbered subscription of a request. */
+export interface Wanted extends Requested {
+  readonly subscription: number
+  readonly from: From
+}
+
+export const wantedFields = new Fields({
+  subscription: readSubscriptionId,
+  channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
+  from: readFrom,
+  ...interestReaders,
+})
+
+const numberField = new Fields({ subscription: readSubscriptionId })
+
+/** How a transport delimits JSON frames. All strings are latin1, with one character for each byte. */
+export interface Framing {
+  /** Appends one frame, whose JSON is the concatenation of `before`, `middle` and `after`. */
+  add(builder: RopeBuilder, before: string, middle: string, after: string): void
+  /** Wraps a group of frames for sending, for example in an HTTP chunk. */
+  wrap(frames: Output): Output
+}
+
+/**
+ * Limits the cache of encoded frames to this many variants of one batch of messages. Each frame contains the number
+ * that the client gave its subscription, so every distinct number needs its own variant. Most clients use the same few
+ * numbers.
+ */
+const cachedMax = 64
+
+/**
+ * Encodes deliveries as the frames of one transport. The frames of the latest delivery are cached, because the same
+ * delivery often goes to many subscribers.
+ */
+export class Frames {
+  #delivery: Delivery | undefined
+  /** The channel and id of the last message of `#delivery`. Set only if the frames are compact. */
+  #last: Previous | undefined
+  /**
+   * The encodings of `#delivery`. They differ by the subscription's number and, for compact frames, by the id of the
+   * previous message, to which they refer.
+   */
+  #cached: {
+    readonly previousId: string | undefined
+    readonly subscription: number | undefined
+    readonly body: Output
+  }[] = []
+  #compact: Frames | undefined
+
+  constructor(
+    private readonly framing: Framing,
+    private readonly isCompact = false,
+  ) {}
+
+  /** Returns the encoder for compact frames if the client's query has `compact=1`, and otherwise this encoder. */
+  negotiate({ query }: HttpRequest): Frames {
+    this.#compact ??= new Frames(this.framing, true)
+    return query.split('&').includes('compact=1') ? this.#compact : this
+  }
+
+  /**
+   * Builds one frame for a subscription. The frame has the fields `type` and `subscription`, followed by the properties
+   * of `object`, which is the text of a JSON object.
+   */
+  one(type: string, subscription: number | undefined, object: string): Output {
+    const builder = new RopeBuilder()
+    addFrame(this.framing, builder, frameStart(type, subscription), object)
+    return this.framing.wrap(builder.end())
+  }
+
+  /**
+   * Returns the format of one subscription. It remembers the subscription's previous message, to which compact frames
+   * refer.
+   */
+  createFormat(subscription: number | undefined): Format {
+    let previous: Previous | undefined
+    return {
+      answer: (delivery, at) => {
+        // Refer to the subscriber's previous message only if it was on the same channel. Nearly all such subscribers
+        // have the same previous message, and all other subscribers share the frames that refer to no message. So a
+        // broadcast normally needs only two encodings.
+        const isUseful = previous && previous.channel === delivery.messages[0]?.channel
+        const body = this.#encodeDelivery(subscription, delivery, at, isUseful ? previous : undefined)
+        previous = this.#last
+        return body
+      },
+      heartbeat: (cursor) => {
+        // Forget the previous message. Its id may be a slice of a long string, which an idle subscription would
+        // otherwise keep in memory.
+        previous = undefined
+        return this.one('heartbeat', subscription, encodeJson({ cursor }))
+      },
+    }
+  }
+
+  /**
+   * Returns the frames of a delivery for one subscription, from the cache if another subscriber has needed the same
+   * ones. `at` is the subscriber's cursor before the delivery, and `previous` the message to which compact frames may
+   * refer.
+   */
+  #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string, previous?: Previous): Output {
+    if (this.#delivery !== delivery) {
+      const last = this.isCompact ? delivery.messages.at(-1) : undefined
+      this.#delivery = delivery
+      this.#last = last && { channel: last.channel, id: last.id }
+      this.#cached = []
+    }
+
+    const previousId = previous?.id
+    for (const each of this.#cached) {
+      if (each.subscription === subscription && each.previousId === previousId) return each.body
+    }
+
+    const builder = new RopeBuilder()
+    addAnswer(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
+    const body = this.framing.wrap(builder.end())
+    // A gap frame has the subscriber's own cursor, so it cannot be shared.
+    if (!delivery.gap && this.#cached.length < cachedMax) this.#cached.push({ subscription, previousId, body })
+    return body
+  }
+}
+
+/**
+ * The subscriptions of one WebSocket or SSE connection, indexed by the numbers that the client has given them. Each
+ * subscription is a `PushSubscription`, and all of them write to the connection's one socket.
+ */
+export class Subscriptions extends SubscriptionSet<number> {
+  constructor(
+    pushConnection: PushConnection,
+    private readonly frames: Frames,
+  ) {
+    super(pushConnection)
+  }
+
+  /**
+   * Starts a subscription, replacing any earlier subscription with the same number. A refusal is sent as an error
+   * frame.
+   */
+  add(wanted: Wanted): void {
+    const { subscription } = wanted
+    if (this.pushConnection.isClosed) return
+    try {
+      const opened = this.open(subscription, wanted, this.#createTransport(subscription))
+      opened.subscription.follow(opened.authorized, wanted.from)
+    } catch (error) {
+      this.#refuse(subscription, this.pushConnection.request.toRefusal(error))
+    }
+  }
+
+  /** Returns the callbacks that send the events of this subscription as frames with its number. */
+  #createTransport(subscription: number): SubscriptionTransport {
+    const { pushConnection, frames } = this
+    return {
+      format: frames.createFormat(subscription),
+      started: (cursor) => pushConnection.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
+      caughtUp: (cursor) => pushConnection.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
+      end: (refusal) => this.#refuse(subscription, refusal),
+    }
+  }
+
+  /** Removes a subscription, and sends the client an error frame for it. */
+  #refuse(subscription: number, refusal: ErrorResponse): void {
+    const { request } = this.pushConnection
+    this.remove(subscription)
+    request.context.counters.refuse(refusal, request.concerned)
+    if (refusal.code === 'not_ready') this.pushConnection.wasRefused = true
+    this.pushConnection.write(this.frames.one('error', subscription, refusal.body))
+  }
+}
+
+/**
+ * Once a poll's response has reached this size, the results of the remaining subscriptions are left out. Their cursors
+ * do not advance, so the next poll gets their messages.
+ */
+const responseBytes = 2 ** 20
+
+/** A long poll that carries several numbered subscriptions. Its response is a list of frames. */
+export class PollOfMany extends LongPoll<Wanted> implements Framing {
+  readonly #allowance = new Allowance(this.request)
+  readonly #body = new RopeBuilder()
+  #size = 0
+
+  protected authorize(wanted: Wanted): Authorized {
+    return this.#allowance.take(wanted)
+  }
+
+  /**
+   * Adds the frames of one subscription's result: an error, or its messages and then a heartbeat with its cursor.
+   * Returns true if the response is full.
+   */
+  protected take({ subscription, from }: Wanted, result: Delivery | ErrorResponse): boolean {
+    if ('status' in result) {
+      this.request.context.counters.refuse(result, this.request.concerned)
+      addFrame(this, this.#body, frameStart('error', subscription), result.body)
+    } else {
+      const { cursor, more } = result
+      addAnswer(this, this.#body, subscription, result, formatFrom(from))
+      addFrame(this, this.#body, frameStart('heartbeat', subscription), encodeJson({ cursor, more }))
+    }
+    return this.#size >= responseBytes
+  }
+
+  protected override respond(): void {
+    this.request.respond(200, json, this.wrap(this.#body.end()))
+  }
+
+  /** Appends one frame to the response's JSON array, and counts its size. */
+  add(builder: RopeBuilder, before: string, middle: string, after: string): void {
+    builder.add(this.#size > 0 ? `,${before}` : before)
+    builder.add(middle)
+    builder.add(after)
+    this.#size += before.length + middle.length + after.length
+  }
+
+  wrap(frames: Output): Output {
+    return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
+  }
+}
+
+/** Fills in the defaults of a parsed subscription. Throws NodeError if it has no number. */
+const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
+  subscription === undefined
+    ? refuse('each item of subscriptions needs a number in the field subscription')
+    : { subscription, channels, from, ...interest }
+
+/**
+ * Parses one subscription of a request. If a field is invalid, the result has that error as `fault`, so that only this
+ * subscription is refused. Throws NodeError only if the text is not JSON or lacks the subscription's number.
+ */
+export const readWanted = (reader: JsonReader): Wanted =>
+  reader.attempt(
+    () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
+    (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
+  )
+
+/** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
+export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
+  const all = readList(reader, 'subscriptions', () => readWanted(reader))
+  // A request with too many subscriptions normally gets an error for each excess subscription only. Refuse the whole
+  // request if it has more than twice the allowed number.
+  if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
+  return all.length > 0 ? all : refuse('subscriptions must not be empty')
+}
+
+/**
+ * Returns the start of a frame's JSON. `subscription` is the number that the client gave the subscription. It is
+ * undefined if the client subscribed through the WebSocket's URL, which assigns no number.
+ */
+const frameStart = (type: string, subscription: number | undefined): string =>
+  subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
+
+/** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
+const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
+  // Drop the opening brace of `object`. If it has no properties, drop the comma at the end of `start`, too.
+  framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
+
+const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
+
+/**
+ * Appends the frames for a batch of messages. If the client has missed earlier messages, a `gap` frame comes first.
+ * When messages follow the `gap` frame, it carries the client's unchanged cursor (`at`), so a client that disconnects
+ * right after the `gap` frame is told about the gap again.
+ */
+const addAnswer = (
+  framing: Framing,
+  builder: RopeBuilder,
+  subscription: number | undefined,
+  delivery: Delivery,
+  at: string,
+  compact: false | { previous: Previous | undefined } = false,
+): void => {
+  const { gap, messages, cursor } = delivery
+  if (gap) {
+    const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
+    addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
+  }
+
+  const start = frameStart('message', subscription)
+  for (const message of messages) {
+    const head = compact && compactHead(subscription, message, compact.previous)
+    framing.add(builder, head || start + headText(message), message.tail, endText(message))
+    if (compact) compact.previous = message
+  }
+}

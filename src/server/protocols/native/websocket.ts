@@ -1,0 +1,316 @@
+// The WebSocket protocol at `/{tenant}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
+// socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
+// in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
+import { isPatternName, plainName } from '../../../core/channels/names.js'
+import { type Code, errorRowOf, errorTable } from '../../../shared/errors.js'
+import type { Directory } from '../../http/directory.js'
+import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
+import { promisesToResume } from '../../http/push/connection.js'
+import type { PushRegistry } from '../../http/push/registry.js'
+import type { EndReason, SubscriptionTransport } from '../../http/push/subscription.js'
+import type { HttpRequest, Route } from '../../http/request.js'
+import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
+import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../http/websocket/upgrade.js'
+import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
+import { JsonReader, TooManyValuesError } from '../../json/reader.js'
+import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
+import { authorize } from '../subscribing.js'
+import { publish } from './publish.js'
+import { readQuery, type SubscriptionQuery } from './query.js'
+import { Frames, readSubscriptionId, readWanted, Subscriptions } from './subscriptions.js'
+
+export const subprotocol = 'carillon.v1'
+
+/** The close code for a binary frame (RFC 6455, section 7.4.1). */
+const unsupportedData = 1003
+
+/** Returns the close code of an error. An error without its own is permanent, so the client is told not to retry. */
+const closeCodeOf = (code: Code): number => errorRowOf(code).close ?? errorTable.bad_request.close
+
+const idMax = 256
+
+/** The id that a client gives a request. The node's response carries the same id. */
+type RequestId = string | number
+
+const readRequestId = (reader: JsonReader): RequestId => {
+  const id = readStringOrInteger(reader, 'id')
+  return typeof id === 'number' || id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
+}
+
+const types = ['subscribe', 'unsubscribe', 'publish', 'authenticate'] as const
+
+const readRequestType = (reader: JsonReader): (typeof types)[number] => {
+  const text = readString(reader, 'type')
+  return types.find((type) => type === text) ?? refuse(`type must be one of ${types.join(', ')}`)
+}
+
+const skipPayload = (reader: JsonReader): void => reader.skipAnyDepth()
+
+/**
+ * The fields that every request frame may have. Further fields depend on the request's type. The payloads of a publish
+ * are checked later, so that a message that is nested too deeply is refused without closing the socket.
+ */
+export const requestFields = new Fields({
+  id: readRequestId,
+  type: readRequestType,
+  subscription: readSubscriptionId,
+  message: skipPayload,
+  messages: skipPayload,
+  state: skipPayload,
+})
+
+type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
+
+export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
+
+/** Splits a mixed list of channel names and patterns into the `channels` and `patterns` fields of a frame. */
+const toChannelFields = (names: readonly string[]): object => {
+  const patterns = names.filter(isPatternName).map(plainName)
+  return patterns.length === 0
+    ? { channels: names }
+    : { channels: names.filter((name) => !isPatternName(name)), patterns }
+}
+
+/**
+ * Builds a WebSocket frame that holds one JSON object: first the fields in `head`, then the fields of the JSON object
+ * `body`.
+ */
+const withHead = (head: string, body: string): string => encodeFrame(`{${head},${body.slice(1)}`)
+
+const idText = (id: RequestId | undefined): string =>
+  id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
+
+/** Returns a WebSocket text frame that contains the object as JSON. */
+const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
+
+/** Encodes messages for subscribers as WebSocket text frames. */
+const frames = new Frames({
+  add(builder, before, middle, after) {
+    builder.add(encodeFrameHead(before.length + middle.length + after.length) + before)
+    builder.add(middle)
+    builder.add(after)
+  },
+  wrap: (body) => body,
+})
+
+/** A ping without a payload (RFC 6455, section 5.5.2). */
+const pingFrame = '\x89\x00'
+
+/**
+ * The format of the frames for a client that subscribed through the query string of the WebSocket's URL. Unlike other
+ * frames, these carry no subscription number.
+ */
+const ownFormat = frames.createFormat(undefined)
+
+/** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
+class WebSocketProtocol extends ClientSocket<Subscriptions> implements SubscriptionTransport {
+  /** The format of the primary subscription. */
+  readonly format = ownFormat
+  readonly #frames: typeof frames
+
+  /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
+  constructor(request: HttpRequest, context: SocketContext) {
+    super(request, context, promisesToResume(request))
+    this.#frames = frames.negotiate(request)
+  }
+
+  protected ping(): void {
+    this.pushConnection.write(pingFrame)
+  }
+
+  /** Starts to serve the socket, and subscribes to the channels in the URL's query if there are any. */
+  begin(query: SubscriptionQuery, directory: Directory): void {
+    try {
+      this.pushRegistry.add(this.pushConnection)
+      this.pushConnection.watchNodes(directory, frames)
+      const hasSubscription = query.channels?.length || query.patterns || query.member !== undefined
+      if (hasSubscription) this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
+    } catch (error) {
+      this.end(toErrorResponse(error))
+    }
+  }
+
+  started(cursor: string, channels: readonly string[]): void {
+    this.pushConnection.write(jsonFrame({ type: 'subscribed', ...toChannelFields(channels), cursor }))
+  }
+
+  caughtUp(cursor: string): void {
+    this.pushConnection.write(jsonFrame({ type: 'caught_up', cursor }))
+  }
+
+  end(why: EndReason): void {
+    if (why === 'slow') this.close(errorTable.timeout.close, 'too slow: reconnect with the last cursor')
+    else this.#endWith(why)
+  }
+
+  /**
+   * Handles one message from the client. A publish is executed even if the client closed the socket while the message
+   * was queued.
+   */
+  received(data: Buffer, isBinary: boolean, isLate: boolean): undefined {
+    if (isBinary) {
+      this.close(unsupportedData, 'frames must be JSON text')
+      return
+    }
+    this.ponged()
+
+    const fields: FrameFields = {}
+    try {
+      requestFields.readBody(this.#read(data), undefined, fields)
+      const { type = refuse('type is missing') } = fields
+      const needed = type.endsWith('subscribe') ? 'subscription' : 'id'
+      if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
+    } catch (error) {
+      // Close the socket on a malformed request, because such a client would only send more of them. A publish that is
+      // merely too large goes on, and is refused with the message that has caused it.
+      const isLargePublish = error instanceof TooManyValuesError && fields.type === 'publish' && fields.id !== undefined
+      if (!isLargePublish) {
+        this.#endWith(this.request.toRefusal(error), fields.id, errorTable.bad_request.close)
+        return
+      }
+    }
+
+    if (isLate && fields.type === 'publish') {
+      this.#refuse(shedding, fields.id)
+      return
+    }
+
+    const needsPermission = fields.type === 'subscribe' || fields.type === 'publish'
+    if (needsPermission && this.mustCheckSession) void this.#handleWithCurrentSession(fields, data)
+    else this.#handle(fields, data)
+  }
+
+  /**
+   * Executes a request frame by its type. On a closing socket, only publishes are still executed. An error is sent with
+   * the request's id, or closes the socket if the request has none.
+   */
+  #handle(fields: FrameFields, data: Buffer): void {
+    const { type, id = 0, subscription = 0 } = fields
+    if (type !== 'publish' && !this.reader.isOpen) return
+    try {
+      if (type === 'subscribe') this.#addSubscription(data)
+      else if (type === 'unsubscribe') this.#removeSubscription(subscription)
+      else if (type === 'publish') this.#publish(id, data)
+      else void this.#authenticate(id, data)
+    } catch (error) {
+      if (fields.id === undefined) this.#endWith(this.request.toRefusal(error))
+      else this.#refuse(this.request.toRefusal(error), id)
+    }
+  }
+
+  /**
+   * Checks the client's login session again, and then handles the frame. Later frames wait until the check has
+   * finished.
+   */
+  async #handleWithCurrentSession(fields: FrameFields, data: Buffer): Promise<void> {
+    const { request } = this
+    request.connection.pause()
+    try {
+      await this.checkSession()
+      this.#handle(fields, data)
+    } catch (error) {
+      if (this.reader.isOpen) this.#endWith(request.toRefusal(error), fields.id)
+    } finally {
+      request.connection.resume()
+    }
+  }
+
+  #addSubscription(data: Buffer): void {
+    this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
+    this.subscriptions.add(readWanted(this.#read(data)))
+  }
+
+  #removeSubscription(subscription: number): void {
+    this.subscriptions?.remove(subscription)
+    this.pushConnection.write(jsonFrame({ type: 'unsubscribed', subscription }))
+  }
+
+  /**
+   * Replaces the connection's token. Later frames wait for the result. If the new token is refused, the old token stays
+   * in effect.
+   */
+  async #authenticate(id: RequestId, data: Buffer): Promise<void> {
+    const { request } = this
+    request.connection.pause()
+    try {
+      const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
+      await request.readmit('connect', token, this.pushConnection)
+      this.pushConnection.write(jsonFrame({ type: 'authenticated', id }))
+      await this.subscriptions?.authorize()
+    } catch (error) {
+      this.#refuse(request.toRefusal(error), id)
+    } finally {
+      request.connection.resume()
+    }
+  }
+
+  #read(data: Buffer): JsonReader {
+    return new JsonReader(data, this.request.context.options)
+  }
+
+  /** Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. */
+  #publish(id: RequestId, data: Buffer): void {
+    this.publish(
+      data.length,
+      // Pass no headers. If the upgrade request had an `Idempotency-Key`, every message on this socket would get that
+      // same key, and count as a duplicate.
+      (request) => publish(request, this.#read(data), {}),
+      (result) => {
+        if (typeof result === 'string') this.pushConnection.write(withHead(`"type":"published"${idText(id)}`, result))
+        else this.#refuse(result, id)
+      },
+    )
+  }
+
+  #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
+    this.countRefusal(refusal)
+    this.pushConnection.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
+  }
+
+  /** Sends an error frame with the full text, and closes the socket. */
+  #endWith(refusal: ErrorResponse, id?: RequestId, code = closeCodeOf(refusal.code)): void {
+    this.#refuse(refusal, id)
+    this.close(code, refusal.message)
+  }
+}
+
+/** The header of a close frame without a reason: its first byte, and the length of its payload, the close code. */
+const closeFrameByte = 0x88
+const closeCodeBytes = 2
+
+/**
+ * The frames that an overloaded node sends to shed a new WebSocket: an error frame, and a close frame with the code
+ * 1013 (RFC 6455, section 5.5.1).
+ */
+const shedFrames =
+  withHead('"type":"error"', shedding.body) +
+  String.fromCharCode(
+    closeFrameByte,
+    closeCodeBytes,
+    errorTable.overloaded.close >> 8,
+    errorTable.overloaded.close & 0xff,
+  )
+
+/**
+ * Sheds a WebSocket under overload by completing the handshake and then closing the socket. Browsers hide the HTTP
+ * status of a failed upgrade, so a browser client could otherwise not distinguish overload from a proxy that blocks
+ * WebSockets.
+ */
+const formatRefusal: Route['formatRefusal'] = (request, { limit }) =>
+  limit === 'queue_delay' && asksForWebSocket(request) ? formatUpgrade(request, [subprotocol]) + shedFrames : undefined
+
+/** Returns the WebSocket route. */
+export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {
+  const context = createSocketContext(pushRegistry, 'ws')
+  const handle = (request: HttpRequest): void => {
+    checkUpgrade(request)
+    pushRegistry.checkCapacity(request)
+    const query = readQuery(request.query, pushRegistry.options)
+    upgrade(request, [subprotocol], () => {
+      new WebSocketProtocol(request, context).begin(query, directory)
+      request.dropHead()
+    })
+  }
+  return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', handle, formatRefusal }
+}

@@ -1,0 +1,157 @@
+// The code that all subscribing protocols share: parsing and authorizing channels, patterns and room membership, and
+// formatting delivered messages.
+
+import { isPresenceName, patternName } from '../../core/channels/names.js'
+import type { DeliveredMessage, Membership } from '../../core/step.js'
+import { parseJson } from '../../sdk/client/core/failure.js'
+import { NodeError } from '../../shared/errors.js'
+import type { Identity } from '../http/access/authenticator.js'
+import { type Authorized, type BaseRequest, isUnnamed } from '../http/base-request.js'
+import type { HttpOptions } from '../http/limits.js'
+import { checkChannel, fits } from '../http/names.js'
+import { isNull, readList, readString, refuse, wrongType } from '../json/fields.js'
+import { toByteString } from '../json/latin1.js'
+import type { JsonReader } from '../json/reader.js'
+
+/** Parses a list of channel names, and removes duplicates. */
+export const readChannels = (reader: JsonReader, options: HttpOptions): readonly string[] => {
+  if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
+  reader.open()
+  if (!reader.nextItem()) return []
+  // Create the array with its first channel already in it, which avoids growing an empty array. Nearly all requests
+  // name a single channel.
+  const channels = [checkChannel(readString(reader, 'a channel'), options)]
+  while (reader.nextItem()) {
+    if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    channels.push(checkChannel(readString(reader, 'a channel'), options))
+  }
+  return channels.length > 1 ? [...new Set(channels)] : channels
+}
+
+/**
+ * The channels, patterns and room membership that a subscriber requests. The names in `channels` have been validated;
+ * the other fields are validated by `authorize`.
+ */
+export interface Interest {
+  readonly channels?: readonly string[] | undefined
+  readonly patterns?: readonly string[] | undefined
+  readonly member?: string | undefined
+  readonly presence_session?: string | undefined
+  /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
+  readonly info?: string | undefined
+  /** See `PushSubscription.grant`. */
+  readonly grant?: Identity | undefined
+}
+
+/** Reads a JSON object, and returns its source text without parsing it. */
+export const readObjectText = (reader: JsonReader, name: string): string => {
+  if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
+  return Buffer.from(reader.raw(), 'latin1').toString()
+}
+
+export const interestReaders = {
+  patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
+  member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
+  presence_session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'presence_session')),
+  info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
+}
+
+/** Returns the pattern if it is a valid channel name with at most `starsPerPattern` wildcards, or throws NodeError. */
+export const checkPattern = (pattern: string, options: HttpOptions): string => {
+  const stars = checkChannel(pattern, options).split('*').length - 1
+  return stars > options.starsPerPattern ? refuse(`a pattern has at most ${options.starsPerPattern} stars`) : pattern
+}
+
+/** Returns the channels and patterns as one list for the core. Throws NodeError for an invalid pattern. */
+const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
+  if (!patterns) return channels
+  const { patternsPerRequest } = options
+  if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use broader patterns`)
+  return [...channels, ...new Set(patterns.map((pattern) => patternName(checkPattern(pattern, options))))]
+}
+
+/** Throws NodeError if a room member's id or presence session id is invalid. */
+export const checkMember = (id: string, presenceSession: string | undefined, { memberBytes }: HttpOptions): void => {
+  if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
+  if (presenceSession !== undefined && !/^[\w-]{1,64}$/.test(presenceSession))
+    refuse('presence_session is 1 to 64 letters, digits, - or _')
+}
+
+/**
+ * Encodes a member of a presence room as JSON for the room's member list. If access control is on, the member's profile
+ * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
+ */
+const encodeMember = (id: string, requestedInfo: string | undefined, { identity, context }: BaseRequest): string => {
+  const { infoBytes } = context.options
+  if (requestedInfo !== undefined && identity.info === undefined && !isUnnamed(identity))
+    throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
+
+  const text = identity.info === undefined ? requestedInfo : JSON.stringify(identity.info)
+  if (text === undefined) return toByteString(JSON.stringify({ id }))
+  const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined
+  const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
+  if (!isObject) refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
+  return toByteString(JSON.stringify({ id, info }))
+}
+
+/**
+ * Returns the client's membership in each presence room among its channels, or undefined if it gives no `member`.
+ * Throws NodeError if the presence fields are invalid.
+ */
+const createMemberships = (
+  request: BaseRequest,
+  { channels = [], member, presence_session: presenceSession, info }: Interest,
+): readonly Membership[] | undefined => {
+  if (member === undefined) {
+    if (info === undefined && presenceSession === undefined) return undefined
+    const given = info ? 'info' : 'presence_session'
+    return refuse(`${given} needs member`)
+  }
+
+  checkMember(member, presenceSession, request.context.options)
+  const entry = encodeMember(member, info, request)
+  const rooms = channels.filter(isPresenceName)
+  if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
+  return rooms.map((channel) => ({ channel, id: member, presenceSession, entry }))
+}
+
+/**
+ * Validates what a client wants to subscribe to, checks the client's permissions, and returns the channels and
+ * memberships for the core. Throws NodeError if the request is invalid or forbidden.
+ */
+export const authorize = (request: BaseRequest, interest: Interest): Authorized => {
+  const memberships = createMemberships(request, interest)
+  const names = resolveNames(interest, request.context.options)
+  const channels = request.authorizeChannels(names, memberships, interest.grant)
+  return { channels, memberships }
+}
+
+/**
+ * Limits a long poll's waiting time, so that the poll ends no later than when the client's token or session expires.
+ */
+export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number => {
+  const validForMs = untilMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - performance.now())
+  return Math.min(waitMs, waitMaxMs, validForMs)
+}
+
+/** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
+const unescaped = /^[ !#-[\]-~]*$/
+
+const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
+
+/**
+ * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
+ * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
+ */
+export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
+  const channelsField = channels ? `"channels":[${channels.map(quoted)}],` : ''
+  const start = `"channel":${quoted(channel)},${channelsField}"message":`
+  return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
+}
+
+/**
+ * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
+ * brace.
+ */
+export const endText = ({ late, attributes = '' }: DeliveredMessage): string =>
+  late ? `,"late":true${attributes}}` : `${attributes}}`

@@ -1,0 +1,131 @@
+// The subscriptions that share one connection: their limits, and the check of their permissions when the connection's
+// token changes. An error in one subscription ends only that subscription.
+
+import { NodeError } from '../../shared/errors.js'
+import { type Authorized, checkAccess } from '../http/base-request.js'
+import type { HttpOptions } from '../http/limits.js'
+import { checkChannel } from '../http/names.js'
+import type { PushConnection } from '../http/push/connection.js'
+import type { PushSubscription, SubscriptionTransport } from '../http/push/subscription.js'
+import type { HttpRequest } from '../http/request.js'
+import { refuse } from '../json/fields.js'
+import { authorize, type Interest } from './subscribing.js'
+
+/** What a client requests for one subscription. */
+export interface Requested extends Interest {
+  /**
+   * The channel names that one subscription requests, not validated yet. Validation happens after parsing, so that an
+   * invalid name fails only this subscription and not the whole request.
+   */
+  readonly channels: readonly string[]
+  /**
+   * The error from parsing this subscription's fields, if any. Only this subscription is then refused, not the whole
+   * request.
+   */
+  readonly fault?: unknown
+}
+
+/**
+ * The subscriptions of one push connection, by the key under which the client knows them. Each subscription is a
+ * `PushSubscription`, and all of them write to the connection's socket.
+ */
+export class SubscriptionSet<Key> {
+  readonly #all = new Map<Key, PushSubscription>()
+  readonly #allowance: Allowance
+
+  constructor(protected readonly pushConnection: PushConnection) {
+    this.#allowance = new Allowance(pushConnection.request)
+  }
+
+  get(key: Key): PushSubscription | undefined {
+    return this.#all.get(key)
+  }
+
+  /**
+   * Replaces the subscription with this key by a new one, which the caller starts with `PushSubscription.follow`.
+   * Throws NodeError if the client lacks a permission or exceeds a limit.
+   */
+  open(
+    key: Key,
+    wanted: Requested,
+    transport: SubscriptionTransport,
+  ): { subscription: PushSubscription; authorized: Authorized } {
+    this.remove(key)
+    const authorized = this.#allowance.take(wanted)
+    const subscription = this.pushConnection.addSubscription(transport)
+    subscription.channels = authorized.channels
+    subscription.grant = wanted.grant
+    this.#all.set(key, subscription)
+    return { subscription, authorized }
+  }
+
+  /** Closes the subscription with this key, if there is one, and frees its share of the connection's limits. */
+  remove(key: Key): void {
+    const subscription = this.#all.get(key)
+    if (!subscription) return
+    this.#all.delete(key)
+    this.#allowance.giveBack(subscription.channels)
+    subscription.close()
+  }
+
+  /**
+   * Ends the subscriptions that the connection's new token does not permit. The check yields to other work, because
+   * there may be 10,000 channels to check.
+   */
+  async authorize(): Promise<void> {
+    const { request } = this.pushConnection
+    for (const subscription of this.#all.values()) {
+      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
+      if (subscription.isClosed) continue
+      try {
+        checkAccess(subscription.identity, subscription)
+      } catch (error) {
+        request.reportAccess('connected', subscription.channels, error)
+        subscription.end(request.toRefusal(error))
+      }
+    }
+  }
+}
+
+export const tooMany = ({
+  subscriptionsPerConnection: count,
+  channelsPerConnection: channels,
+}: HttpOptions): NodeError =>
+  new NodeError(
+    'bad_request',
+    `a connection allows at most ${count} subscriptions with ${channels} channels in total: use a second client`,
+  )
+
+/** Enforces the limits on the number of subscriptions and channels of one connection. */
+export class Allowance {
+  #subscriptions = 0
+  #channels = 0
+
+  constructor(private readonly request: HttpRequest) {}
+
+  /**
+   * Counts a subscription against the connection's limits, and returns the channels that the client may read. Throws
+   * NodeError if the client lacks a permission or exceeds a limit.
+   */
+  take(wanted: Requested): Authorized {
+    const { channels: names, patterns = [] } = wanted
+    const { options } = this.request.context
+    if (wanted.fault) throw wanted.fault
+    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
+    const totalChannels = this.#channels + names.length + patterns.length
+    if (isFull || totalChannels > options.channelsPerConnection) throw tooMany(options)
+
+    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
+    const authorized = authorize(this.request, { ...wanted, channels })
+    this.#subscriptions++
+    this.#channels += authorized.channels.length
+    return authorized
+  }
+
+  /** Stops counting a subscription with these channels against the connection's limits. */
+  giveBack(channels: readonly string[]): void {
+    this.#subscriptions--
+    this.#channels -= channels.length
+  }
+}

@@ -1,0 +1,180 @@
+// `carillon doctor --tryton`: checks from outside that a Tryton site routes its bus to Carillon correctly.
+import { parseJson } from '../../../sdk/client/core/failure.js'
+import { type DoctorFinding, failure, ok, warning } from '../../../shared/diagnosis.js'
+import { Trytond } from './trytond-client.js'
+
+/** Thrown when no server responds at the URL of the Tryton site. */
+export class NoAnswerError extends Error {
+  override readonly name = 'NoAnswerError'
+}
+
+export interface TrytonFlags {
+  /** The public URL of the Tryton site, as Tryton's clients use it. */
+  readonly tryton: string
+  readonly database: string
+  /** The timeout of each request, in seconds. */
+  readonly timeout: number
+}
+
+interface ProbeAnswer {
+  readonly status: number
+  readonly location: string | null
+  /** The parsed body of the response, or undefined if the body is not JSON. */
+  readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
+}
+
+/** Sends a POST request with `body` to the Tryton site, or a GET request if `body` is undefined. */
+type SendProbe = (path: string, body?: string, headers?: Readonly<Record<string, string>>) => Promise<ProbeAnswer>
+
+/** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
+const askAt =
+  (url: string, timeoutMs: number): SendProbe =>
+  async (path, body, headers) => {
+    const sent = { headers: { 'Content-Type': 'application/json', ...headers }, ...(body && { method: 'POST', body }) }
+    try {
+      const signal = AbortSignal.timeout(timeoutMs)
+      const response = await fetch(url + path, { ...sent, redirect: 'manual', signal })
+      const json = parseJson(await response.text()) as ProbeAnswer['json']
+      return { status: response.status, location: response.headers.get('location'), json }
+    } catch (error) {
+      const { cause, message } = error as Error
+      throw new NoAnswerError(`${url} is unreachable: ${cause instanceof Error ? cause.message : message}`)
+    }
+  }
+
+interface ProbedServer {
+  readonly version: string
+  /** The path prefix of JSON-RPC calls: empty before Tryton 8, and `/rpc` from then on. */
+  readonly calls: '' | '/rpc'
+}
+
+const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
+
+/** Asks for trytond's version at both possible RPC paths. Returns undefined if neither gives one. */
+const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => {
+  for (const calls of ['', '/rpc'] as const) {
+    const version = (await ask(`${calls}/`, versionCall)).json?.result
+    if (typeof version === 'string') return { version, calls }
+  }
+  return undefined
+}
+
+/**
+ * True for Tryton 7.8 and later, whose login response includes the bus URL, and whose sessions are bound to the
+ * client's address.
+ */
+const namesBus = ({ version }: ProbedServer): boolean => {
+  const [major = 0, minor = 0] = version.split('.').map(Number)
+  return major > 7 || (major === 7 && minor >= 8)
+}
+
+/**
+ * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
+ * returns HTML.
+ */
+const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
+  const { status, json } = await ask(path)
+  const code = json?.error?.code
+  if (code === 'method_not_allowed') return ok(`The proxy routes ${path} to Carillon.`)
+  if (typeof code === 'string') return failure(`Carillon returns the error ${code} at ${path}. Check its log.`)
+  if (status >= 502 && status <= 504)
+    return failure(
+      `The proxy cannot reach a node (HTTP ${status} at ${path}). Start the nodes, or fix their addresses.`,
+    )
+  return failure(`${path} does not reach Carillon. Configure the proxy to route this path to the nodes.`)
+}
+
+/**
+ * Checks that the node requires a login session. The test sends invalid JSON without a session: 401 means that a
+ * session is required, and 400 that the node let the client in and parsed the body.
+ */
+const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
+  const { status } = await ask(path, '{')
+  if (status === 401) return ok('The nodes require a Tryton session.')
+  if (status === 400) return failure('The nodes allow anonymous access. Start them with --auth trytond=URL.')
+  return failure(`A request without a session gets HTTP ${status} instead of 401. Check the logs of the nodes.`)
+}
+
+/**
+ * Sixteen numbered host names to send in `X-Forwarded-Host`. With `num_proxies = N`, trytond uses the Nth name from the
+ * right, so the name in its redirect reveals that setting.
+ */
+const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
+
+/**
+ * Checks how trytond (Tryton's server) interprets the forwarding headers of its reverse proxy. The test requests a path
+ * without a trailing slash. trytond responds with a redirect, whose URL reveals the public address that trytond has
+ * derived from the headers.
+ */
+const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
+  const markedLocation = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
+  const { location } = await ask(path, '{}')
+  if (markedLocation === null || location === null)
+    return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
+
+  const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(markedLocation)?.[1] ?? 0)
+  if (count === 0)
+    return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
+
+  const seenUrl = new URL(location, url)
+  const givenUrl = new URL(url)
+  const scheme = new Array(count).fill(givenUrl.protocol.slice(0, -1)).join(', ')
+  const found = [ok(`trytond.conf has num_proxies = ${count}. It must equal the actual number of proxies.`)]
+  if (seenUrl.protocol !== givenUrl.protocol)
+    found.push(failure(`trytond sees its URL as ${seenUrl.origin}. Set X-Forwarded-Proto to "${scheme}".`))
+  else if (seenUrl.host !== givenUrl.host)
+    found.push(failure(`trytond sees its URL as ${seenUrl.origin}. The proxy must forward the Host header.`))
+  return found
+}
+
+const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
+
+/**
+ * Checks that the database exists and that trytond can open it. Besides reading trytond's list of databases, the test
+ * requests a nonexistent avatar, which gets 404 only if the database can be opened.
+ */
+const checkDatabase = async (
+  ask: SendProbe,
+  { calls }: ProbedServer,
+  { tryton, database, timeout }: TrytonFlags,
+): Promise<DoctorFinding> => {
+  const unusable = failure(`trytond cannot open the database ${database}. Check the name, and that PostgreSQL is up.`)
+  const trytond = new Trytond(tryton)
+  try {
+    const listed = (await ask(`${calls}/`, listCall)).json?.result
+    if (Array.isArray(listed) && !listed.includes(database)) return unusable
+    const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
+    return canUse ? ok(`trytond can open the database ${database}.`) : unusable
+  } catch {
+    // If the request times out, report that the database cannot be opened: Tryton 8 keeps trying to connect to an
+    // unusable database for 30 s before it responds.
+    return unusable
+  } finally {
+    trytond.close()
+  }
+}
+
+/** Explains why no trytond has responded at this URL: a redirect, or another server. */
+const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
+  const { status, location } = await ask('/', versionCall)
+  if (location !== null) return failure(`${url} redirects to ${location}. Use that URL here and in your clients.`)
+  return failure(`${url} does not reach trytond (HTTP ${status}). Route all paths except the bus to trytond.`)
+}
+
+/** Checks a Tryton site from outside, without a session. */
+export const examineTryton = async (flags: TrytonFlags): Promise<readonly DoctorFinding[]> => {
+  const ask = askAt(flags.tryton, flags.timeout * 1000)
+  const server = await findServer(ask)
+  if (!server) return [await explainNoTrytond(ask, flags.tryton)]
+
+  const database = `/${encodeURIComponent(flags.database)}`
+  const bus = await checkBus(ask, `${database}/bus`)
+  const found = [ok(`trytond ${server.version} is reachable.`), await checkDatabase(ask, server, flags), bus]
+  if (bus.state === 'ok') found.push(await checkAccess(ask, `${database}/bus`))
+
+  // The desktop clients of older versions request the bus with a double slash.
+  if (!namesBus(server)) return [...found, await checkBus(ask, `${database}//bus`)]
+  found.push(...(await checkProxies(ask, flags.tryton, database + server.calls)))
+  const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'
+  return [...found, warning(`${login} After you change it, users must log in again.`)]
+}

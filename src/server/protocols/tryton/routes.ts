@@ -1,0 +1,114 @@
+// The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
+import type { Delivery } from '../../../core/step.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { PollOfOne } from '../../http/long-poll.js'
+import { checkChannel } from '../../http/names.js'
+import type { Route } from '../../http/request.js'
+import {
+  Fields,
+  isNull,
+  readInteger,
+  readString,
+  readStringOrInteger,
+  readStringOrNone,
+  refuse,
+} from '../../json/fields.js'
+import type { JsonReader } from '../../json/reader.js'
+import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import { createDedupKeySource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
+import { headText, readChannels, waitWithin } from '../subscribing.js'
+import { parseTraceparent } from '../traceparent.js'
+
+export const trytonFields = new Fields({
+  // Like trytond, accept a single channel name instead of a list.
+  channels: (reader: JsonReader, options: HttpOptions) =>
+    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : readChannels(reader, options),
+  last_message: readStringOrNone,
+})
+
+/** Formats a poll's response as Tryton's clients expect it: one message, or nulls if there is none. */
+const trytonBody = ({ messages, gap }: Delivery): Output => {
+  const [message] = messages
+  if (!message) return '{"channel":null,"message":null}'
+  const body = new RopeBuilder()
+  body.add(`{${headText(message)}`)
+  body.add(message.tail)
+  body.add(gap ? ',"gap":true}' : '}')
+  return body.end()
+}
+
+/**
+ * Handles the long poll of Tryton's clients at `POST /{tenant}/bus`. An invalid message id is ignored, because these
+ * clients cannot show an error. A poll without channels is refused, because an immediate empty response would make the
+ * client poll in a tight loop.
+ */
+export const pollForTryton: Route['handle'] = (request, body) => {
+  const { context, identity } = request
+  const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
+  const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
+  const from = cursor === undefined ? { recentMs } : { cursor }
+  const terms = { limit: 1, waitMs: waitWithin(longPollTimeoutMs, identity), lenientMs: recentMs }
+  new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
+}
+
+/** Reads a JSON string and returns its source text, including quotes and escapes, with one character for each byte. */
+const readSpan = (reader: JsonReader, name: string): string => {
+  const from = reader.at
+  readString(reader, name)
+  return reader.own(from, reader.at)
+}
+
+/**
+ * Reads the id of a user or client as a string. It may be given as a number, because Tryton's user ids are integers.
+ */
+const readId = (reader: JsonReader, name: string): string => String(readStringOrInteger(reader, name))
+
+/** The fields of a notification request. `null` counts as missing, because Python clients send it for absent values. */
+export const notifyFields = new Fields({
+  title: (reader: JsonReader) => readSpan(reader, 'title'),
+  body: (reader: JsonReader) => (isNull(reader) ? 'null' : readSpan(reader, 'body')),
+  priority: (reader: JsonReader) => (isNull(reader) ? 1 : readInteger(reader, 'priority', { min: 0, max: 3 })),
+  user: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'user')),
+  client: (reader: JsonReader) => (isNull(reader) ? undefined : readId(reader, 'client')),
+  min_replicas: (reader: JsonReader) => (isNull(reader) ? 1 : readMinReplicas(reader)),
+})
+
+/** Handles `POST /{tenant}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
+export const notify: Route['handle'] = (request, body) => {
+  const source = createDedupKeySource(request)
+  const fields = notifyFields.readBody(body, source)
+  const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
+  if (title === undefined) return refuse('title is needed')
+  if (client === undefined && user === undefined) return refuse('user or client is required')
+
+  const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
+  const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
+  const message = { head: '', tail, ownId: undefined }
+  const key = headerKey(request.headers)
+  const traceparent = parseTraceparent(request.headers.traceparent)
+  const newMessage = toNewMessage({ channel, message, key }, source, { traceparent })
+  request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: publishedOne })
+}
+
+export const busPath = '/{tenant}/bus'
+
+/**
+ * The path of the bus as trytond accepts it: with repeated slashes and percent-encoded letters. Tryton's desktop
+ * clients 6.6 to 7.6 request `/tryton//bus`.
+ */
+const busAlias = /^\/+([^/]+)\/+(?:b|%62)(?:u|%75)(?:s|%73)$/
+
+const methods = ['POST']
+
+/** The routes for Tryton's clients and servers. */
+export const trytonRoutes: readonly Route[] = [
+  {
+    path: busPath,
+    alias: busAlias,
+    methods,
+    permission: 'subscribe',
+    bodyLimit: 'maxMessageBytes',
+    handle: pollForTryton,
+  },
+  { path: '/{tenant}/bus/notify', methods, permission: 'publish', bodyLimit: 'maxMessageBytes', handle: notify },
+]

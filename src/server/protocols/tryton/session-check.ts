@@ -1,0 +1,137 @@
+// Asks trytond whether a session is valid, and interprets the responses of the different trytond versions.
+import { parseJson } from '../../../sdk/client/core/failure.js'
+import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
+
+export type SessionVerdict = 'valid' | 'invalid'
+
+/**
+ * Matches the HTML error page that trytond sends when it refuses an RPC method. The error pages of nginx, Apache and
+ * HAProxy do not match, because they have a `<body>` tag before the heading.
+ */
+const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
+
+/**
+ * True if trytond's response shows that the session is valid. The session check calls a nonexistent RPC method. trytond
+ * checks the session first, so an "unknown method" error (403, or 400 from version 8) proves that the session is valid.
+ * The body must be empty or come from trytond, so that a proxy's error page is not mistaken for that error.
+ */
+const provesSession = ({ status, body }: TrytondAnswer): boolean => {
+  if (status !== 403 && status !== 400) return false
+  const isEmpty = body === '' || body === '{}'
+  return isEmpty || refusalPage.test(body)
+}
+
+const entities = new Map([
+  ['&#34;', '"'],
+  ['&quot;', '"'],
+  ['&#39;', "'"],
+  ['&amp;', '&'],
+])
+
+/**
+ * Extracts the error message from a response of trytond. trytond sends errors as JSON up to version 7.4, and as HTML in
+ * later versions.
+ */
+const errorIn = (body: string): string => {
+  try {
+    return String(JSON.parse(body).error)
+  } catch {
+    return body.replace(/&(?:#34|quot|#39|amp);/g, (entity) => entities.get(entity) ?? '')
+  }
+}
+
+/**
+ * The maximum length of a database name in PostgreSQL, in bytes. PostgreSQL truncates longer names in its error
+ * messages.
+ */
+const nameBytes = 63
+
+/** True if PostgreSQL reports that the database is missing, accepts no connections, or has no Tryton tables. */
+const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
+  const error = errorIn(body)
+  const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
+  // A character takes up to 4 bytes, so a truncated name may be a little shorter than the maximum.
+  const isCut = Buffer.byteLength(named) > nameBytes - 4 && database.startsWith(named)
+  return named === database || isCut || /relation "ir_\w+" does not exist/.test(error)
+}
+
+/**
+ * True if trytond's list of databases does not include this database. False for an empty list, which proves nothing.
+ */
+const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
+  const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
+  if (status !== 200 || !Array.isArray(result)) return false
+  return result.length > 0 && !result.includes(database)
+}
+
+const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
+
+/**
+ * Asks trytond (Tryton's server) whether a session is valid. trytond has no API for this, so the check calls a
+ * nonexistent RPC method with the session.
+ * 1. The session is valid if trytond reports an unknown method, and a second call with a fake session gets 401. The
+ *    second call rules out a proxy that gives every request the same error.
+ * 2. The session is invalid if trytond responds with 401, or if the database does not exist. A missing database is
+ *    detected from trytond's list of databases or, if that list is disabled, from the error message.
+ * 3. Any other response proves nothing, and the promise rejects.
+ */
+export class SessionCheck {
+  /** The path prefix for RPC calls that last worked with this trytond. It depends on trytond's version. */
+  #path: CallPath = ''
+  /** The databases that are known to exist, because a session check has succeeded for them. The most recent is last. */
+  readonly #databases = new Set<string>()
+
+  constructor(private readonly trytond: Trytond) {}
+
+  /** Resolves with whether the session is valid, by the rules above. Rejects if trytond's responses prove nothing. */
+  async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
+    const { database, host } = question
+    // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
+    // missing database.
+    if (!this.#databases.has(database)) {
+      const listed = await this.#ask((path) => this.trytond.askDatabases(host, path, signal))
+      if (listsOthers(listed, database)) return 'invalid'
+    }
+
+    const answer = await this.#ask((path) => this.trytond.ask(question, path, signal))
+    if (answer.status === 401) return 'invalid'
+    if (provesSession(answer)) {
+      if (!(await this.#refusesMadeUp(database, signal))) {
+        throw new Error('the server at this URL accepts any session, so it is not trytond')
+      }
+      this.#databases.delete(database)
+      this.#databases.add(database)
+      return 'valid'
+    }
+
+    if (lacksDatabase(answer, database) || (await this.#isMissing(database, signal))) return 'invalid'
+    throw new Error(`trytond responded with ${answer.status}, which says nothing about a session`)
+  }
+
+  /**
+   * Makes a call with the path prefix that worked last, and tries the other prefix if trytond does not know that path.
+   */
+  async #ask(call: (path: CallPath) => Promise<TrytondAnswer>): Promise<TrytondAnswer> {
+    const first = await call(this.#path)
+    if (!isWrongPath(first)) return first
+    const other = this.#path === '' ? 'rpc/' : ''
+    const second = await call(other)
+    if (!isWrongPath(second)) this.#path = other
+    return second
+  }
+
+  /** True if trytond refuses an invented session with 401, which shows that it really checks sessions. */
+  async #refusesMadeUp(database: string, signal: AbortSignal): Promise<boolean> {
+    return (await this.trytond.askMadeUp(database, this.#path, signal)).status === 401
+  }
+
+  /**
+   * Guesses whether a database does not exist: true if trytond (Tryton's server) fails for this database while it works
+   * for another. The guess is needed when PostgreSQL's error message is not in English and so cannot be recognized.
+   */
+  async #isMissing(database: string, signal: AbortSignal): Promise<boolean> {
+    const other = [...this.#databases].at(-1)
+    if (other === undefined || this.#databases.has(database)) return false
+    return (await this.#refusesMadeUp(other, signal)) && (await this.trytond.canUse(other, signal))
+  }
+}

@@ -1,0 +1,240 @@
+// The HTTP requests that a node sends to trytond, Tryton's server, and the parsing of Tryton's session headers and
+// cookies. The session check and `carillon doctor` use this file. None of the requests changes anything in Tryton.
+// Credentials are parsed strictly, so that trytond and the node cannot disagree about who the user is.
+import { Agent, type IncomingHttpHeaders, request as requestHttp } from 'node:http'
+import { Agent as AgentTls, request as requestHttps } from 'node:https'
+import { isIP } from 'node:net'
+import { missing } from '../../../shared/missing.js'
+
+/** The Tryton session credentials that a client has sent. They have not been verified yet. */
+export interface Credentials {
+  readonly login: string
+  readonly user: number
+  readonly key: string
+  /**
+   * Whether the client sent the session in a header or a cookie. The node must pass the session to trytond in the same
+   * way.
+   */
+  readonly carrier: 'header' | 'cookie'
+}
+
+const tokenMax = 2048
+const cookieName = 'tryton_session'
+
+/** A response of trytond, or of a proxy in front of it. */
+export interface TrytondAnswer {
+  readonly status: number
+  readonly body: string
+}
+
+export interface SessionQuestion {
+  readonly database: string
+  readonly credentials: Credentials
+  /** The client's IP address. From Tryton 7.8, a session is valid only from the address that created it. */
+  readonly address: string
+  /** The `Host` header of the client's request. trytond may restrict a database to one host name. */
+  readonly host?: string | undefined
+}
+
+/** What follows the database name in the path of a JSON-RPC call: nothing before Tryton 8, and `rpc/` from then on. */
+export type CallPath = '' | 'rpc/'
+
+/**
+ * The request body for checking a session: a call to an RPC method that does not exist, and so changes nothing. trytond
+ * reports the unknown method only if the session is valid, and otherwise responds with 401.
+ */
+const checkBody = JSON.stringify({ id: 1, method: 'model.res.user.session_check', params: [{}] })
+
+const listBody = JSON.stringify({ id: 1, method: 'common.db.list', params: [] })
+
+/**
+ * How many times the client's address is repeated in `X-Forwarded-For`. trytond picks one entry according to its
+ * `num_proxies` setting, so with enough copies it gets the right address under any setting.
+ */
+const forwardedEntries = 16
+
+/**
+ * A fake session, for testing that trytond refuses invalid sessions. The base64 padding is removed so that trytond
+ * refuses the session without logging a failed login, which could get the node's address banned.
+ */
+const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
+  .toString('base64')
+  .replace(/=+$/, '')}`
+
+/** The maximum number of bytes that the node reads from a response of trytond. The rest is ignored. */
+const answerMax = 64 * 1024
+
+interface TrytondRequest {
+  readonly path: string
+  readonly headers?: { readonly [name: string]: string }
+  /** The body of a POST request. If there is no body, the request is a GET. */
+  readonly body?: string
+}
+
+const json = { 'Content-Type': 'application/json' }
+
+/** Builds the request to trytond that checks the session given in `headers`. */
+const createCheck = (database: string, path: CallPath, headers: TrytondRequest['headers']): TrytondRequest => ({
+  path: `${encodeURIComponent(database)}/${path}`,
+  headers: { ...headers, ...json },
+  body: checkBody,
+})
+
+/** Sends requests to trytond. Each method rejects if the signal aborts before the response arrives. */
+export class Trytond {
+  readonly #base: string
+  readonly #agent: Agent
+
+  constructor(url: string) {
+    this.#base = url.replace(/\/*$/, '/')
+    const options = { keepAlive: true, scheduling: 'lifo' } as const
+    const { protocol, hostname } = new URL(url)
+    // Verify the TLS certificate against the host in the URL, even if a request sets another `Host` header. For an IP
+    // address the server name stays empty, because TLS allows only DNS names there.
+    const servername = isIP(hostname.replace(/^\[|\]$/g, '')) > 0 ? '' : hostname
+    this.#agent = protocol === 'https:' ? new AgentTls({ ...options, servername }) : new Agent(options)
+  }
+
+  /** Sends the RPC call that tests a session to trytond, with the client's session and address. */
+  ask(
+    { database, credentials, address }: SessionQuestion,
+    path: CallPath,
+    signal: AbortSignal,
+  ): Promise<TrytondAnswer> {
+    const forwarded =
+      isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
+    return this.#send(createCheck(database, path, { ...writeCredentials(credentials), ...forwarded }), signal)
+  }
+
+  /**
+   * Sends the RPC call that tests a session, but with a fake session, to learn how this trytond responds to an invalid
+   * session.
+   */
+  askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
+    return this.#send(createCheck(database, path, { Authorization: inventedSession }), signal)
+  }
+
+  /** Requests the list of databases that Tryton's login page offers for this host. The request needs no session. */
+  askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
+    return this.#send({ path, headers: { ...(host !== undefined && { Host: host }), ...json }, body: listBody }, signal)
+  }
+
+  /**
+   * True if trytond can open the database. The test requests a nonexistent avatar, which needs no session, and gets 404
+   * only if the database could be opened.
+   */
+  async canUse(database: string, signal: AbortSignal): Promise<boolean> {
+    const name = Buffer.from(database).toString('base64').replaceAll('+', '-').replaceAll('/', '_')
+    const path = `avatar/${name}/${'0'.repeat(32)}`
+    return (await this.#send({ path }, signal)).status === 404
+  }
+
+  close(): void {
+    this.#agent.destroy()
+  }
+
+  /** Sends one request to trytond, and resolves with the status and the start of the body. */
+  #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondAnswer> {
+    const { path, headers, body } = request
+    return new Promise((resolve, reject) => {
+      const fail = (error: Error): void => reject(signal.aborted ? new Error('trytond did not respond in time') : error)
+      const method = body === undefined ? 'GET' : 'POST'
+      const open = this.#base.startsWith('https:') ? requestHttps : requestHttp
+      const outgoing = open(`${this.#base}${path}`, { method, headers, agent: this.#agent, signal })
+
+      outgoing.on('error', (error: NodeJS.ErrnoException) => {
+        // Retry once if trytond closed the idle connection just as we reused it. That is safe, because the request
+        // changes nothing.
+        const isStale = outgoing.reusedSocket && error.code === 'ECONNRESET'
+        if (isStale && mayRetry) resolve(this.#send(request, signal, false))
+        else fail(error)
+      })
+
+      outgoing.on('response', (response) => {
+        let text = ''
+        response.setEncoding('utf8')
+        response.on('error', fail)
+        response.on('data', (chunk: string) => {
+          if (text.length < answerMax) text += chunk
+        })
+        response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
+      })
+
+      outgoing.end(body)
+    })
+  }
+}
+
+/**
+ * Splits Tryton's session string `login:user:key` at its last two colons, because the login may itself contain colons.
+ * Some versions of trytond split at the first two colons, but those versions refuse logins with a colon, so trytond and
+ * the node never disagree about the user.
+ */
+const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
+  const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)
+  if (!parts) return undefined
+  const [, login = '', user, key = ''] = parts
+  return { login, user: Number(user), key, carrier }
+}
+
+/** Matches strict base64. Anything else is refused, because trytond might decode it differently than we do. */
+const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
+
+/** Parses the header `Authorization: Session BASE64`. Returns undefined if it has any other form. */
+const fromHeader = (authorization: string): Credentials | undefined => {
+  const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
+  if (token === undefined || token.length > tokenMax || !base64.test(token)) return undefined
+  return parse(Buffer.from(token, 'base64').toString(), 'header')
+}
+
+/** Returns the value of Tryton's session cookie in a `Cookie` header, if it is there. */
+const readCookie = (header: string): string | undefined =>
+  header
+    .split(';')
+    .map((each) => each.trim())
+    .find((each) => each.startsWith(`${cookieName}=`))
+    ?.slice(cookieName.length + 1)
+
+/**
+ * Decodes a quoted cookie value as Python does: it removes the quotes, and resolves `\"`, `\\` and three-digit octal
+ * escapes.
+ */
+const unquoted = (value: string): string => {
+  if (!/^".*"$/s.test(value)) return Buffer.from(value, 'latin1').toString()
+  const bytes = value
+    .slice(1, -1)
+    .replace(/\\(?:([0-3][0-7]{2})|(.))/gs, (_, octal: string | undefined, plain: string) =>
+      octal === undefined ? plain : String.fromCharCode(Number.parseInt(octal, 8)),
+    )
+  return Buffer.from(bytes, 'latin1').toString()
+}
+
+/** Encodes a cookie value as Python does: in quotes and with octal escapes, if it has special characters. */
+const quoted = (text: string): string => {
+  if (/^[\w!#$%&'*+.^`|~:@/-]*$/.test(text)) return text
+  const octal = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`
+  const bytes = Buffer.from(text).toString('latin1')
+  const escaped = bytes.replace(/[^\w!#$%&'*+.^`|~:@/ -]/g, octal)
+  return `"${escaped}"`
+}
+
+/**
+ * Reads the session from a request. The cookie has priority over the header, even if it is invalid, as in trytond.
+ */
+export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
+  const value = cookie === undefined ? undefined : readCookie(cookie)
+  if (value !== undefined) return value.length > tokenMax ? undefined : parse(unquoted(value), 'cookie')
+  return authorization === undefined ? undefined : fromHeader(authorization)
+}
+
+/**
+ * Builds the header that passes a client's session to trytond (Tryton's server). The header is built from the values
+ * that the node parsed, not copied from the client, so that trytond cannot read a different session from it than the
+ * node did.
+ */
+export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
+  const text = `${login}:${user}:${key}`
+  return carrier === 'cookie'
+    ? { Cookie: `${cookieName}=${quoted(text)}` }
+    : { Authorization: `Session ${Buffer.from(text).toString('base64')}` }
+}

@@ -1,0 +1,496 @@
+// `carillon doctor`: examines a running cluster from outside and changes nothing. It requests `/cluster` from every
+// given URL and from every node that a response lists, and compares the responses. `/cluster/nodes` supplies the
+// reports of nodes that it cannot reach itself. It also opens an SSE connection, to test any proxy in between. Each
+// finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
+import type { Command } from 'commander'
+import { askNode, headersFor } from '../../sdk/client/ask-node.js'
+import { parseJson } from '../../sdk/client/core/failure.js'
+import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
+import type { NodeStatus } from '../../server/node/node.js'
+import { examineTryton, NoAnswerError } from '../../server/protocols/tryton/index.js'
+import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
+import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
+import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
+import { clockLines, countMembers, hintAtLostQuorum, majorityLines, majorityOf } from './status.js'
+import { CommandError, print } from './terminal.js'
+
+/** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
+export interface DoctorReport extends NodeStatus {
+  readonly version?: string
+  /** The ids of the members in the node's view. */
+  readonly view_ids?: readonly string[]
+  readonly alone?: boolean
+}
+
+/**
+ * A node sends the first SSE event immediately. If that event takes longer than this, a proxy is buffering the
+ * response.
+ */
+const bufferedMs = 3000
+
+/**
+ * True if the response comes from a node's admin port, which does not serve SSE. A proxy's 404 would have a different
+ * body.
+ */
+const isAdminPort = async (response: Response): Promise<boolean> =>
+  response.status === 404 && /"code":"not_found"/.test(await response.text())
+
+/** Explains why an SSE request was refused, based on the first bytes of the response. */
+const explainRefusal = (events: string): string => {
+  const data = parseJson(/^data: ?(.*)$/m.exec(events)?.[1] ?? '')
+  const { message, limit } = (data as { error?: { message: string; limit?: string } } | undefined)?.error ?? {}
+  if (limit === 'queue_delay') return 'is overloaded and refuses new subscribers'
+  if (limit) return `has reached its ${limit} limit and refuses new subscribers`
+  return `refuses subscribers: ${message ?? 'its nodes are not ready, at capacity, or have mismatched auth settings'}`
+}
+
+/** Opens an SSE connection, to detect a proxy that buffers responses until they are complete. */
+const checkEvents = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
+  const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
+  const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
+  try {
+    const path = `/${encodeURIComponent(tenant)}/bus/events?channel=carillon-doctor`
+    const response = await fetch(url + path, { headers, signal })
+    if (response.status === 401 || response.status === 403)
+      return warning(`SSE was not checked (HTTP ${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
+    if (await isAdminPort(response)) return undefined
+    if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
+
+    const chunk = await response.body?.getReader().read()
+    const first = new TextDecoder().decode(chunk?.value)
+    // Status 200 does not prove that the SSE request was accepted, so check the first event too. A node that refuses
+    // the request sends the event `end`, and a proxy configured as documented sends no event.
+    if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
+    return ok(`SSE works through ${url}.`)
+  } catch (error) {
+    const { name, message, cause } = error as Error
+    if (name !== 'TimeoutError')
+      return failure(`Cannot open an SSE connection to ${url}: ${cause instanceof Error ? cause.message : message}.`)
+    return failure(`A proxy at ${url} buffers SSE. To turn that off, see docs/operations/load-balancing.md.`)
+  }
+}
+
+type ReportedNode = Pick<NodeStatus['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
+
+type ClusterAnswer = DoctorReport | CarillonError
+
+/** Stands in for the response of a node that was not asked, because the token would have been sent without TLS. */
+const skippedWithoutTls = new CarillonError(
+  'forbidden',
+  'Nodes without TLS were skipped to protect the token. To check them, add one to --server.',
+)
+
+/**
+ * Requests a node's `/cluster` report, and returns the error if the request fails. `namedBy` is the URL whose response
+ * listed this node. If `namedBy` is HTTPS but the node's URL is plain HTTP, no request is sent, because the token would
+ * travel unencrypted.
+ */
+const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
+  const losesTls = namedBy.startsWith('https:') && !url.startsWith('https:')
+  if (tokenOfUser() && losesTls) return skippedWithoutTls
+  try {
+    return JSON.parse((await askCluster([url], timeoutMs)).text)
+  } catch (error) {
+    return error instanceof CarillonError ? error : new CarillonError('bad_response', String(error))
+  }
+}
+
+/** Returns the reports that the node at this URL collects from its cluster, or none if that fails. */
+const fetchRelayed = (url: string, timeoutMs: number): Promise<readonly DoctorReport[]> =>
+  askNode(url, { path: '/cluster/nodes', token: tokenOfUser(), timeoutMs })
+    .then(({ text }) => JSON.parse(text).nodes ?? [])
+    .catch(() => [])
+
+/**
+ * True if the node responds, but shows its state only to admins. It then either refuses the request, or sends a reduced
+ * report, which has no `counters`.
+ */
+const isHidden = (answer: ClusterAnswer): boolean =>
+  answer instanceof CarillonError
+    ? answer.code === 'unauthorized' || answer.code === 'forbidden'
+    : answer.counters === undefined
+
+const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
+  !(answer instanceof CarillonError) && !isHidden(answer)
+
+const isTimeout = (why: string): boolean => /no (answer|response) within/.test(why)
+
+/**
+ * Returns a hint that the node may be overloaded, if the request failed with a timeout. A node that is flooded with
+ * connections can be running and still not respond on its client port.
+ */
+const hintAtOverload = (why: string): string =>
+  isTimeout(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
+
+/** Says that a running node's own URL was not checked. Behind a proxy that is normal, so it is not an error. */
+const describeUnreached = ({ name }: ReportedNode, error: CarillonError): DoctorFinding => {
+  const message = error instanceof UnreachableError ? error.reason : error.message
+  // For an unknown CA, the message itself says what to do.
+  const remedy = /altnames/.test(message) ? 'add that address to the certificate' : 'check --url'
+  const advice = `That is normal behind a proxy. If clients connect directly, ${remedy}.`
+  return warning(`The URL of ${name} was not checked: ${message}. ${advice}`)
+}
+
+/**
+ * Returns the findings about one node. `member` is what the cluster reports about the node, and `answer` is the node's
+ * own response, or undefined if it has no client URL. Without a full report from the node itself, the findings rest on
+ * `member.state` alone.
+ */
+const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
+  const { name, state } = member
+  const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
+  if (answer && isHidden(answer) && state === 'down') return [cutOff]
+  if (!answer || !isReport(answer)) {
+    const remedy = `To remove it permanently, run: carillon remove ${name}`
+    if (state === 'down') return [failure(`${name} is down. Check its log and restart it. ${remedy}`)]
+    if (state === 'suspect')
+      return [failure(`${name} is not responding. Check its process, host and network. ${remedy}`)]
+    if (state === 'partitioned')
+      return [failure(`${name} is partitioned from the cluster. Check the network and the peer ports.`)]
+    return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
+  }
+
+  const { refusals = [], warnings = [], unready } = answer
+  const found = [
+    ...refusals.map(({ address, reason }) => failure(`${name} cannot connect to the peer at ${address}: ${reason}.`)),
+    ...warnings.map((text) => failure(`${name}: ${text}.`)),
+  ]
+  if (found.length === 0 && state === 'down' && !answer.observer) found.push(cutOff)
+  if (unready && refusals.length === 0) found.push(failure(`${name} is not ready: ${unready}`))
+  found.push(...clockLines(answer).map(failure))
+  return found
+}
+
+/**
+ * Returns the nodes listed in a `/cluster` report that `carillon doctor` should check. It omits nodes that have left or
+ * restarted, and nodes whose peer connection was refused, which get a separate finding.
+ */
+const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
+  const isExplained = ({ url, address }: ReportedNode): boolean =>
+    refusals.some((refusal) => refusal.address === address) ||
+    members.some((other) => other.state !== 'down' && other.url === url)
+  const needsCheck = (member: ReportedNode): boolean =>
+    member.state === 'down' ? !isExplained(member) : member.state !== 'left'
+  return [
+    ...members.filter(needsCheck),
+    ...observers.map((observer) => ({ ...observer, address: '', state: 'alive' as const })),
+  ]
+}
+
+/** Reports a lost quorum or missing nodes, as seen by a ready member if there is one. */
+const checkQuorum = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const members = reports.filter(({ observer }) => !observer)
+  const report = members.find(({ ready }) => ready) ?? members[0]
+  if (!report) return []
+  const { name, ready, quorum = 1 } = report
+  const { known, active } = countMembers(report)
+  if (active < quorum)
+    return [
+      failure(
+        `No quorum: ${name} has ${active} of the ${quorum} nodes that it needs. Start the others, or repair the network.`,
+      ),
+    ]
+  if (ready && active < known) return [failure(`Only ${active} of ${known} nodes are serving.`)]
+  return quorum > 1 && active === quorum ? [warning(`With ${active} nodes, one failure loses the quorum.`)] : []
+}
+
+/**
+ * Warns if a cluster of three or more runs without `--quorum`. Two nodes cannot have one and still survive a failure,
+ * and on JetStream the majority is that of NATS.
+ */
+const checkQuorumIsSet = (report: DoctorReport): readonly DoctorFinding[] => {
+  const { observer, log, quorum } = report
+  const { known } = countMembers(report)
+  const isMeshMember = !observer && log?.kind !== 'jetstream'
+  if (!isMeshMember || quorum !== 1 || known < 3) return []
+  const risk = `The cluster has ${known} nodes but no quorum, so a network partition can lose messages silently.`
+  return [warning(`${risk} Set --quorum ${majorityOf(known)} on every node.`)]
+}
+
+/** Warns about each host that runs so many members that the others could not serve without it. */
+const checkMachines = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const members = reports.filter(({ observer }) => !observer)
+  return members.flatMap(({ machine, quorum = 1, view }) => {
+    const names = members.flatMap((other) => (machine !== undefined && other.machine === machine ? other.name : []))
+    const survivors = view.members.length - names.length
+    if (names.length < 2 || survivors >= quorum) return []
+    const risk = `The host ${machine} runs ${names.toSorted().join(', ')}, so its loss would stop the cluster.`
+    return warning(`${risk} Run each member on a host of its own. In the Helm chart, set oneMemberPerHost.`)
+  })
+}
+
+/** Checks the links between nodes, as reported by the responding node. */
+const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
+  const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
+  return members.flatMap(({ name, unheard }) =>
+    unheard.map((id) => failure(`${name} receives no heartbeats from ${nameOf(id)}. Check the network.`)),
+  )
+}
+
+/** Reports the version that the nodes run, or a failure if they run different versions. */
+const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const versions = new Set(reports.flatMap(({ version }) => version ?? []))
+  const names = reports.map(({ name }) => name).sort()
+  if (versions.size < 2)
+    return [...versions].map((version) => ok(`Version ${version} is running on ${names.join(', ')}.`))
+  const list = reports.map(({ name, version = 'unknown' }) => `${name} ${version}`).join(', ')
+  return [failure(`The nodes run different versions (${list}). Finish the upgrade.`)]
+}
+
+/**
+ * Checks that all nodes use the same cluster secret. During a rotation, a node that has not been reloaded still uses
+ * the old one.
+ */
+const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const withFingerprint = reports.filter(({ secret_fingerprint }) => secret_fingerprint !== undefined)
+  if (new Set(withFingerprint.map(({ secret_fingerprint }) => secret_fingerprint)).size < 2) return []
+  const list = withFingerprint.map(({ name, secret_fingerprint }) => `${name} ${secret_fingerprint}`).join(', ')
+  const advice = [
+    'Use the same --secret-file on all nodes. During a rotation, reload all nodes before you remove the old secret.',
+    'To disconnect a node that you do not recognize, replace the secret on your nodes and reload them.',
+  ]
+  return [failure(`The nodes use different secrets (${list}). ${advice.join(' ')}`)]
+}
+
+/**
+ * Warns if the cluster has only one node. The warning is skipped if the node has reported errors or warnings of its
+ * own, which may explain why it has no peers.
+ */
+const checkReplicas = ({ alone, refusals = [], warnings = [] }: DoctorReport): readonly DoctorFinding[] =>
+  alone && refusals.length + warnings.length === 0
+    ? [warning('There is only one node. Its messages are lost if it stops. See docs/operations/cluster.md.')]
+    : []
+
+/** Warns if the other nodes lack the capacity to take over this node's subscribers should it fail. */
+const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
+  const advice = 'Add a node, or raise the limits: see docs/operations/sizing.md.'
+  const risk = `If ${name} fails, the other nodes lack capacity for about ${count} of its subscribers.`
+  return count > 0 ? [warning(`${risk} ${advice}`)] : []
+}
+
+/** Says how many users and messages fit into each node. Nodes with the same capacity share one finding. */
+const describeCapacities = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const format = (count: number): string => count.toLocaleString('en-US')
+  const namesByText = new Map<string, readonly string[]>()
+  for (const { name, capacity } of reports) {
+    if (!capacity) continue
+    const { users, messages, messages_with_all_users: fewest, raise_users, raise_messages } = capacity
+    const withUsers = fewest < messages ? ` (${format(fewest)} with all users connected)` : ''
+    const figures = `${format(users)} users and ${format(messages)} messages of 200 bytes${withUsers}.`
+    const text = `${figures} For more users, raise ${raise_users}. For more messages, raise ${raise_messages}.`
+    namesByText.set(text, [...(namesByText.get(text) ?? []), name])
+  }
+  return [...namesByText].map(([text, names]) => ok(`Capacity per node (${names.toSorted().join(', ')}): ${text}`))
+}
+
+/** The doctor warns when this fraction of a storage quota is used, as does the alert CarillonQuotaNearlyFull. */
+const quotaWarningUsage = 0.75
+
+const quotaAdvice = {
+  last_values: 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.',
+  purges: 'Purge fewer and broader patterns, or raise the heap size.',
+  revocations: 'Prefer short-lived tokens to revoking, or raise the heap size.',
+}
+
+/** Warns about each quota (for last values, purges or revocations) that this node has nearly used up. */
+const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =>
+  Object.entries(quotaAdvice).flatMap(([quota, advice]) => {
+    const usage = gauges[`${quota}_usage`] ?? 0
+    const state = `${name} uses ${Math.round(100 * usage)}% of its quota for ${quota.replace('_', ' ')}.`
+    return usage >= quotaWarningUsage ? warning(`${state} Requests that exceed it are refused. ${advice}`) : []
+  })
+
+/** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */
+type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
+
+/** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
+const probes = 8
+/** A URL that a report lists belongs to one node, so one request is enough. */
+const requestsPerListedNode = 1
+
+/** Requests `/cluster` from every given URL, and from every node that a response lists. */
+const collectAnswers = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
+  const answers: ClusterAnswers = new Map(given.map((url) => [url, []]))
+  const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
+    answers.set(url, [])
+    const urlAnswers = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
+    if (given.includes(url) && urlAnswers.some(isReport)) urlAnswers.push(...(await fetchRelayed(url, timeoutMs)))
+    answers.set(url, urlAnswers)
+
+    const visits: Promise<void>[] = []
+    for (const node of urlAnswers.filter(isReport).flatMap(nodesNamedBy)) {
+      const isNew = node.url !== '' && !answers.has(node.url)
+      if (isNew) visits.push(visit(node.url, url, requestsPerListedNode))
+    }
+    await Promise.all(visits)
+  }
+  await Promise.all(given.map((url) => visit(url, url, probes)))
+  return answers
+}
+
+/**
+ * Reports ready nodes whose views have no member in common. Such nodes form separate clusters, and do not see each
+ * other's messages. Views that overlap belong to one cluster, before and after a view change.
+ */
+const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
+  const clusters = new Set<{ url: string; ids: readonly string[]; names: readonly string[] }>()
+  for (const [url, urlAnswers] of answers)
+    for (const answer of urlAnswers) {
+      if (answer instanceof CarillonError || !answer.ready || !answer.view_ids?.length) continue
+      // Compare ids, because separate clusters may use the same node names.
+      const ids = [...answer.view_ids]
+      const names = [...(answer.view?.members ?? [])]
+      // Merge this view with every cluster found so far that has a member in common with it.
+      for (const other of clusters) {
+        if (!other.ids.some((id) => ids.includes(id))) continue
+        ids.push(...other.ids)
+        names.push(...other.names)
+        clusters.delete(other)
+      }
+      clusters.add({ url, ids, names: [...new Set(names)].sort() })
+    }
+
+  if (clusters.size < 2) return []
+  const labels = [...clusters].map(({ url, names }) => `(${names.join(', ') || `nodes at ${url}`})`)
+  const list = labels.sort().join(' ')
+  const advice = 'List the peer addresses of all nodes in --join, and check the network between them.'
+  return [failure(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
+}
+
+/** Checks every node that any report mentions, using the node's own report where one was received. */
+const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): readonly DoctorFinding[] => {
+  // Merge the node lists of all `/cluster` reports, keeping the first entry for each node. Two entries are the same
+  // node if they have the same name and URL, or the same id. The id is needed because a dead node's URL is not always
+  // known.
+  const all = reports.flatMap(nodesNamedBy)
+  const isSameNode = (a: ReportedNode, b: ReportedNode): boolean =>
+    a.id === b.id || (a.name === b.name && a.url === b.url)
+  const nodes = all.filter((node) => node === all.find((other) => isSameNode(other, node)))
+
+  return nodes.flatMap((node) => {
+    const answer = answers.get(node.url)?.[0]
+    const ownReport = reports.find(({ id }) => id === node.id)
+    const isUnreached = node.state === 'alive' && answer instanceof CarillonError && !isHidden(answer)
+    return [...checkMember(node, ownReport ?? answer), ...(isUnreached ? [describeUnreached(node, answer)] : [])]
+  })
+}
+
+/**
+ * Reports each failed request among the answers from one URL. If all requests were unreachable, the advice is to start
+ * the node or fix the URL. Otherwise the URL is correct, and a node behind it is suspected.
+ */
+const checkRequests = (urlAnswers: readonly ClusterAnswer[]): readonly DoctorFinding[] =>
+  urlAnswers.flatMap((error) => {
+    if (!(error instanceof CarillonError) || isHidden(error)) return []
+    if (!(error instanceof UnreachableError)) return failure(error.message)
+    const { reason } = error
+    if (urlAnswers.every((each) => each instanceof UnreachableError))
+      return failure(`Cannot reach ${reason}. Start the node, or fix --server.${hintAtOverload(reason)}`)
+    const advice = 'Others got a response, so a node behind this address may be hung, down or overloaded.'
+    return failure(`A request ${isTimeout(reason) ? 'timed out' : 'failed'} through ${reason}. ${advice}`)
+  })
+
+/** Reports failed requests to the given URLs that belong to no known node, and lists what could not be checked. */
+const checkReach = (
+  given: readonly string[],
+  reports: readonly DoctorReport[],
+  answers: ClusterAnswers,
+): readonly DoctorFinding[] => {
+  const memberUrls = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
+  const all = [...answers.values()].flat()
+  const isReported = (node: ReportedNode): boolean => reports.some(({ id }) => id === node.id)
+  const reportedUrls = reports.flatMap(nodesNamedBy).flatMap((node) => (isReported(node) ? node.url : []))
+  const unreported = [...answers].flatMap(([url, urlAnswers]) => (reportedUrls.includes(url) ? [] : urlAnswers))
+  const hidden = 'Some nodes were not checked, because they show their status only to admins.'
+  const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
+  return [
+    ...given.flatMap((url) => (memberUrls.has(url) ? [] : checkRequests(answers.get(url) ?? []))),
+    ...(all.includes(skippedWithoutTls) ? [warning(skippedWithoutTls.message)] : []),
+    ...(unreported.some((answer) => answer !== skippedWithoutTls && isHidden(answer))
+      ? [warning(`${hidden} ${advice}`)]
+      : []),
+  ]
+}
+
+/**
+ * Checks a running cluster from outside, and changes nothing. Collects the `/cluster` reports of all nodes, runs every
+ * check on them, and tests SSE at each given URL that responds. Returns the findings without duplicates.
+ */
+export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
+  const timeoutMs = timeout * 1000
+  const answers = await collectAnswers(server, timeoutMs)
+  const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
+  // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
+  // commands.
+  if (answering.length === 0)
+    await awaitOutcome(askCluster(server, timeoutMs), (error) => hintAtLostQuorum(error, server))
+  const all = [...answers.values()].flat()
+
+  const reportsById = new Map(all.filter(isReport).map((report) => [report.id, report]))
+  const reports = [...reportsById.values()]
+  const separate = checkClusters(answers)
+  const found = [
+    ...separate,
+    ...checkQuorum(reports),
+    ...checkNodes(reports, answers),
+    ...reports.flatMap(checkLinks),
+    ...reports.flatMap(checkQuorumIsSet),
+    ...reports.flatMap(majorityLines).map(warning),
+    ...checkMachines(reports),
+    ...reports.flatMap(checkFailover),
+    ...reports.flatMap(checkQuotas),
+    ...checkVersions(reports),
+    ...describeCapacities(reports),
+    ...checkSecrets(reports),
+    ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkReplicas(each))),
+    ...reports.flatMap(({ skew }) => (skew ? warning(skew) : [])).slice(0, 1),
+    // Report unreachable URLs only if the user gave them. The default URLs are just a guess, and a small cluster does
+    // not use all of them.
+    ...checkReach(server === localServers ? [] : server, reports, answers),
+  ]
+
+  const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
+  const isHealthy = count > 0 && found.every(({ state }) => state !== 'error')
+  const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
+  const summary = count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`
+  const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
+  const findings = [
+    ...(isHealthy ? [ok(summary)] : []),
+    ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),
+    ...events.filter((finding) => finding !== undefined),
+  ]
+  // Several nodes may report the same problem, so remove duplicates.
+  const findingsByText = new Map(findings.map((finding) => [finding.text, finding]))
+  return [...findingsByText.values()]
+}
+
+interface DoctorFlags extends ServerFlags {
+  /** The URL of a Tryton site to check instead of a cluster. */
+  readonly tryton?: string
+}
+
+const examineSite = (flags: ServerFlags, tryton: string) =>
+  examineTryton({ ...flags, database: flags.tenant, tryton }).catch((error) => {
+    throw error instanceof NoAnswerError ? new CommandError(3, error.message) : error
+  })
+
+/**
+ * Runs `carillon doctor`, which prints one line for each finding, and exits with status 1 if something must be
+ * corrected.
+ */
+const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
+  const findings = await (tryton === undefined ? examineCluster(flags) : examineSite(flags, tryton))
+  for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
+  const guide = tryton ? 'integrations/tryton' : 'operations/troubleshooting'
+  if (findings.some(({ state }) => state === 'error')) throw new CommandError(1, `checks failed: see docs/${guide}.md`)
+}
+
+export const command = (): Command =>
+  createClientCommand('doctor', [
+    'carillon doctor',
+    'carillon doctor --server https://push.example.org',
+    'carillon doctor --tryton https://tryton.example.org --tenant mysite',
+  ])
+    .description('Diagnose a running cluster and suggest fixes. Makes no changes.')
+    .option('--tryton <url>', 'check the Tryton site at this public URL instead', (text) => parseServers(text)[0])
+    .action(doctor)

@@ -1,0 +1,334 @@
+// Indexes the event log of a test run by message and by subscriber, and merges the subscribers' delivery orders into
+// one global order. All correctness checks work on this index. It needs nothing but the log, so a saved log can be
+// checked again later.
+import { parseCursor } from '../../../core/log/cursor.js'
+import { missing } from '../../../shared/missing.js'
+import { ConnectedPeriods } from './connected-periods.js'
+import type {
+  Deliver,
+  Done,
+  EndEvent,
+  Failed,
+  GapEvent,
+  HistoryRecord,
+  MemberChange,
+  MemberList,
+  PositionEvent,
+  PublishEvent,
+  ReadStart,
+  ResultEvent,
+  Start,
+  SubscribeEvent,
+} from './history.js'
+
+export interface PublishAttempt {
+  readonly sent: PublishEvent
+  /** The result of this publish attempt, or undefined if the test's event log ends before a result was recorded. */
+  result: ResultEvent | undefined
+}
+
+/** A message and all attempts to publish it. */
+export class CheckedMessage {
+  readonly attempts: PublishAttempt[] = []
+
+  constructor(
+    readonly name: string,
+    /** The message's index among all messages of the run, ordered by the time of their first publish attempt. */
+    readonly index: number,
+    readonly publisher: string,
+    /** The channels that the message was published to, in alphabetical order. */
+    readonly channels: readonly string[],
+    readonly sum: string,
+  ) {}
+
+  get sentAt(): number {
+    return this.attempts[0]?.sent.at ?? missing()
+  }
+
+  /**
+   * The time at which the last publish attempt finished. An attempt without a result counts with the time when it was
+   * sent.
+   */
+  get settledAt(): number {
+    return Math.max(...this.attempts.map(({ sent, result }) => result?.at ?? sent.at))
+  }
+
+  get acknowledged(): readonly (PublishAttempt & { readonly result: ResultEvent })[] {
+    return this.attempts.filter(
+      (each): each is PublishAttempt & { result: ResultEvent } => each.result?.outcome === 'acknowledged',
+    )
+  }
+
+  /** Time of the first acknowledgement. */
+  get acknowledgedAt(): number {
+    return this.acknowledged[0]?.result.at ?? Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * True if a node explicitly refused every attempt to publish this message, so that the message cannot have been
+   * stored.
+   */
+  get isRefused(): boolean {
+    return this.attempts.every(({ result }) => result?.outcome === 'refused')
+  }
+
+  /**
+   * The publish attempts that may have stored the message: all attempts except those that a node explicitly refused.
+   */
+  get chances(): readonly PublishAttempt[] {
+    return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
+  }
+}
+
+/** Everything that one subscriber received. */
+export class SubscriberHistory {
+  readonly name: string
+  readonly channels: ReadonlySet<string>
+  readonly hasPattern: boolean
+  readonly events: (Deliver | GapEvent)[] = []
+  /** This subscriber's deliveries of each message, by message name. More than one delivery is a duplicate. */
+  readonly of = new Map<string, Deliver[]>()
+  /** The subscriber must receive messages published from this time on. */
+  basedAt: number
+  /** True if the subscriber received the final message that the test publishes to each of its channels. */
+  complete = false
+  /** How often the subscriber has started to read at a node. */
+  hops = 0
+  /** When the subscriber first received a cursor. */
+  firstAt = Number.POSITIVE_INFINITY
+  /** The responses in which a node told this subscriber that it was caught up, with no further messages to deliver. */
+  readonly ends: PositionEvent[] = []
+
+  constructor({ subscriber, channels, pattern, from }: SubscribeEvent, own: boolean) {
+    this.name = subscriber
+    this.channels = new Set(channels)
+    this.hasPattern = pattern !== undefined
+    // A subscriber must receive all messages of the test only if it subscribes from `earliest` and the cluster has no
+    // other users. Other users' traffic could evict the older messages.
+    this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
+  }
+
+  get deliveries(): readonly Deliver[] {
+    return this.events.filter((event) => event.type === 'deliver')
+  }
+
+  get gaps(): readonly GapEvent[] {
+    return this.events.filter((event) => event.type === 'gap')
+  }
+
+  /** Updates this subscriber's progress and its lists of received events with one history record. */
+  add(line: ReadStart | PositionEvent | Deliver | GapEvent | Failed | Done): void {
+    if (line.type === 'read') this.hops++
+    if (line.type === 'done') this.complete = line.complete
+    if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
+
+    // Each of the remaining events gives the subscriber a cursor.
+    if (this.basedAt === Number.POSITIVE_INFINITY) this.basedAt = line.at
+    this.firstAt = Math.min(this.firstAt, line.at)
+    if (line.type === 'position' && line.isEnd) this.ends.push(line)
+    if (line.type === 'position') return
+
+    this.events.push(line)
+    if (line.type === 'gap') return
+
+    const before = this.of.get(line.message)
+    if (before) before.push(line)
+    else this.of.set(line.message, [line])
+  }
+}
+
+/**
+ * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
+ * a network partition) are left out. All subscribers must agree on this order.
+ */
+export const sequenceOf = (subscriber: SubscriberHistory): readonly Deliver[] =>
+  [...subscriber.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
+
+interface DeliveryVertex {
+  /** The first delivery that was added for this vertex. */
+  readonly first: Deliver
+  /** The names of the vertices that some subscriber received directly after this one. */
+  readonly next: Set<string>
+  /** The number of remaining edges that lead to this vertex (its in-degree). */
+  before: number
+}
+
+/**
+ * One order of all messages that is consistent with the order in which each subscriber received them. If subscribers
+ * contradict each other, the delivery times break the tie, so that the remaining messages can still be checked.
+ */
+class OrderGraph {
+  readonly #ranks = new Map<string, number>()
+  readonly #vertices = new Map<string, string>()
+  /**
+   * Evidence that subscribers received messages in contradictory orders: one delivery on a cycle such as A before B
+   * before A. Undefined if all orders agree.
+   */
+  readonly circle: Deliver | undefined
+
+  /**
+   * Builds a graph of "received before" edges from each subscriber's deliveries, and ranks the vertices by a
+   * topological sort. `vertexOf` returns the name of the vertex for a delivered message, or undefined to leave the
+   * message out. Messages that may arrive in any order share one vertex.
+   */
+  constructor(subscribers: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
+    const vertices = new Map<string, DeliveryVertex>()
+    for (const subscriber of subscribers) this.#addSequence(vertices, sequenceOf(subscriber), vertexOf)
+
+    let ready = [...vertices].filter(([, { before }]) => before === 0).map(([name]) => name)
+    while (vertices.size > 0) {
+      if (ready.length === 0) {
+        // Every remaining vertex has a predecessor, so the graph has a cycle. Continue with the earliest delivery.
+        const [name, { first }] = [...vertices].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
+        this.circle ??= first
+        ready = [name]
+      }
+      ready = ready.flatMap((name) => this.#removeVertex(vertices, name))
+    }
+  }
+
+  /**
+   * Returns a message's position in the order obtained by merging all subscribers' delivery orders. Returns undefined
+   * if the message was never delivered, or only with the `late` (out of order) flag.
+   */
+  of(message: string): number | undefined {
+    const vertex = this.#vertices.get(message)
+    return vertex === undefined ? undefined : this.#ranks.get(vertex)
+  }
+
+  /** Adds one subscriber's deliveries to the graph, with an edge from each delivery's vertex to the next. */
+  #addSequence(
+    vertices: Map<string, DeliveryVertex>,
+    sequence: readonly Deliver[],
+    vertexOf: (delivery: Deliver) => string | undefined,
+  ): void {
+    let last: DeliveryVertex | undefined
+    for (const first of sequence) {
+      const name = this.#vertices.get(first.message) ?? vertexOf(first)
+      if (name === undefined) continue
+      this.#vertices.set(first.message, name)
+      const vertex = vertices.get(name) ?? { first, next: new Set<string>(), before: 0 }
+      vertices.set(name, vertex)
+      if (last && last !== vertex && !last.next.has(name)) {
+        last.next.add(name)
+        vertex.before++
+      }
+      last = vertex
+    }
+  }
+
+  /**
+   * Removes a vertex from the graph, and returns the vertices that are left without predecessors (a step of Kahn's
+   * topological sort).
+   */
+  #removeVertex(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
+    const vertex = vertices.get(name)
+    if (!vertex) return []
+    this.#ranks.set(name, this.#ranks.size)
+    vertices.delete(name)
+    return [...vertex.next].filter((next) => {
+      const other = vertices.get(next)
+      if (other) other.before--
+      return other?.before === 0
+    })
+  }
+}
+
+/**
+ * The maximum number of entries accepted when parsing a recorded cursor. A cursor has one entry per node process that
+ * has accepted messages, so each start of a node adds one.
+ */
+const originsMax = 1000
+
+/**
+ * The event log of a test run, indexed by message and by subscriber. If two publishers use the same message name, the
+ * message is attributed to the first publisher.
+ */
+export class HistoryIndex {
+  readonly start: Start
+  readonly end: EndEvent | undefined
+  readonly messages = new Map<string, CheckedMessage>()
+  readonly subscribers = new Map<string, SubscriberHistory>()
+  readonly presenceLines: readonly (MemberChange | MemberList)[]
+  readonly periods: ConnectedPeriods
+  readonly order: OrderGraph
+
+  /** Indexes the records of a history. Throws SyntaxError if the first record is not the `start` record. */
+  constructor(lines: readonly HistoryRecord[]) {
+    const [start] = lines
+    if (start?.type !== 'start') throw new SyntaxError('the first record must have the type start')
+    this.start = start
+    this.end = lines.find((line) => line.type === 'end')
+    this.presenceLines = lines.filter((line) => line.type === 'member' || line.type === 'members')
+    this.periods = new ConnectedPeriods(lines, start)
+    for (const line of lines) this.#add(line)
+    this.order = this.#buildOrder([...this.subscribers.values()])
+  }
+
+  /** All deliveries to all subscribers. */
+  get deliveries(): readonly Deliver[] {
+    return [...this.subscribers.values()].flatMap(({ deliveries }) => deliveries)
+  }
+
+  /**
+   * Builds a graph with an edge from each message to the next one that a subscriber received. Messages with equal
+   * Lamport timestamps that were published around a network partition share one vertex, because nodes are allowed to
+   * order them differently.
+   */
+  #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
+    const times = new Map<string, number | undefined>()
+    const partitionedTimes = new Set<number | undefined>()
+    for (const { message: name, id } of subscribers.flatMap(sequenceOf)) {
+      const message = this.messages.get(name)
+      if (!message || times.has(name) || this.mayHaveTwoIds(message)) continue
+      const time = parseCursor(id, originsMax)?.time
+      times.set(name, time)
+      if (time !== undefined && !this.periods.isConnected(message.sentAt, message.settledAt)) partitionedTimes.add(time)
+    }
+    return new OrderGraph(subscribers, ({ message }) => {
+      if (!times.has(message)) return undefined
+      return partitionedTimes.has(times.get(message)) ? `at ${times.get(message)}` : message
+    })
+  }
+
+  /**
+   * True if the message ids `id` and `other` may denote the same message. A message id is also a resume cursor that
+   * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
+   */
+  covers(id: string, other: string): boolean {
+    const mine = parseCursor(id, originsMax)
+    const theirs = parseCursor(other, originsMax)
+    if (!mine || !theirs || mine.time !== theirs.time) return id === other
+    return theirs.origins.every((origin, i) => {
+      const mySeq = mine.seqs[mine.origins.indexOf(origin)] ?? 0
+      const theirSeq = theirs.seqs[i] ?? missing()
+      return mySeq >= theirSeq
+    })
+  }
+
+  /**
+   * True if both sides of a network partition may have accepted the message, which then has two ids and arrives twice.
+   * This requires at least two publish attempts that were not refused, and a possible partition between them.
+   */
+  mayHaveTwoIds(message: CheckedMessage): boolean {
+    return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
+  }
+
+  /** Files one history record under the message or the subscriber that it concerns. Other records are ignored. */
+  #add(line: HistoryRecord): void {
+    if (line.type === 'publish') this.#getOrCreateMessage(line).attempts.push({ sent: line, result: undefined })
+    else if (line.type === 'result') {
+      const attempt = this.messages.get(line.message)?.attempts.find(({ sent }) => sent.try === line.try)
+      if (attempt) attempt.result ??= line
+    } else if (line.type === 'subscribe')
+      this.subscribers.set(line.subscriber, new SubscriberHistory(line, this.start.own))
+    else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)
+  }
+
+  #getOrCreateMessage({ message: name, publisher, channel, also, sum }: PublishEvent): CheckedMessage {
+    const channels = also === undefined ? [channel] : [channel, also].sort()
+    const message = this.messages.get(name) ?? new CheckedMessage(name, this.messages.size, publisher, channels, sum)
+    this.messages.set(name, message)
+    return message
+  }
+}

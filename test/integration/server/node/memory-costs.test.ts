@@ -1,0 +1,112 @@
+// Compares what the core charges for each kind of object with the memory that the object really takes.
+import { randomUUID } from 'node:crypto'
+import { type Test, test } from 'tap'
+import { accountCost } from '../../../../src/core/channels/dedup-quota.js'
+import { costs } from '../../../../src/core/channels/usage.js'
+import { recordOverhead } from '../../../../src/core/log/block.js'
+import type { CoreOptions } from '../../../../src/core/options.js'
+import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
+import { compare } from '../../../support/compare.js'
+import { heapUsed } from '../../../support/fuzz.js'
+import { SimulatedNetwork } from '../../../support/simulated-network.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+
+/** A charge must be at least the measured memory, and at most this many times as much. */
+const marginMax = 1.6
+const count = 30_000
+/** Keeps all nodes alive, so that none is collected during a measurement. */
+const measured: unknown[] = []
+
+/** Returns the bytes that `add` takes for each object: on the heap, and with the typed arrays. Payloads are in neither. */
+const measure = (add: (n: number) => void, calls = count, objectsPerCall = 1) => {
+  const read = () => {
+    // Buffers are freed only by the second collection.
+    heapUsed()
+    const heap = heapUsed()
+    return { heap, all: heap + process.memoryUsage().arrayBuffers }
+  }
+  measured.push(add)
+  // The first round compiles the code.
+  for (let n = 0; n < calls; n++) add(n)
+  const before = read()
+  for (let n = calls; n < 2 * calls; n++) add(n)
+  const after = read()
+  const objects = calls * objectsPerCall
+  return { heap: Math.round((after.heap - before.heap) / objects), all: Math.round((after.all - before.all) / objects) }
+}
+
+const measureAlone = (
+  add: (node: SingleNode, n: number) => void,
+  options: Partial<CoreOptions> = {},
+  calls = count,
+) => {
+  const node = new SingleNode(options)
+  return measure((n) => {
+    add(node, n)
+    node.effects = []
+  }, calls)
+}
+
+const check = (t: Test, name: string, bytes: number, charge: number): void => {
+  t.comment(`${name}: ${bytes} of ${charge} bytes`)
+  compare(t, charge, '>=', bytes, `${name} is charged enough`)
+  compare(t, charge, '<=', bytes * marginMax, `${name} is not charged too much`)
+}
+
+test('a message, if three nodes publish in turn', (t) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c'], { retentionCount: 1e6 })
+  const publish = (number: number): void => {
+    for (const [i, node] of nodes.entries()) {
+      const dedupKey = createDedupKey({ user: '' }, `producer ${i}`, undefined, number)
+      node.publish({ ...message('c', 'x'), dedupKey, number })
+    }
+    if (number % 50 < 49) return
+    net.until(() => nodes.every(({ outcomes }) => outcomes.size === 50))
+    for (const { outcomes } of nodes) outcomes.clear()
+  }
+  const { heap, all } = measure(publish, count / 3, 9)
+  check(t, 'its heap', heap, costs.message)
+  check(t, 'all its metadata', all, recordOverhead)
+  t.end()
+})
+
+test("a message keeps no copy of its publisher's name when memory fills", (t) => {
+  const publish = (node: SingleNode, n: number) =>
+    node.publish(message('c', 'x', { publisher: Buffer.alloc(64, `${n % 2}`).toString() }))
+  const { heap } = measureAlone(publish, { retentionCount: 1e6, maxMemory: 2 ** 25 })
+  check(t, 'its heap', heap, costs.message)
+  t.end()
+})
+
+test('a channel that has evicted a message', (t) => {
+  const { heap } = measureAlone((node, n) => node.publish([message(`c${n}`, 1), message(`c${n}`, 2)]), {
+    retentionCount: 1,
+  })
+  check(t, 'a channel', heap - costs.message, costs.channel)
+  t.end()
+})
+
+test('dedup keys whose messages are evicted', (t) => {
+  const measureKey = (userOf: () => string, digest?: number) => {
+    const ackedBelow = digest === undefined ? 0 : undefined
+    const publish = (node: SingleNode): void => {
+      const dedupKey = createDedupKey({ user: userOf() }, randomUUID(), digest, ackedBelow)
+      node.publish({ ...message('a', 'x'), dedupKey, number: 0 })
+    }
+    return measureAlone(publish, { retentionCount: 1 })
+  }
+  const key = measureKey(() => '', 1)
+  check(t, 'a key', key.all, costs.key)
+  check(t, 'its heap', key.heap, costs.keyHeap)
+  check(t, 'a producer', measureKey(() => '').all, costs.key)
+  check(t, 'a producer with its own user', measureKey(randomUUID).all, costs.key * (1 + accountCost))
+  t.end()
+})
+
+test('a subscription', (t) => {
+  const names = Array.from({ length: 1000 }, (_, n) => `shared ${n}`)
+  const { heap } = measureAlone((node) => node.poll('now', [...names], { waitMs: 1e6 }), {}, 500)
+  check(t, 'a subscription', heap / names.length, costs.subscription)
+  t.end()
+})

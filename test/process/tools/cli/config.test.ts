@@ -1,0 +1,231 @@
+import { chmodSync } from 'node:fs'
+import { userInfo } from 'node:os'
+import { join } from 'node:path'
+import { parse } from 'smol-toml'
+import { type Test, test } from 'tap'
+import { defaults, type Options, optionNames, specOf } from '../../../../src/server/config/options.js'
+import { givenOptions, listSources, readConfig } from '../../../../src/server/config/sources.js'
+import { didYouMean, resolveOptions } from '../../../../src/server/config/validate.js'
+import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../../src/tools/cli/config.js'
+import { asFailure } from '../../../../src/tools/cli/start.js'
+import { Authority } from '../../../support/certificates.js'
+import { run } from '../../../support/cli.js'
+import { expectGeneratedPart } from '../../../support/recorded.js'
+
+const fileWith = (t: Test, name: string, text: string): string => join(t.testdir({ [name]: text }), name)
+
+const toml = `
+listen = "127.0.0.1:8400"
+retention-count = 5
+retention-bytes = "64MiB"
+join = ["a:1", "b:2"]
+insecure = true
+suspect-timeout = 1.5
+`
+
+const expected = {
+  listen: '127.0.0.1:8400',
+  retentionCount: 5,
+  retentionBytes: 64 * 2 ** 20,
+  join: ['a:1', 'b:2'],
+  insecure: true,
+  suspectTimeout: 1.5,
+}
+
+test('all file formats give the same options', (t) => {
+  const json = JSON.stringify({ ...parse(toml), join: 'a:1,b:2' })
+  t.strictSame(readConfig(fileWith(t, 'a.toml', toml)), expected)
+  t.strictSame(readConfig(fileWith(t, 'a.json', json)), expected)
+  t.strictSame(readConfig(fileWith(t, 'a.toml', '')), {}, 'empty')
+  t.end()
+})
+
+test('an invalid setting is refused with its place and a suggestion', (t) => {
+  const rows: readonly (readonly [name: string, text: string, message: RegExp])[] = [
+    [
+      'a.toml',
+      'retention-cuont = 5',
+      /a\.toml: line 1: retention-cuont is not an option; did you mean retention-count\?$/,
+    ],
+    ['a.toml', 'retentionCount = 5', /did you mean retention-count\?$/],
+    ['a.toml', 'zzzzzzzz = 5', /zzzzzzzz is not an option$/],
+    ['a.toml', '[limits]\nmax-streaming-connections = 5', /a\.toml: line 1: limits is not an option/],
+    ['a.json', '{"__proto__":1}', /is not an option/],
+    ['a.toml', 'retention-count = "many"', /retention-count .*"many"/],
+    ['a.toml', 'retention-count = 1.5', /whole/],
+    ['a.toml', 'name = 5', /name must be text/],
+    ['a.toml', 'secret = "0123456789abcdef"', /secret-file/],
+    ['a.toml', 'tryton-listen = "mysql://u:p@h/x"', /tryton-listen must be a list of URLs such as [^,]*$/],
+    ['a.toml', 'name = "a', /a\.toml: line 1: Invalid TOML/],
+    ['a.json', '{"jetstream":nats://u:p@h}', /a\.json: invalid JSON$/],
+    ['a.json', '[1]', /option names/],
+    ['a.yaml', '', /\.toml/],
+  ]
+  for (const [name, text, message] of rows) {
+    const file = fileWith(t, name, text)
+    t.throws(() => readConfig(file), { code: 'bad_option', message }, text)
+  }
+  t.throws(() => readConfig('/nowhere.toml'), { code: 'bad_option', message: /ENOENT/ })
+  t.throws(() => resolveOptions({ maxStraems: 5 } as object), /maxStreamingConnections/)
+  t.end()
+})
+
+test('flags override variables, the file and the defaults in this order, and each value names its source', (t) => {
+  const config = fileWith(
+    t,
+    'a.toml',
+    'retention-count = 1\nmax-streaming-connections = 2\npublish-rate = 3\nsecret-file = "f"\napi-key-file = "g"',
+  )
+  const flags = { config, retentionCount: 10, apiKeyFile: 'h' }
+  const environment = {
+    CARILLON_RETENTION_COUNT: '20',
+    CARILLON_MAX_STREAMING_CONNECTIONS: '30',
+    CARILLON_SECRET: '0123456789abcdef0123456789abcdef',
+  }
+  const given = {
+    retentionCount: 10,
+    maxStreamingConnections: 30,
+    publishRate: 3,
+    secret: '0123456789abcdef0123456789abcdef',
+    apiKeyFile: 'h',
+  }
+  t.strictSame(givenOptions(flags, environment), given)
+  t.strictSame(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
+  const sources = listSources(flags, environment)
+  t.strictSame(Object.fromEntries(sources), {
+    retentionCount: '--retention-count',
+    maxStreamingConnections: 'CARILLON_MAX_STREAMING_CONNECTIONS',
+    publishRate: config,
+    secret: 'CARILLON_SECRET',
+    apiKeyFile: '--api-key-file',
+  })
+  const text = effectiveConfig({ ...defaults, ...given }, sources)
+  t.match(text, /^retention-count = 10 # --retention-count$/m)
+  t.match(text, /^max-channels = 1000000$/m)
+  t.match(text, /^# secret: set, CARILLON_SECRET$/m)
+  t.notMatch(text, '0123456789abcdef0123456789abcdef')
+  t.match(parse(text), { 'max-streaming-connections': 30 })
+  t.end()
+})
+
+test('the defaults as a file change nothing, and name every option', (t) => {
+  const text = defaultConfig()
+  t.strictSame(Object.keys(parse(text)), [])
+  const all = readConfig(fileWith(t, 'all.toml', text.replace(/^# ([a-z-]+ = )/gm, '$1')))
+  const open = optionNames.filter((name) => !specOf(name).secret)
+  t.strictSame(Object.keys(all), open)
+  t.strictSame({ ...defaults, ...all }, defaults)
+  t.end()
+})
+
+test('the documents have the table of options', (t) => {
+  const markers = { start: '<!-- carillon config default --markdown -->\n', end: '\n<!-- end -->' }
+  expectGeneratedPart(t, 'docs/reference/configuration.md', markers, optionTable().trim())
+  t.end()
+})
+
+test('suggests the name that was probably meant', (t) => {
+  const names = ['retention-count', 'retention-bytes', 'waiters', 'keys']
+  t.equal(didYouMean('retention-coutn', names), '; did you mean retention-count?')
+  t.equal(didYouMean('WAITERS', names), '; did you mean waiters?')
+  t.equal(didYouMean('kesy', names), '')
+  t.equal(didYouMean('key', names), '; did you mean keys?')
+  t.equal(didYouMean('x'.repeat(1000), names), '')
+  t.end()
+})
+
+test('what a configuration lacks for production is listed with a remedy', (t) => {
+  const folder = t.testdir({ open: 'x', key: 'x' })
+  chmodSync(join(folder, 'open'), 0o644)
+  chmodSync(join(folder, 'key'), 0o600)
+  const remediesFor = (given: Partial<Options>): string => missingForProduction({ ...defaults, ...given }).join('\n')
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file']
+  for (const option of wanted) t.match(remediesFor({}), option)
+  const cases: readonly (readonly [Partial<Options>, string])[] = [
+    [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
+    [{ peerListen: '10.0.0.1:7500' }, '--peer-ca'],
+    [{ adminListen: '0.0.0.0:7401' }, '--admin-listen'],
+    [{ jwksUrl: 'http://login.example/keys' }, 'use https:// in --jwks-url'],
+    [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
+    [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
+    [{ webhookUrl: 'http://app.example/webhook' }, 'use https:// in --webhook-url'],
+    [{ webhookSecretFile: join(folder, 'open') }, 'chmod 640'],
+    [{ corsOrigin: ['*'] }, '--cors-origin'],
+    [{ jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 2 }, '--jetstream-replicas 3'],
+    [{ apiKeyFile: join(folder, 'open') }, 'chmod 640'],
+    [{ jetstreamTokenFile: join(folder, 'open') }, 'chmod 640'],
+    [{ jetstreamCredentials: join(folder, 'open') }, 'chmod 640'],
+  ]
+  for (const [options, remedy] of cases) {
+    t.match(remediesFor(options), remedy)
+    t.notMatch(remediesFor({}), remedy)
+  }
+  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
+  t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
+  t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 3 }), '')
+  // It is valid for two days.
+  const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
+  t.match(remediesFor({ tlsCert }), /--tls-cert expires/)
+  t.end()
+})
+
+test('for production, a cluster that may have three or more nodes needs a majority as its quorum', (t) => {
+  const peers = (count: number): string[] => Array.from({ length: count }, (_, i) => `10.0.0.${i + 1}:7500`)
+  const cases: readonly (readonly [Partial<Options>, string | undefined])[] = [
+    [{ join: peers(3) }, 'has no quorum, .* --quorum 2 for 3 nodes'],
+    [{ join: peers(2), peerListen: '10.0.0.3:7500' }, '--quorum 2 for 3 nodes'],
+    [{ join: ['carillon.internal:7500'] }, '--quorum 2 for 3 nodes'],
+    [{ join: peers(4), quorum: 2 }, 'not a majority, .* --quorum 3 for 4 nodes'],
+    [{ join: peers(3), quorum: 2 }, undefined],
+    [{ join: peers(1) }, undefined],
+    [{ join: peers(2), peerListen: '10.0.0.1:7500' }, undefined],
+    [{ join: ['a:7500', 'b:7500'], advertise: 'a:7500' }, undefined],
+    [{ join: peers(3), jetstream: 'nats://10.0.0.1:4222' }, undefined],
+    [{ observe: peers(3) }, undefined],
+    [{}, undefined],
+  ]
+  for (const [given, expected] of cases) {
+    const found = missingForProduction({ ...defaults, ...given }).filter((text) => text.includes('--quorum'))
+    t.match(found.join(), expected ? new RegExp(expected) : /^$/, JSON.stringify(given))
+  }
+  t.end()
+})
+
+test('a file that this user may not read is named with the remedy, and is wrong usage', (t) => {
+  const error = Object.assign(new Error('denied'), { code: 'EACCES', syscall: 'open', path: '/etc/carillon/secret' })
+  const { username } = userInfo()
+  const message = `user ${username} may not read ${error.path}: chgrp ${username} ${error.path}; chmod 640 ${error.path}`
+  t.match(asFailure(error), { exitCode: 2, message })
+  t.match(asFailure(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /ENOENT/ })
+  t.end()
+})
+
+test('carillon config checks, shows and prints configurations', async (t) => {
+  const good = fileWith(t, 'good.toml', toml)
+  const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
+    run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMING_CONNECTIONS: '5' }),
+    run(['config', 'check', '--retention-bytes', '1MiB', '--max-message-bytes', '2MiB']),
+    run(['config', 'show'], '', { CARILLON_CONFIG: good }),
+    run(['config', 'default']),
+    run(['config', 'default', '--markdown']),
+    run(['config', 'check', '--secret-file', '/nowhere']),
+    run(['config', 'check', '--production', '--name', 'a']),
+  ])
+  t.match(fine, {
+    code: 0,
+    stdout: '',
+    stderr: /CARILLON_MAX_STREAMING_CONNECTIONS/,
+  })
+  t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes/ })
+  t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })
+  t.equal(byDefault.stdout, `${defaultConfig().trimEnd()}\n`)
+  t.equal(table.stdout, `${optionTable().trimEnd()}\n`)
+  t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /production/ })
+  t.match(unread, { code: 2, stderr: /\/nowhere/ })
+})
+
+test('for production, workers with tokens need no secret, and an observer needs no --join', (t) => {
+  const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
+  t.notMatch(missingForProduction(resolveOptions(given)).join(), /--secret-file|--join|--state-file/)
+  t.end()
+})

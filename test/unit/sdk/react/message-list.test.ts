@@ -1,0 +1,36 @@
+import { test } from 'tap'
+import { type ListOptions, MessageList } from '../../../../src/sdk/react/message-list.js'
+
+/** Adds one message for each name, a millisecond apart. The name's first letter is its sender. */
+const listOf = (options: ListOptions, names: readonly string[]): MessageList => {
+  const list = new MessageList(options)
+  for (const [ms, id] of names.entries())
+    list.add({ type: 'message', channel: 'a', id, message: { message_id: id }, late: false, sender: id.charAt(0) }, ms)
+  return list
+}
+
+const idsOf = (list: MessageList): readonly string[] => list.toArray().map(({ id }) => id)
+
+test('a list holds the newest 1,000 messages, or as many as its limit says', (t) => {
+  const names = Array.from({ length: 1001 }, (_, i) => `a${i}`)
+  t.strictSame(idsOf(listOf({}, names)), names.slice(1))
+  t.strictSame(idsOf(listOf({ limit: 2 }, names)), ['a999', 'a1000'])
+  t.end()
+})
+
+test("a sender's message takes the place of the previous one, and the sender who rests longest is dropped", (t) => {
+  t.strictSame(idsOf(listOf({ latestBy: 'sender' }, ['a1', 'b1', 'a2'])), ['a2', 'b1'])
+  t.strictSame(idsOf(listOf({ latestBy: 'sender', limit: 2 }, ['a1', 'b1', 'a2', 'c1'])), ['a2', 'c1'])
+  t.strictSame(idsOf(listOf({ latestBy: 'channel' }, ['a1', 'b1'])), ['b1'])
+  t.end()
+})
+
+test('a message expires by its own time of arrival', (t) => {
+  const list = listOf({ latestBy: 'sender', maxAgeMs: 10 }, ['a1', 'b1', 'a2'])
+  t.equal(list.expiresAt, 11)
+  list.expire(11)
+  t.strictSame(idsOf(list), ['a2'])
+  list.expire(12)
+  t.strictSame([idsOf(list), list.expiresAt], [[], Number.POSITIVE_INFINITY])
+  t.end()
+})

@@ -1,0 +1,33 @@
+// How the messages that a client of Centrifugo's protocol has missed are searched for.
+import { test } from 'tap'
+import { formatCursor } from '../../../../../src/core/log/cursor.js'
+import { readBacklog, recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
+
+test('a client does not recover while a gap is postponed', (t) => {
+  const limits = { recoveryMessages: 10, recoveryBytes: 1000 }
+  for (const mark of [0, 2] as const) {
+    const cursor = formatCursor({ time: 1, origins: ['0'.repeat(14) as never], seqs: [1], marks: [mark] })
+    const reads = readBacklog(cursor, limits)
+    reads.next()
+    t.equal(reads.next({ messages: [], cursor }).value === undefined, mark === 2)
+  }
+  t.end()
+})
+
+test('a search is bounded on a channel that grows faster than it is read, and waits for the barrier last', (t) => {
+  const reads = recover({ epoch: '', offset: 1 }, { recoveryMessages: 100, recoveryBytes: 1000 })
+  const message = { channel: 'a', id: 'id', head: '', tail: '}', late: false }
+  const starts: unknown[] = []
+  let count = 0
+  for (let step = reads.next(); !step.done; step = reads.next({ messages: [message], cursor: 'next', more: true })) {
+    count++
+    if ('last' in Object(step.value.from)) starts.push([step.value.from, step.value.needsBarrier])
+  }
+  t.equal(count, 8 + 64 + 101)
+  t.strictSame(starts, [
+    [{ last: 8 }, false],
+    [{ last: 64 }, false],
+    [{ last: 101 }, true],
+  ])
+  t.end()
+})
