@@ -8,8 +8,6 @@
 import { internalError, joinRefusals, overloaded, type Refusal } from '../shared/errors.js'
 import { missing } from '../shared/missing.js'
 import { Headroom, shareLimits } from '../shared/quota.js'
-import type { Channels } from './channels/channels.js'
-import { findConflicts, type Repeat } from './channels/dedup-keys.js'
 import { isMarkerName, isPresenceName, kindOf, occupancyTenant } from './channels/names.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
@@ -17,6 +15,8 @@ import type { Block } from './log/record.js'
 import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
 import type { Results } from './results.js'
+import type { Channels } from './retention/channels.js'
+import { findConflicts, type Repeat } from './retention/dedup-keys.js'
 import type { Outcome, Publish, Publisher, Subscribe, Subscriber } from './step.js'
 
 /** A publish that this node has accepted, and whose messages are not all committed yet. */

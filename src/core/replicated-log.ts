@@ -1,16 +1,16 @@
 // The interface between the engine and its replicated log, which gives messages the same order on all nodes. There are
 // three implementations: for a member of the mesh, for an observer, and for JetStream.
 
-import type { PresenceListener } from './channels/channels.js'
-import type { SavedState } from './channels/saved-state.js'
-import type { Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import type { Now } from './log/lamport-order.js'
 import type { NodeId } from './log/node-id.js'
 import type { RecordStore } from './log/record-store.js'
+import type { Usage } from './memory/usage.js'
 import type { CoreOptions } from './options.js'
 import type { LeaseCopy } from './presence/leases.js'
 import type { Results } from './results.js'
+import type { PresenceListener } from './retention/channels.js'
+import type { SavedState } from './retention/saved-state.js'
 import type { Status } from './status.js'
 import type { Input, Publish, Subscribe, Subscriber } from './step.js'
 

@@ -1,6 +1,6 @@
 // Compares what a connection is charged in each state with the memory that it really takes.
 import { type Test, test } from 'tap'
-import { costs } from '../../src/core/channels/usage.js'
+import { costs } from '../../src/core/memory/usage.js'
 import { connectionCosts } from '../../src/server/http/connections/memory.js'
 import { compare } from '../support/compare.js'
 import { ContainerNode, inLanes } from '../support/container-node.js'

@@ -1,6 +1,6 @@
 import { ticksPerMs } from '../../src/core/log/lamport-order.js'
+import type { OrderedLog } from '../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
-import type { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
 import { missing } from '../../src/shared/missing.js'

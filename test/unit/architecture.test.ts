@@ -55,6 +55,8 @@ const layers = [
   ['src/core/replicated-log.ts'],
   ['src/core/occupancy/'],
   ['src/core/admission.ts', 'src/core/delivery/', 'src/core/presence/'],
+  ['src/core/retention/'],
+  ['src/core/memory/'],
   ['src/core/channels/'],
   ['src/core/'],
   ['src/core/log/'],

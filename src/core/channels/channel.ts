@@ -15,7 +15,7 @@ import type { GapReason, Subscriber } from '../step.js'
 import { binarySearch } from './binary-search.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
-import type { Retention } from './retention.js'
+import type { Retention } from './retention-rules.js'
 
 /** `Ring.since` scans this many of the newest records linearly before it falls back to a binary search. */
 const nearby = 4

@@ -7,8 +7,8 @@
 
 import type { Refusal } from '../../shared/errors.js'
 import type { CommitListener } from '../delivery/message-store.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd, Owned, StampedBlock } from '../log/record.js'
 import { type Entry, type Run, sizeOfRun } from '../log/record-store.js'
 import type {

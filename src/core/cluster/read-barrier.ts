@@ -4,7 +4,7 @@
 // read waits for the records that a member held when the read arrived, like `ReadIndex` in etcd's Raft. A member knows
 // those records itself, and an observer asks its source with a ping.
 import type { Now } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { LogEnd } from '../log/record.js'
 import type { Results } from '../results.js'
 import type { Subscriber } from '../step.js'

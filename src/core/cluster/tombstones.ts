@@ -9,10 +9,10 @@
 //
 // With long-lived channels, a log must stay for much longer than cursors can afford to list it. The members therefore
 // first retire the origin (see `Retirement`), and forget it only after the longest age of any channel.
-import { RetentionRules } from '../channels/retention.js'
+import { RetentionRules } from '../channels/retention-rules.js'
 import { ticksPerMs } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd, Retirement } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'

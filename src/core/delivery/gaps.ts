@@ -11,10 +11,10 @@
 
 import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
-import type { Channels } from '../channels/channels.js'
 import { isJetStreamId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
+import type { Channels } from '../retention/channels.js'
 import type { GapReason } from '../step.js'
 import type { ReadPosition } from './read-position.js'
 import { countMatches, listed } from './unread.js'

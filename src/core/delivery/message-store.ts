@@ -1,12 +1,12 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
-import { Channels } from '../channels/channels.js'
-import type { Repeat } from '../channels/dedup-keys.js'
-import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
-import { OrderedLog } from '../log/ordered-log.js'
+import { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type MergedFloor, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
+import { Channels } from '../retention/channels.js'
+import type { Repeat } from '../retention/dedup-keys.js'
+import { auditChannels, auditCommitted, auditMemory } from '../retention/invariants.js'
 import type { MessageStoreOptions } from './delivery-builder.js'
 import { Subscribers } from './subscribers.js'
 

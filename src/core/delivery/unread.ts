@@ -8,10 +8,10 @@
 
 import { missing } from '../../shared/missing.js'
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
-import type { LastValues } from '../channels/last-values.js'
 import { byOrderPosition, compareOrderPositions, earliestOf, orderPositionOf } from '../log/lamport-order.js'
 import type { OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
+import type { LastValues } from '../retention/last-values.js'
 import type { ReadPosition } from './read-position.js'
 
 /**

@@ -1,6 +1,6 @@
 // Keeps track of all waiting polls and push subscriptions. A timing wheel finds the polls whose timeout has passed.
 import { TimeoutNode, type WaitingSubscription } from '../channels/channel.js'
-import type { Channels } from '../channels/channels.js'
+import type { Channels } from '../retention/channels.js'
 
 const bucketMs = 20
 /**

@@ -4,9 +4,8 @@
 
 import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
-import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
 import { isPresenceName, kindOf, plainName } from '../channels/names.js'
-import type { Retention } from '../channels/retention.js'
+import type { Retention } from '../channels/retention-rules.js'
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
@@ -18,6 +17,7 @@ import { isJetStreamId, makeJetStreamId, type NodeId } from '../log/node-id.js'
 import type { Block, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { LogContext } from '../replicated-log.js'
+import { completeDedupKeys, type Repeat } from '../retention/dedup-keys.js'
 import type { Subscribe } from '../step.js'
 
 /**

@@ -1,13 +1,14 @@
 // The last step of a view change: every member commits the agreed set of records, in the same order.
-import type { Repeat } from '../channels/dedup-keys.js'
+
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd } from '../log/record.js'
 import { type Entry, lastOf } from '../log/record-store.js'
 import type { Sync } from '../peer-messages.js'
+import type { Repeat } from '../retention/dedup-keys.js'
 import type { CatchUp, Decision } from './catch-up.js'
 import type { OwnLog, Replication } from './replication.js'
 

@@ -2,7 +2,7 @@
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
 
-import { parseRetentionRule } from '../../core/channels/retention.js'
+import { parseRetentionRule } from '../../core/channels/retention-rules.js'
 import { refuseOption } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
 import { isOrigin } from '../http/access/cors.js'

@@ -1,7 +1,7 @@
 // Assembles the client-facing HTTP server from the routes of all protocols.
 
-import { RetentionRules } from '../../core/channels/retention.js'
-import { capacityMargin } from '../../core/channels/usage.js'
+import { RetentionRules } from '../../core/channels/retention-rules.js'
+import { capacityMargin } from '../../core/memory/usage.js'
 import { type CoreOptions, coreDefaults } from '../../core/options.js'
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'

@@ -3,10 +3,10 @@
 // At start-up, the budget lowers each limit to its share of the memory. What the fixed shares leave is the *shared
 // memory*. Users, channels and dedup keys take what they need of it, and retained messages get the rest.
 
-import { costs, messageShare } from '../../core/channels/usage.js'
 import { wasteShare } from '../../core/log/arena.js'
 import { recordOverhead } from '../../core/log/block.js'
 import { typicalRowBytes } from '../../core/log/record-store.js'
+import { costs, messageShare } from '../../core/memory/usage.js'
 import type { CoreOptions } from '../../core/options.js'
 import type { CoreMemory } from '../../core/status.js'
 import type { Report } from '../../shared/report.js'

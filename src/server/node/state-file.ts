@@ -3,7 +3,7 @@
 import { type FileHandle, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { SavedState } from '../../core/channels/saved-state.js'
+import type { SavedState } from '../../core/retention/saved-state.js'
 import { NodeError, refuseOption } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import { messageOf } from '../runtime/error-message.js'

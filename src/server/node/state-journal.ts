@@ -12,8 +12,8 @@
 //
 // This file does no I/O itself, so the simulator runs it on a simulated disk.
 import { createHash } from 'node:crypto'
-import type { SavedState, SavedValue, SaveTime, Slices } from '../../core/channels/saved-state.js'
 import { coreDefaults } from '../../core/options.js'
+import type { SavedState, SavedValue, SaveTime, Slices } from '../../core/retention/saved-state.js'
 import { refuseOption } from '../../shared/errors.js'
 import { BinaryReader, BinaryWriter } from '../cluster/wire/binary.js'
 import { packRecords, parseRecords } from '../cluster/wire/records.js'

@@ -1,5 +1,5 @@
 // The routes with which an operator inspects users and channels. `Admin` mounts these routes, and admits only admins.
-import type { Channels } from '../../../core/channels/channels.js'
+import type { Channels } from '../../../core/retention/channels.js'
 import { rowLimits, topOrders } from '../../../shared/inspection.js'
 import { checkReady } from '../../http/errors.js'
 import { checkChannel, checkTenant } from '../../http/names.js'

@@ -6,10 +6,10 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Channel, SharedChannels } from '../../../core/channels/channel.js'
-import type { Channels } from '../../../core/channels/channels.js'
 import { Glob } from '../../../core/channels/glob.js'
 import { isMarkerName, isPatternName, kindOf, namesIn } from '../../../core/channels/names.js'
 import type { Entry } from '../../../core/log/record-store.js'
+import type { Channels } from '../../../core/retention/channels.js'
 import { type Top, type TopRow, type TopRows, topKinds, type topOrders } from '../../../shared/inspection.js'
 import type { HttpServer } from '../../http/server.js'
 import { type Filter, visitClients } from './clients.js'

@@ -13,7 +13,7 @@ import {
   revocationTenant,
   valueTenantOf,
 } from '../../../core/channels/names.js'
-import { longestAgeMs } from '../../../core/channels/retention.js'
+import { longestAgeMs } from '../../../core/channels/retention-rules.js'
 import { revocationLimits } from '../../../core/channels/revocations.js'
 import {
   hasHoles,

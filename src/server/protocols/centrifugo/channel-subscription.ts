@@ -1,6 +1,6 @@
 // A subscription to the messages of one channel. It recovers what the client has missed, and then tracks the position
 // that the client's SDK remembers, so that it can renew that position before it becomes useless.
-import type { Retention } from '../../../core/channels/retention.js'
+import type { Retention } from '../../../core/channels/retention-rules.js'
 import type { Delivery } from '../../../core/step.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Authorized } from '../../http/base-request.js'

@@ -1,5 +1,5 @@
 // The route at which Centrifugo's SDKs connect. README.md has the design of this front end.
-import type { RetentionRules } from '../../../core/channels/retention.js'
+import type { RetentionRules } from '../../../core/channels/retention-rules.js'
 import type { PushRegistry } from '../../http/push/registry.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { checkUpgrade, chooseSubprotocol, createFrameParser, upgrade } from '../../http/websocket/upgrade.js'

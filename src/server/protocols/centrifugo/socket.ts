@@ -2,7 +2,7 @@
 // the replies. So a connection holds at most one recovery and one large reply in memory.
 import { randomUUID } from 'node:crypto'
 import { isPresenceName } from '../../../core/channels/names.js'
-import type { RetentionRules } from '../../../core/channels/retention.js'
+import type { RetentionRules } from '../../../core/channels/retention-rules.js'
 import type { NewMessage } from '../../../core/log/record.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'

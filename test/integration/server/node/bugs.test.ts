@@ -1,12 +1,12 @@
 // Exceptions are planted in the core. One in ordering or membership stops its node; one from a message stops none.
 import { type Test, test } from 'tap'
 import { Channel, Ring } from '../../../../src/core/channels/channel.js'
-import { Channels } from '../../../../src/core/channels/channels.js'
 import { DeliveryBuilder } from '../../../../src/core/delivery/delivery-builder.js'
 import { DirectPush } from '../../../../src/core/delivery/direct-push.js'
 import { Arena } from '../../../../src/core/log/arena.js'
 import { Entry } from '../../../../src/core/log/record-store.js'
 import { Gossip } from '../../../../src/core/mesh/gossip.js'
+import { Channels } from '../../../../src/core/retention/channels.js'
 import { ask } from '../../../support/request.js'
 import { agreed, poll, publish, secret, startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'

@@ -1,9 +1,9 @@
 // Compares what the core charges for each kind of object with the memory that the object really takes.
 import { randomUUID } from 'node:crypto'
 import { type Test, test } from 'tap'
-import { accountCost } from '../../../../src/core/channels/dedup-quota.js'
-import { costs } from '../../../../src/core/channels/usage.js'
 import { recordOverhead } from '../../../../src/core/log/block.js'
+import { accountCost } from '../../../../src/core/memory/dedup-quota.js'
+import { costs } from '../../../../src/core/memory/usage.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { compare } from '../../../support/compare.js'

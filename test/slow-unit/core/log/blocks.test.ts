@@ -1,7 +1,6 @@
 // Blocks are only a way to do less work: nobody may be able to tell whether a batch was handled as a block.
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
-import { runShare } from '../../../../src/core/channels/accounts.js'
 import { joinNames } from '../../../../src/core/channels/names.js'
 import { denseChannelsMin } from '../../../../src/core/delivery/unread.js'
 import {
@@ -14,6 +13,7 @@ import {
   splitAll,
 } from '../../../../src/core/log/block.js'
 import { type NewMessage, Piece } from '../../../../src/core/log/record.js'
+import { runShare } from '../../../../src/core/memory/accounts.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { copiedRecords } from '../../../simulation/network.js'

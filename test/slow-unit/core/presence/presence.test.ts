@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { listBytesMax } from '../../../../src/core/presence/rooms.js'
+import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import * as scenarios from '../../../scenarios/presence.js'
 import { playAll } from '../../../scenarios/support/play.js'
 import { SingleNode } from '../../../support/single-node.js'

@@ -1,12 +1,12 @@
 // The channels of one store without an engine, so that a test decides the order, the age and the origin of each record.
 import { type Pattern, WaitingSubscription } from '../../../../src/core/channels/channel.js'
-import { Channels } from '../../../../src/core/channels/channels.js'
 import { patternName } from '../../../../src/core/channels/names.js'
-import { Usage } from '../../../../src/core/channels/usage.js'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { Block } from '../../../../src/core/log/record.js'
 import type { Run } from '../../../../src/core/log/record-store.js'
+import { Usage } from '../../../../src/core/memory/usage.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
+import { Channels } from '../../../../src/core/retention/channels.js'
 import { type MessageFields, message, nodeId } from '../../../support/single-node.js'
 
 export const times = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i))

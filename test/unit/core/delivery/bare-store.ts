@@ -1,12 +1,13 @@
 // A message store without a cluster, for tests that choose the origin and the Lamport time of each record.
-import { Usage } from '../../../../src/core/channels/usage.js'
+
 import { MessageStore } from '../../../../src/core/delivery/message-store.js'
 import { UnknownOrigins } from '../../../../src/core/delivery/read-position.js'
 import { joinMessages } from '../../../../src/core/log/block.js'
+import type { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
-import type { OrderedLog } from '../../../../src/core/log/ordered-log.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Run } from '../../../../src/core/log/record-store.js'
+import { Usage } from '../../../../src/core/memory/usage.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import { Results } from '../../../../src/core/results.js'
 import type { Delivery, Effect, From, Subscribe, Subscriber } from '../../../../src/core/step.js'

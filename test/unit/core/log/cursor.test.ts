@@ -11,8 +11,8 @@ import {
   parseCursor,
   withReported,
 } from '../../../../src/core/log/cursor.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { alphabet } from '../../../../src/core/log/node-id.js'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
 import { fc } from '../../../support/seed.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 

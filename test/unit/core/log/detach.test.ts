@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { detachBlock, sizeOf } from '../../../../src/core/log/block.js'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { Piece } from '../../../../src/core/log/record.js'
 import { OriginLog } from '../../../../src/core/log/record-store.js'
 import { nodeId } from '../../../support/single-node.js'

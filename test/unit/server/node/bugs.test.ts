@@ -1,6 +1,6 @@
 // An embedded node stops after a bug in ordering, instead of delivering messages that may be wrong.
 import { test } from 'tap'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { CarillonError } from '../../../../src/sdk/client/index.js'
 import { embed } from '../../../support/test-nodes.js'
 import { once, plant } from './plant.js'

@@ -1,16 +1,16 @@
 // The lookup of a node's channels by tenant and name, and the links between patterns and the channels that they
 // match.
 
+import { Channel, Pattern } from '../channels/channel.js'
+import { NameIndex } from '../channels/name-index.js'
+import { isMarkerName, isPatternName, kindOf } from '../channels/names.js'
+import { PatternIndex } from '../channels/patterns.js'
+import { RetentionRules } from '../channels/retention-rules.js'
 import { detachString } from '../log/block.js'
 import type { RecordStore } from '../log/record-store.js'
+import { costs } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscribe } from '../step.js'
-import { Channel, Pattern } from './channel.js'
-import { NameIndex } from './name-index.js'
-import { isMarkerName, isPatternName, kindOf } from './names.js'
-import { PatternIndex } from './patterns.js'
-import { RetentionRules } from './retention.js'
-import { costs } from './usage.js'
 
 /**
  * The cost of linking a channel to a pattern that matches it, in units of the per-step work budget. Comparing one name

@@ -1,8 +1,8 @@
 // Whose channels and dedup keys count as those of a heavy publisher, and how their memory is reclaimed.
 import { test } from 'tap'
 import { joinNames } from '../../../../src/core/channels/names.js'
-import { costs } from '../../../../src/core/channels/usage.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
+import { costs } from '../../../../src/core/memory/usage.js'
 import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, SingleNode } from '../../../support/single-node.js'
 

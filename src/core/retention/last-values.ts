@@ -7,20 +7,20 @@
 
 import { joinRefusals, type Refusal } from '../../shared/errors.js'
 import { Quota, shareLimits } from '../../shared/quota.js'
+import type { Channel } from '../channels/channel.js'
+import { NameIndex } from '../channels/name-index.js'
+import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
+import type { Marker, Purges } from '../channels/purges.js'
+import { longestAgeMs, type Retention } from '../channels/retention-rules.js'
+import { computeBanLifetimeMs } from '../channels/revocations.js'
 import { recordOverhead, splitAll } from '../log/block.js'
 import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
+import { costs, type Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
-import type { Channel } from './channel.js'
 import type { ChannelMap } from './channel-map.js'
-import { NameIndex } from './name-index.js'
-import { isJoined, isMarkerName, kindOf, namesIn } from './names.js'
-import type { Marker, Purges } from './purges.js'
-import { longestAgeMs, type Retention } from './retention.js'
-import { computeBanLifetimeMs } from './revocations.js'
-import { costs, type Usage } from './usage.js'
 
 /**
  * - `share`: the fraction of the channel memory limit, and of the channel count limit, that last values may use.

@@ -1,11 +1,11 @@
 // What the memory gauge counts, that all of it comes back, and what is reclaimed from the heaviest user.
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { costs, includedFloors } from '../../../../src/core/channels/usage.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { slabCells } from '../../../../src/core/log/arena.js'
 import type { Piece } from '../../../../src/core/log/record.js'
+import { costs, includedFloors } from '../../../../src/core/memory/usage.js'
+import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { SharedLimit } from '../../../../src/shared/quota.js'
 import { leaveOf } from '../../../scenarios/presence.js'

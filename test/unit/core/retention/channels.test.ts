@@ -1,6 +1,4 @@
 import t from 'tap'
-import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
-import { Channels } from '../../../../src/core/channels/channels.js'
 import {
   joinNames,
   joinPresenceName,
@@ -8,13 +6,15 @@ import {
   type PresenceKind,
   patternName,
 } from '../../../../src/core/channels/names.js'
-import { costs } from '../../../../src/core/channels/usage.js'
 import { formatId } from '../../../../src/core/log/cursor.js'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { costs } from '../../../../src/core/memory/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
+import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
+import { Channels } from '../../../../src/core/retention/channels.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId } from '../../../support/single-node.js'
-import { blockOn, TestStore, times } from './test-store.js'
+import { blockOn, TestStore, times } from '../channels/test-store.js'
 
 t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
   const orderedLog = new OrderedLog()

@@ -1,12 +1,12 @@
 // Checks the invariants of core/mesh/README.md on a node's state, for tests and the simulator. Each function returns
 // the violations.
 
+import { type Channel, channelsOf } from '../channels/channel.js'
 import { precedes } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
-import { type Channel, channelsOf } from './channel.js'
+import { chargeOf, type QuotaName, type Usage } from '../memory/usage.js'
 import type { Channels } from './channels.js'
-import { chargeOf, type QuotaName, type Usage } from './usage.js'
 
 /** Checks that the array `orderedLog.committed` matches the `committed` field of each origin's log (invariant I1). */
 export const auditCommitted = (orderedLog: OrderedLog): string[] =>

@@ -3,14 +3,14 @@
 // the rule by which tenants and principals share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
 import { Headroom, Holdings, Quota, SharedLimit, shareLimits } from '../../shared/quota.js'
+import { type Channel, Pattern, type WaitingSubscription } from '../channels/channel.js'
+import { purgeLimits } from '../channels/purges.js'
+import { Revocations } from '../channels/revocations.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
-import { type Channel, Pattern, type WaitingSubscription } from './channel.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
 import { HeavyPublisher } from './heavy-publisher.js'
-import { purgeLimits } from './purges.js'
-import { Revocations } from './revocations.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. Each value has a

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 

@@ -2,13 +2,13 @@
 // low, eviction picks the `--channel-retention` rule whose channels use the most memory, and then the publisher that
 // uses the most in those channels. `Channels` reports every change to this module, and performs the evictions itself.
 
+import { type Channel, retentionOf, SharedChannels } from '../channels/channel.js'
+import type { Retention } from '../channels/retention-rules.js'
 import { recordOverhead } from '../log/block.js'
 import { earliestOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Entry } from '../log/record-store.js'
-import { type Channel, retentionOf, SharedChannels } from './channel.js'
 import type { Evictable, Retained } from './eviction.js'
-import type { Retention } from './retention.js'
 import { Share } from './share.js'
 import { costs, type Usage } from './usage.js'
 

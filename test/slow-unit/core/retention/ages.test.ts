@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { parseRetentionRule, RetentionRules } from '../../../../src/core/channels/retention.js'
+import { parseRetentionRule, RetentionRules } from '../../../../src/core/channels/retention-rules.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import * as scenarios from '../../../scenarios/ages.js'
 import { playAll } from '../../../scenarios/support/play.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Share } from '../../../../src/core/channels/share.js'
+import { Share } from '../../../../src/core/memory/share.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 
 test('the largest holder of the largest part is found after any series of changes', (t) => {

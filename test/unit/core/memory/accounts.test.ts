@@ -1,14 +1,14 @@
 // The accounts of a store must always agree with what its channels hold.
 
 import { test } from 'tap'
-import { recentShare } from '../../../../src/core/channels/accounts.js'
 import { Pattern, retentionOf } from '../../../../src/core/channels/channel.js'
 import { isJoined, joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { costs, type Usage } from '../../../../src/core/channels/usage.js'
+import { recentShare } from '../../../../src/core/memory/accounts.js'
+import { costs, type Usage } from '../../../../src/core/memory/usage.js'
 import { compare } from '../../../support/compare.js'
 import { fc } from '../../../support/seed.js'
 import { message } from '../../../support/single-node.js'
-import { blockOn, TestStore, times } from './test-store.js'
+import { blockOn, TestStore, times } from '../channels/test-store.js'
 
 const sum = <T>(items: readonly T[], amountOf: (item: T) => number): number =>
   items.reduce((total, item) => total + amountOf(item), 0)

@@ -18,14 +18,14 @@
 
 import { ackedNumber, keyConflict, type Refusal } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
+import { binarySearch } from '../channels/binary-search.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, DedupKey, NewMessage } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
-import { binarySearch } from './binary-search.js'
-import type { DedupAccount, DedupQuota, DedupRecords } from './dedup-quota.js'
-import type { Eviction } from './eviction.js'
+import type { DedupAccount, DedupQuota, DedupRecords } from '../memory/dedup-quota.js'
+import type { Eviction } from '../memory/eviction.js'
 
 /**
  * An expired idempotency key is remembered for this much longer, so that all nodes still recognize a retry that was in

@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { costs } from '../../../../src/core/channels/usage.js'
 import { formatCursor } from '../../../../src/core/log/cursor.js'
+import { costs } from '../../../../src/core/memory/usage.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 

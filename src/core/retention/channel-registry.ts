@@ -2,17 +2,17 @@
 // `Channels` extends this class with the messages that the channels retain.
 
 import { overUserQuota, type Refusal } from '../../shared/errors.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import { type Channel, Pattern } from '../channels/channel.js'
+import { Glob } from '../channels/glob.js'
+import { isPatternName, kindOf, namesIn, plainName, presenceKindOf } from '../channels/names.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
+import { Accounts } from '../memory/accounts.js'
+import { costs, includedFloors, type Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscribe } from '../step.js'
-import { Accounts } from './accounts.js'
-import { type Channel, Pattern } from './channel.js'
 import { ChannelMap } from './channel-map.js'
-import { Glob } from './glob.js'
-import { isPatternName, kindOf, namesIn, plainName, presenceKindOf } from './names.js'
-import { costs, includedFloors, type Usage } from './usage.js'
 
 /**
  * The work charged for removing a channel, for passing an eviction on to one matching pattern subscription, and for

@@ -1,10 +1,10 @@
 // A user who fills a quota does not get the requests of others refused.
 import { test } from 'tap'
 import type { Pattern } from '../../../../src/core/channels/channel.js'
-import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
-import type { Channels } from '../../../../src/core/channels/channels.js'
 import { patternName } from '../../../../src/core/channels/names.js'
-import { costs } from '../../../../src/core/channels/usage.js'
+import { costs } from '../../../../src/core/memory/usage.js'
+import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
+import type { Channels } from '../../../../src/core/retention/channels.js'
 import type { Subscriber } from '../../../../src/core/step.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 

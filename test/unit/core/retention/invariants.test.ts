@@ -1,7 +1,7 @@
 // `Engine.audit` must notice a damaged state, or the simulator's use of it would prove nothing.
 import { test } from 'tap'
-import type { Channels } from '../../../../src/core/channels/channels.js'
 import { OriginLog } from '../../../../src/core/log/record-store.js'
+import type { Channels } from '../../../../src/core/retention/channels.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { entry, message, SingleNode } from '../../../support/single-node.js'
 

@@ -3,19 +3,19 @@
 // could notice raises a floor. A subscriber whose cursor is below a floor receives a gap event, and so never misses a
 // message silently.
 
+import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/channel.js'
+import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
+import { type Marker, Purges } from '../channels/purges.js'
 import { detachString } from '../log/block.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/ordered-log.js'
+import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
+import { Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
 import type { ChannelFloor } from '../peer-messages.js'
-import { Channel, channelsOf, retentionOf, SharedChannels } from './channel.js'
 import { ChannelRegistry, removalWork } from './channel-registry.js'
 import { DedupKeys, type Repeat } from './dedup-keys.js'
 import { LastValues } from './last-values.js'
-import { isJoined, isMarkerName, kindOf, namesIn } from './names.js'
-import { type Marker, Purges } from './purges.js'
-import { Usage } from './usage.js'
 
 /**
  * A channel remembers its own floors for this many retention periods. After that, they are merged into a coarser floor

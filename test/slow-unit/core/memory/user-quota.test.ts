@@ -1,9 +1,9 @@
 // What one principal can cost: the work of a single step, and the memory that its requests leave behind.
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { subscriptionsPerPrincipal } from '../../../../src/core/channels/usage.js'
+import { subscriptionsPerPrincipal } from '../../../../src/core/memory/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
+import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core/step.js'
 import { leaveOf, stateOf } from '../../../scenarios/presence.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
