@@ -1,8 +1,9 @@
 // Reads a saved report, and decides whether a new result is faster, slower, the same, or too noisy to compare.
 
 import { readFile } from 'node:fs/promises'
-import { messageOf, parseJson } from '../src/sdk/client/core/failure.js'
+import { messageOf } from '../src/sdk/client/core/failure.js'
 import { kebab } from '../src/server/config/sources.js'
+import { parseJson } from '../src/shared/parse-json.js'
 import { CommandError } from '../src/tools/cli/terminal.js'
 import { type Settings, sum } from './plan.js'
 import { type BenchReport, type BenchResult, collect, type Figure, reportFormat, selectRows } from './result.js'

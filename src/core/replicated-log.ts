@@ -2,7 +2,7 @@
 // three implementations: for a member of the mesh, for an observer, and for JetStream.
 
 import type { MessageStore } from './delivery/message-store.js'
-import type { Now } from './log/lamport-order.js'
+import type { Now } from './log/hybrid-logical-clock.js'
 import type { NodeId } from './log/node-id.js'
 import type { RecordStore } from './log/record-store.js'
 import type { Usage } from './memory/usage.js'

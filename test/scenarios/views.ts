@@ -1,7 +1,7 @@
 // Scenarios of views: nodes that join, fall behind, die or are forgotten, and the cursors that outlive them.
 
 import { parseCursor } from '../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../src/core/log/lamport-order.js'
+import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'

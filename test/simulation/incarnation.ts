@@ -1,5 +1,5 @@
 import type { Engine } from '../../src/core/engine.js'
-import type { Now } from '../../src/core/log/lamport-order.js'
+import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { Dialer } from './dialer.js'
 import type { Link } from './link.js'

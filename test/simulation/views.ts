@@ -1,4 +1,4 @@
-import { ticksPerMs } from '../../src/core/log/lamport-order.js'
+import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
 import type { OrderedLog } from '../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'

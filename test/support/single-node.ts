@@ -1,5 +1,5 @@
 import { Engine } from '../../src/core/engine.js'
-import type { Now } from '../../src/core/log/lamport-order.js'
+import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, Owned } from '../../src/core/log/record.js'
 import type { Entry, OriginLog } from '../../src/core/log/record-store.js'

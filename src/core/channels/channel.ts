@@ -2,104 +2,16 @@
 //
 // A floor is the highest sequence number that the channel has evicted from the messages of one origin. A subscriber
 // whose cursor is below a floor has missed messages. `Channels` creates and fills these objects, and `Subscribers`
-// reads them. `groupAudiences` groups the subscribers of the changed channels, so that one response can be built for
-// each group.
+// reads them.
 
-import { missing } from '../../shared/missing.js'
-import { Int32Ring } from '../log/arena.js'
 import { type Cursor, formatId, type IdSource } from '../log/cursor.js'
-import { precedes } from '../log/lamport-order.js'
 import type { Mutable } from '../log/record.js'
 import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
-import { binarySearch } from './binary-search.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention-rules.js'
-
-/** `Ring.since` scans this many of the newest records linearly before it falls back to a binary search. */
-const nearby = 4
-
-/**
- * The retained messages of one channel, in the total order and without duplicates (invariant I9). Adding or removing a
- * message at either end takes constant time.
- */
-export class Ring {
-  readonly #cells = new Int32Ring()
-
-  constructor(readonly records: RecordStore) {}
-
-  get length(): number {
-    return this.#cells.length
-  }
-
-  at(index: number): Entry | undefined {
-    const cell = this.#cells.at(index)
-    return cell === undefined ? undefined : this.records.entry(cell)
-  }
-
-  get last(): Entry | undefined {
-    return this.length > 0 ? this.at(this.length - 1) : undefined
-  }
-
-  /**
-   * Inserts a record at its sorted position in the channel's ring buffer. Returns true if it is now the channel's
-   * newest record.
-   */
-  insert(entry: Entry): boolean {
-    const { last } = this
-    const isNewest = last === undefined || precedes(last, entry)
-    if (isNewest) this.push(entry)
-    else this.#cells.insert(this.find(entry), entry.cell)
-    return isNewest
-  }
-
-  /**
-   * Appends a message record to the channel's ring buffer. The record must sort after all records already in the
-   * buffer.
-   */
-  push(entry: Entry): void {
-    this.#cells.push(entry.cell)
-  }
-
-  /**
-   * Removes a record from the channel's ring buffer. Does nothing if the record is not there, which can happen after an
-   * exception has interrupted an earlier eviction.
-   */
-  remove(entry: Entry): void {
-    // Eviction nearly always removes the oldest record, which needs no search.
-    if (this.#cells.at(0) === entry.cell) {
-      this.#cells.shift()
-      return
-    }
-    const index = this.find(entry)
-    if (this.#cells.at(index) === entry.cell) this.#cells.remove(index)
-  }
-
-  /** Returns the index of the first record that is not ordered before `entry`. */
-  find(entry: Entry): number {
-    return this.search((candidate) => precedes(candidate, entry))
-  }
-
-  /** Returns the index of the first record whose Lamport time is at least `time`. */
-  since(time: number): number {
-    // Most subscribers are nearly up to date, so look at the newest records first.
-    const { length } = this
-    for (let index = length; index > 0 && index > length - nearby; index--) {
-      const previous = this.at(index - 1) ?? missing()
-      if (previous.time < time) return index
-    }
-    return this.search((candidate) => candidate.time < time)
-  }
-
-  /**
-   * A binary search that returns the index of the first record for which `below` is false. `below` must also be false
-   * for all later records.
-   */
-  search(below: (entry: Entry) => boolean): number {
-    return binarySearch(this.length, (index) => below(this.at(index) ?? missing()))
-  }
-}
+import { Ring } from './ring-buffer.js'
 
 /**
  * A floor: `seq` is the highest sequence number of one origin node that the channel has evicted. `first`
@@ -378,6 +290,13 @@ export const retentionOf = ({ channelRef }: Entry): Retention => (channelRef as 
 export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>
   channelRef instanceof SharedChannels ? [...channelRef.channels] : [channelRef as Channel]
 
+/** The group to which `groupAudiences` has assigned a subscription so far. */
+export interface SubscriberGroup {
+  readonly channels: readonly Channel[]
+  readonly subscriptions: WaitingSubscription[]
+  moveSubscriber(channel: Channel): SubscriberGroup
+}
+
 /**
  * A node of a circular linked list that groups polls with nearly the same timeout. Subscriptions extend this class
  * instead of being wrapped in it, which saves one object per subscription.
@@ -409,7 +328,7 @@ export class WaitingSubscription extends TimeoutNode {
    */
   readonly principal: string | undefined
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
-  group: AudienceGroup | undefined
+  group: SubscriberGroup | undefined
   /**
    * This subscription's index in its channel's `subscribers` array, if it has exactly one channel. With several
    * channels, `#slots` holds one index for each.
@@ -460,98 +379,4 @@ export class WaitingSubscription extends TimeoutNode {
   #slotIn(index: number): number {
     return this.#slots?.[index] ?? this.#slot
   }
-}
-
-/**
- * A group of subscribers that can share one response, because among the channels with new messages they all follow
- * exactly the same ones (`channels`).
- */
-export interface Audience {
-  readonly channels: readonly Channel[]
-  readonly subscriptions: readonly WaitingSubscription[]
-}
-
-/**
- * A group of subscribers stores the list of its channels with new messages only if the list has at most this many
- * entries. Longer lists are computed on demand, because storing them for every group would take too much memory.
- */
-const listedMax = 16
-
-/**
- * A set of subscribers that have the same changed channels. `groupAudiences` splits the groups channel by channel
- * (partition refinement).
- */
-class AudienceGroup implements Audience {
-  readonly subscriptions: WaitingSubscription[] = []
-  size = 0
-  /**
-   * The group that `moveSubscriber` created last. It takes this group's subscribers that also follow `channel`.
-   */
-  #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
-
-  constructor(
-    private readonly changed: ReadonlySet<Channel>,
-    /**
-     * The channels with new messages that this group's subscribers follow, or undefined if there are too many to list.
-     */
-    private listed: readonly Channel[] | undefined,
-  ) {}
-
-  get channels(): readonly Channel[] {
-    return this.listed ?? this.subscriptions[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
-  }
-
-  /**
-   * Accounts for one subscriber of this group that also follows `channel`, and returns the group to which the caller
-   * must assign it. Normally that is the group for this group's channels plus `channel`, and the `size` of both groups
-   * is updated. If no such group exists yet and the subscriber is alone here, this group itself gains `channel` and is
-   * returned.
-   */
-  moveSubscriber(channel: Channel): AudienceGroup {
-    if (this.#next?.channel !== channel) {
-      const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
-      // If the subscriber is the only member of this group, update the group in place. Otherwise a new group would be
-      // allocated for each of the subscriber's channels that has new messages.
-      if (this.size === 1) {
-        this.listed = listed
-        return this
-      }
-      this.#next = { channel, group: new AudienceGroup(this.changed, listed) }
-    }
-    const { group } = this.#next
-    this.size--
-    group.size++
-    return group
-  }
-}
-
-/**
- * Groups the subscribers of the changed channels by which of those channels they follow. The cost depends only on the
- * changed channels, not on how many other channels a subscriber has.
- */
-export const groupAudiences = (changed: readonly Channel[]): readonly Audience[] => {
-  const [only] = changed
-  if (only && changed.length === 1) return [{ channels: changed, subscriptions: only.subscribers.slice() }]
-
-  // Move each subscriber to a more specific group for each changed channel that it follows.
-  const start = new AudienceGroup(new Set(changed), [])
-  const found: WaitingSubscription[] = []
-  for (const channel of changed) {
-    for (const subscription of channel.subscribers) {
-      if (!subscription.group) found.push(subscription)
-      const group = subscription.group ?? start
-      subscription.group = group.moveSubscriber(channel)
-    }
-  }
-
-  // Collect the subscribers of each final group, and clear their temporary marks.
-  const groups = new Set<AudienceGroup>()
-  for (const subscription of found) {
-    const { group } = subscription
-    subscription.group = undefined
-    if (!group) continue
-    group.subscriptions.push(subscription)
-    groups.add(group)
-  }
-  return [...groups]
 }

@@ -4,7 +4,8 @@
 // has the rules.
 import type { Refusal } from '../../shared/errors.js'
 import type { SharedLimit } from '../../shared/quota.js'
-import { orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
+import { orderPositionOf } from '../log/lamport-order.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Subscribe } from '../step.js'

@@ -3,7 +3,7 @@
 // A publish is acknowledged once all members hold it, but each member commits it only when it has learned that. So a
 // read waits for the records that a member held when the read arrived, like `ReadIndex` in etcd's Raft. A member knows
 // those records itself, and an observer asks its source with a ping.
-import type { Now } from '../log/lamport-order.js'
+import type { Now } from '../log/hybrid-logical-clock.js'
 import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { LogEnd } from '../log/record.js'
 import type { Results } from '../results.js'

@@ -10,7 +10,7 @@
 // With long-lived channels, a log must stay for much longer than cursors can afford to list it. The members therefore
 // first retire the origin (see `Retirement`), and forget it only after the longest age of any channel.
 import { RetentionRules } from '../channels/retention-rules.js'
-import { ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, Retirement } from '../log/record.js'

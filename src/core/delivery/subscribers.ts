@@ -4,13 +4,14 @@
 // deferred, never dropped.
 
 import type { Refusal } from '../../shared/errors.js'
-import { type Audience, type Channel, groupAudiences, type Pattern, WaitingSubscription } from '../channels/channel.js'
+import { type Channel, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
 import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
 import type { Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
+import { type Audience, groupAudiences } from './audiences.js'
 import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
 import { findGap } from './gaps.js'

@@ -7,7 +7,8 @@
 // later and does not block other clients.
 
 import { missing } from '../../shared/missing.js'
-import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
+import { type Channel, channelsOf, Pattern, SharedChannels } from '../channels/channel.js'
+import type { Ring } from '../channels/ring-buffer.js'
 import { byOrderPosition, compareOrderPositions, earliestOf, orderPositionOf } from '../log/lamport-order.js'
 import type { OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'

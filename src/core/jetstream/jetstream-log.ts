@@ -8,7 +8,7 @@ import { kindOf, leaseTenantOf, occupancyTenant, publicTenantOf, revocationTenan
 import type { MessageStore } from '../delivery/message-store.js'
 import type { Announcement, LogEvent, LogRequest, OpenTenant, TenantEvent } from '../jetstream-messages.js'
 import { detachString } from '../log/block.js'
-import type { Now } from '../log/lamport-order.js'
+import type { Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import { shownMs } from '../options.js'
 import type { LeaseCopy } from '../presence/leases.js'

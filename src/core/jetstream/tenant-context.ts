@@ -2,7 +2,7 @@
 // the classes, so that imports point one way.
 import type { Refusal } from '../../shared/errors.js'
 import type { JetStreamDescription } from '../jetstream-messages.js'
-import type { Now } from '../log/lamport-order.js'
+import type { Now } from '../log/hybrid-logical-clock.js'
 import type { LogContext } from '../replicated-log.js'
 import type { TenantLog } from './tenant-log.js'
 

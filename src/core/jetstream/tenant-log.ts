@@ -12,7 +12,7 @@ import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/rea
 import { countMatches, listed } from '../delivery/unread.js'
 import type { JetStreamMessage, SavedValue } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
-import type { Now } from '../log/lamport-order.js'
+import type { Now } from '../log/hybrid-logical-clock.js'
 import { isJetStreamId, makeJetStreamId, type NodeId } from '../log/node-id.js'
 import type { Block, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'

@@ -10,12 +10,13 @@ import { NodeError, type Refusal } from '../../shared/errors.js'
 import type { Channel } from '../channels/channel.js'
 import { isMarkerName } from '../channels/names.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
+import { orderPositionOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OriginLog } from '../log/record-store.js'
 import { copyOf, costOf } from '../retention/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../retention/saved-state.js'
-import type { OwnLog } from './replication.js'
+import type { OwnLog } from './own-log.js'
 
 /** The most values that are saved or restored at a time, so that other work does not wait for long. */
 export const sliceValues = 500

@@ -2,7 +2,7 @@
 
 import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 import { collectLogEnds } from './catch-up.js'

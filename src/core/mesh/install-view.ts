@@ -2,7 +2,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { toRuns, uncommitted } from '../cluster/staging.js'
-import { ticksPerMs } from '../log/lamport-order.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { OrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
@@ -10,7 +10,8 @@ import { type Entry, lastOf } from '../log/record-store.js'
 import type { Sync } from '../peer-messages.js'
 import type { Repeat } from '../retention/dedup-keys.js'
 import type { CatchUp, Decision } from './catch-up.js'
-import type { OwnLog, Replication } from './replication.js'
+import type { OwnLog } from './own-log.js'
+import type { Replication } from './replication.js'
 
 interface InstallContext extends MemberContext {
   readonly own: OwnLog

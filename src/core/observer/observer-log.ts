@@ -9,7 +9,7 @@ import type { Refusal } from '../../shared/errors.js'
 import { ClusterLog, type PeerInput } from '../cluster/cluster-log.js'
 import { withoutDedupKey } from '../cluster/followers.js'
 import { lastSeqOf } from '../log/block.js'
-import type { Now } from '../log/lamport-order.js'
+import type { Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   type Committed,

@@ -1,7 +1,9 @@
 // Single HTTP requests to a node, for the commands that inspect a cluster. Unlike the client library, these functions
 // do not retry.
+
+import { parseJson } from '../../shared/parse-json.js'
 import { RefusedError, UnreachableError } from './core/errors.js'
-import { type Failure, parseErrorReply, parseJson } from './core/failure.js'
+import { type Failure, parseErrorReply } from './core/failure.js'
 import { createReply } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 

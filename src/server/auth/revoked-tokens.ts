@@ -1,6 +1,7 @@
 // Parses the list of revoked tokens, and checks tokens against it.
-import { parseJson } from '../../sdk/client/core/failure.js'
+
 import { refuseOption } from '../../shared/errors.js'
+import { parseJson } from '../../shared/parse-json.js'
 
 /** Claims that identify a token for revocation. */
 export interface RevocableClaims {

@@ -3,8 +3,8 @@
 
 import { isPresenceName, patternName } from '../../core/channels/names.js'
 import type { DeliveredMessage, Membership } from '../../core/step.js'
-import { parseJson } from '../../sdk/client/core/failure.js'
 import { NodeError } from '../../shared/errors.js'
+import { parseJson } from '../../shared/parse-json.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BaseRequest, isUnnamed } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'

@@ -2,7 +2,7 @@
 // stays deterministic.
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
-import type { Now } from '../../core/log/lamport-order.js'
+import type { Now } from '../../core/log/hybrid-logical-clock.js'
 
 /**
  * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.

@@ -4,11 +4,11 @@
 // finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
 import type { Command } from 'commander'
 import { askNode, headersFor } from '../../sdk/client/ask-node.js'
-import { parseJson } from '../../sdk/client/core/failure.js'
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
 import { examineTryton, NoAnswerError } from '../../server/protocols/tryton/index.js'
 import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
+import { parseJson } from '../../shared/parse-json.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
 import { clockLines, countMembers, hintAtLostQuorum, majorityLines, majorityOf } from './status.js'

@@ -1,7 +1,6 @@
 // Building blocks for the commands: flags generated from the table of options, parsers for flag values, and the layout
 // of `--help`.
 import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } from 'commander'
-import { parseJson } from '../../sdk/client/core/failure.js'
 import { type OptionName, optionGroups, optionNames, specOf } from '../../server/config/options.js'
 import { kebab } from '../../server/config/sources.js'
 import {
@@ -14,6 +13,7 @@ import {
   splitList,
 } from '../../server/config/validate.js'
 import { readText } from '../../server/runtime/text-file.js'
+import { parseJson } from '../../shared/parse-json.js'
 import { CommandError } from './terminal.js'
 
 /** Formats a number of bytes in the largest unit that divides it exactly, such as `64MiB`. */

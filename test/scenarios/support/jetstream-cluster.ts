@@ -1,6 +1,6 @@
 import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
-import type { Now } from '../../../src/core/log/lamport-order.js'
+import type { Now } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Delivery, Effect, From, Input, Outcome, Publish, Subscribe, Subscriber } from '../../../src/core/step.js'

@@ -1,8 +1,10 @@
 // One call that consists of a single request, such as `revoke` or `occupancy`. The request is retried at other nodes
 // until a node responds.
+
+import { parseJson } from '../../../shared/parse-json.js'
 import { type CarillonError, ClosedError } from './errors.js'
 import { computeAttemptMinMs, Failover } from './failover.js'
-import { type Failure, parseErrorReply, parseJson } from './failure.js'
+import { type Failure, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
 

@@ -1,6 +1,8 @@
 // Node discovery in the client. Requests the list of nodes from `/cluster` when no push connection (WebSocket or SSE)
 // supplies that list, and probes newly discovered nodes.
-import { type Failure, parseJson } from './failure.js'
+
+import { parseJson } from '../../../shared/parse-json.js'
+import type { Failure } from './failure.js'
 import type { Feed } from './feed.js'
 import { answerMs } from './feed-connection.js'
 import type { Attempt, Exchange, Network } from './network.js'

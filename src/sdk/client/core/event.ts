@@ -1,5 +1,5 @@
 // The events of a subscription, and how they are read from the frames that a node sends.
-import { parseJson } from './failure.js'
+import { parseJson } from '../../../shared/parse-json.js'
 
 /** The type of a message for which the application has not declared a type: any JSON object. */
 export interface Content {

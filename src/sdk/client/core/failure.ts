@@ -1,4 +1,4 @@
-// Classifies the failure of one attempt at a request: whether a node or a proxy responded, whether a retry can help,
+import { parseJson } from '../../../shared/parse-json.js' // Classifies the failure of one attempt at a request: whether a node or a proxy responded, whether a retry can help,
 // and whether the request may have been executed.
 
 /**
@@ -47,15 +47,6 @@ export interface HttpReply {
 }
 
 export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
-
-/** Parses JSON text. Returns undefined if the text is not valid JSON. */
-export const parseJson = (text: string): unknown => {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined
-  }
-}
 
 /**
  * True if an error code looks like Carillon's. Cloud gateways return errors of the same shape, but with numeric or

@@ -1,10 +1,12 @@
 // The receiving side of the client's state machine. `Feed` maintains one connection for all active subscriptions,
 // passes each frame to its subscription, and decides what to do when a node refuses a request or the connection ends.
 // `ClientMachine` calls `Feed` on each step.
+
+import { parseJson } from '../../../shared/parse-json.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
-import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, parseJson, tooFast } from './failure.js'
+import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, tooFast } from './failure.js'
 import { FeedConnection } from './feed-connection.js'
 import { FeedEntry, type FeedSubscriber, isMember } from './feed-entry.js'
 import { FeedLiveness, feedLimits } from './feed-liveness.js'

@@ -1,9 +1,11 @@
 // The publishing side of the client's state machine. `Outbox` batches messages, keeps their order, and retries them at
 // other nodes until they are confirmed or time out. Retries never duplicate a message, because the client numbers its
 // messages like Kafka's idempotent producer (KIP-98). `ClientMachine` calls `Outbox` on each step.
+
+import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeAttemptMinMs, Failover } from './failover.js'
-import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
+import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
 

@@ -1,7 +1,9 @@
 // Gets a client's access token from the application, and replaces the token before it expires or after a node has
 // refused it.
+
+import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError } from './errors.js'
-import { messageOf, parseJson } from './failure.js'
+import { messageOf } from './failure.js'
 import type { Network } from './network.js'
 
 /**

@@ -1,5 +1,5 @@
 // The building blocks of the codec for peer messages. Each `Field` can encode a value, and parse and validate it.
-import { clockMostMs } from '../../../core/log/lamport-order.js'
+import { clockMostMs } from '../../../core/log/hybrid-logical-clock.js'
 import { type NodeId, parseNodeId } from '../../../core/log/node-id.js'
 import { badFrame, type PeerError } from './peer-error.js'
 

@@ -1,6 +1,7 @@
 // `carillon doctor --tryton`: checks from outside that a Tryton site routes its bus to Carillon correctly.
-import { parseJson } from '../../../sdk/client/core/failure.js'
+
 import { type DoctorFinding, failure, ok, warning } from '../../../shared/diagnosis.js'
+import { parseJson } from '../../../shared/parse-json.js'
 import { Trytond } from './trytond-client.js'
 
 /** Thrown when no server responds at the URL of the Tryton site. */

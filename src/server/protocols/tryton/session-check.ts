@@ -1,5 +1,5 @@
 // Asks trytond whether a session is valid, and interprets the responses of the different trytond versions.
-import { parseJson } from '../../../sdk/client/core/failure.js'
+import { parseJson } from '../../../shared/parse-json.js'
 import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
 
 export type SessionVerdict = 'valid' | 'invalid'

@@ -1,6 +1,7 @@
 // Exceptions are planted in the core. One in ordering or membership stops its node; one from a message stops none.
 import { type Test, test } from 'tap'
-import { Channel, Ring } from '../../../../src/core/channels/channel.js'
+import { Channel } from '../../../../src/core/channels/channel.js'
+import { Ring } from '../../../../src/core/channels/ring-buffer.js'
 import { DeliveryBuilder } from '../../../../src/core/delivery/delivery-builder.js'
 import { DirectPush } from '../../../../src/core/delivery/direct-push.js'
 import { Arena } from '../../../../src/core/log/arena.js'

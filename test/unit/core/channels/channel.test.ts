@@ -1,5 +1,7 @@
 import { test } from 'tap'
-import { groupAudiences, Ring, WaitingSubscription } from '../../../../src/core/channels/channel.js'
+import { WaitingSubscription } from '../../../../src/core/channels/channel.js'
+import { Ring } from '../../../../src/core/channels/ring-buffer.js'
+import { groupAudiences } from '../../../../src/core/delivery/audiences.js'
 import { byOrder } from '../../../../src/core/log/lamport-order.js'
 import { type Entry, OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
 import { fc } from '../../../support/seed.js'

@@ -1,5 +1,6 @@
 import { test } from 'tap'
-import { byOrderPosition, Lamport, ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import { Lamport, ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
+import { byOrderPosition } from '../../../../src/core/log/lamport-order.js'
 import { makeNodeId, parseNodeId } from '../../../../src/core/log/node-id.js'
 import { OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
 import { entry, nodeId } from '../../../support/single-node.js'

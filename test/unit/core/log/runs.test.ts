@@ -1,7 +1,8 @@
 // Runs where they are most likely to go wrong: at limits, after joins and partitions, and when a bug throws in them.
 import { type Test, test } from 'tap'
-import { Channel, Ring } from '../../../../src/core/channels/channel.js'
+import { Channel } from '../../../../src/core/channels/channel.js'
 import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
+import { Ring } from '../../../../src/core/channels/ring-buffer.js'
 import { Arena } from '../../../../src/core/log/arena.js'
 import { Entry, OriginLog } from '../../../../src/core/log/record-store.js'
 import type { From, Outcome } from '../../../../src/core/step.js'

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { joinMessages, sizeOf } from '../../../../src/core/log/block.js'
-import { ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { StampedBlock } from '../../../../src/core/log/record.js'
 import type { Page, PeerMessage, RecordBatch, Sync } from '../../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'

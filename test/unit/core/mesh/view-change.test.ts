@@ -1,7 +1,7 @@
 // A view change advances only by the frames that belong to it, and survives the loss of any one of them.
 import { test } from 'tap'
 import { parseCursor } from '../../../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Direct, PeerMessage, ViewId } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'

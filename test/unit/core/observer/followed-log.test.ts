@@ -1,7 +1,7 @@
 // What an observer's subscribers get of the frames of its source. The test plays the source.
 import { test } from 'tap'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
 import type { LogEnd } from '../../../../src/core/log/record.js'
 import type { MeshLog } from '../../../../src/core/mesh/mesh-log.js'

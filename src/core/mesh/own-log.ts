@@ -1,0 +1,148 @@
+// The log of the messages that this node accepts. `OwnLog` stamps each of them with a Lamport time (Lamport, 1978), and
+// responds to its publisher when `Replication` has committed it.
+
+import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
+import { Channel } from '../channels/channel.js'
+import type { MemberContext } from '../cluster/cluster-log.js'
+import { countOf } from '../log/block.js'
+import { formatPosition } from '../log/cursor.js'
+import type { Block } from '../log/record.js'
+import { lastOf, type Run, sizeOfRun } from '../log/record-store.js'
+import { completeDedupKeys, type Repeat } from '../retention/dedup-keys.js'
+import { copyOf } from '../retention/last-values.js'
+import type { Outcome, Publish } from '../step.js'
+
+/**
+ * Members take turns copying the last values of dead origins into their own logs. This is the length of one turn. If
+ * two turns overlap, a few values are copied twice.
+ */
+const carryTurnMs = 2000
+
+const timedOut: Outcome = {
+  ok: false,
+  code: 'outcome_unknown',
+  reason: 'not confirmed by every member in time; it may still be delivered: retry with the same key',
+  unknown: true,
+}
+
+/**
+ * The log of the messages that this node has accepted. A publisher gets its result when every member of the view holds
+ * its messages (rule R2).
+ */
+export class OwnLog implements PublishLog {
+  readonly pending: PendingPublishes
+  /**
+   * The total size, in bytes, of the records from all origins that this node holds but has not committed. Above a
+   * limit, publishes are refused.
+   */
+  uncommittedBytes = 0
+  /** The sequence number of the newest record that `carryValues` has appended to this log. */
+  #carriedSeq = 0
+
+  constructor(private readonly mesh: MemberContext) {
+    const { results, options } = mesh
+    this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
+  }
+
+  /**
+   * Appends the new messages of a publish to this node's log as one atomic batch. The publisher gets its result when
+   * the batch is committed, or immediately for `ack: 'local'`.
+   */
+  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void {
+    const { origin, orderedLog, options } = this.mesh
+    const count = publish.fresh.length
+    publish.firstSeq = origin.received + 1
+    const completeDedupKey = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
+    for (const block of blocks) {
+      const dedupKey = completeDedupKey(block.dedupKey)
+      for (const entry of this.#stamp(block)) entry.dedupKey = dedupKey
+    }
+
+    const first = count > 1 ? origin.at(publish.firstSeq) : undefined
+    if (first) first.batchRemaining = count - 1
+
+    // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to be
+    // partitioned from the majority drops the messages that only it holds, so the publish must wait for the other
+    // members.
+    if (ack === 'local' && this.mesh.options.quorum === 1) this.#confirmAtOnce(publish)
+    else this.pending.add(publish)
+  }
+
+  /** Gives a block its Lamport times and sequence numbers, appends it to this node's log, and returns its records. */
+  #stamp(block: Block): Run {
+    const { origin, lamport, store, results } = this.mesh
+    const { nowMs } = results
+    const time = lamport.stamp(nowMs, countOf(block))
+    const run = origin.append(block, origin.received + 1, time, nowMs, store.channels)
+    for (const entry of run) {
+      const { channelRef: channel } = entry
+      if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
+        store.channels.lastValues.accept(entry, channel)
+      this.uncommittedBytes += entry.size
+    }
+    return run
+  }
+
+  /**
+   * If it is this member's turn, copies the last values of dead origins into this log, so that the logs of those
+   * origins can be discarded. Only one frame of copies is uncommitted at a time, so that client publishes are not
+   * delayed behind many copies. Purge markers that this member has extended are copied in the same way.
+   */
+  carryValues(): void {
+    const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.mesh
+    const { members } = viewChange.view
+    const turn = Math.floor(lamport.clockMs(now.ms) / carryTurnMs)
+    const isOwnTurn = members[turn % members.length] === origin.id
+    const hasUncommittedCopies = origin.committed < this.#carriedSeq
+    if (!isOwnTurn || hasUncommittedCopies || store.channels.lastValues.count === 0) return
+
+    const dueLogs = tombstones.due(detector, members, members, now.ms)
+    let bytes = 0
+    for (const entry of store.channels.lastValues.toCarry(dueLogs)) {
+      bytes += this.appendCopy(copyOf(entry, store.orderedLog, now.ms))
+      this.#carriedSeq = origin.received
+      if (bytes >= options.frameBytes) return
+    }
+  }
+
+  /** Appends a copy of a last value, and returns its size in bytes. */
+  appendCopy(copy: Block): number {
+    return sizeOfRun(this.#stamp(copy))
+  }
+
+  /**
+   * Acknowledges a publish with `ack: 'local'` before its commit. The ids are provisional: messages of other nodes may
+   * still be ordered before them.
+   */
+  #confirmAtOnce({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
+    const { orderedLog, origin, results } = this.mesh
+    const { origins, seqs, time } = orderedLog.position()
+    fresh.forEach((message, i) => {
+      const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
+      ids[message] = formatPosition({ time, origins, seqs: own })
+    })
+    results.published(publisher, { ok: true, ids: ids as string[], replicas: 1, duplicates })
+  }
+
+  /**
+   * Called when consecutive records from one of this node's publishes are committed. If they are duplicates of an
+   * earlier publish, `original` describes the original message.
+   */
+  committed(run: Run, original: Repeat | undefined): void {
+    this.passed(run[0].seq - 1)
+    const publish = this.pending.first
+    if (!publish || run[0].seq < publish.firstSeq) return
+    publish.confirm(run[0].seq - publish.firstSeq, run, original)
+    if (lastOf(run).seq !== publish.lastSeq) return
+    this.pending.settle(publish, publish.outcome(this.mesh.viewChange.view.members.length))
+  }
+
+  /**
+   * Responds to the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
+   * those records itself, because they were dropped, or another node has already committed and evicted them.
+   */
+  passed(seq: number): void {
+    const { pending } = this
+    while (pending.first && pending.first.lastSeq <= seq) pending.settle(pending.first, pending.first.outcome(1))
+  }
+}
