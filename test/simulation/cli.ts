@@ -2,7 +2,7 @@ import { parseArgs } from 'node:util'
 import { faultText } from './faults.js'
 import { type Done, runAll, tasksFor } from './jobs.js'
 import { loadSubject } from './load-subject.js'
-import { mutants } from './mutants.js'
+import { mutants } from './mutants/index.js'
 import { profiles } from './scenario.js'
 import type { Verdict } from './simulate.js'
 

@@ -1,39 +1,28 @@
 import { randomUUID } from 'node:crypto'
-import { readdirSync, renameSync } from 'node:fs'
+import { renameSync } from 'node:fs'
 import { basename } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import { fromRoot, readText } from '../support/paths.js'
-import { type Mutant, mutants } from './mutants.js'
+import { mutants } from './mutants/index.js'
 
 export type Subject = typeof import('./subject.js')
 
-const readCore = (): Map<string, string> => {
-  const names = readdirSync(fromRoot('src/core'), { recursive: true, encoding: 'utf8' })
-  const sources = [
-    ...names.filter((name) => name.endsWith('.ts')),
-    '../shared/quota.ts',
-    '../node/state-journal.ts',
-    '../protocols/centrifugo/recovery.ts',
-  ]
-  return new Map(sources.map((name) => [fromRoot('src/core', name), readText('src/core', name)]))
-}
-
-const core = readCore()
-
-/** Returns the sources that a mutant changes, by path, with its edits. Each text must occur exactly once. */
+/** Returns the sources that a mutant changes, by path, with its edits. Each text must occur exactly once in its file. */
 export const mutatedSources = (name: string): ReadonlyMap<string, string> => {
-  const mutant = (mutants as Record<string, Mutant>)[name]
+  const mutant = mutants[name]
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)
   const sources = new Map<string, string>()
-  for (const [from, to] of mutant.edits) {
-    let count = 0
-    for (const [path, text] of core) {
-      const parts = (sources.get(path) ?? text).split(from)
-      count += parts.length - 1
-      if (parts.length > 1) sources.set(path, parts.join(to))
+  for (const { file, edits } of [mutant, ...(mutant.alsoIn ?? [])]) {
+    let text = readText('src', file)
+    for (const [from, to] of edits) {
+      const parts = text.split(from)
+      const count = parts.length - 1
+      if (count !== 1)
+        throw new Error(`the mutant ${name} replaces a text that occurs ${count} times in ${file}: ${from}`)
+      text = parts.join(to)
     }
-    if (count !== 1) throw new Error(`the mutant ${name} replaces a text that occurs ${count} times: ${from}`)
+    sources.set(fromRoot('src', file), text)
   }
   return sources
 }

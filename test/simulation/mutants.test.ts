@@ -3,12 +3,12 @@ import { createTypeCheck } from '../mutation/type-errors.js'
 import { fromRoot } from '../support/paths.js'
 import { type Done, runAll, type Task, tasksFor } from './jobs.js'
 import { loadSubject, mutatedSources } from './load-subject.js'
-import { type Mutant, mutants } from './mutants.js'
+import { mutants } from './mutants/index.js'
 
 /** A change of the simulator or the core makes another run of each seed. This many seeds are then tried instead. */
 const searchedSeeds = 200
 
-const all = Object.entries<Mutant>(mutants)
+const all = Object.entries(mutants)
 
 test('scenarios catch their mutants, and pass without them', async (t) => {
   const intact = await loadSubject(undefined)
@@ -70,7 +70,7 @@ test('seeds catch their mutants, and pass without them', async (t) => {
     t.ok(found, `${mutant}: ${found?.verdict.rule ?? `no seed of ${profile} catches it: write a scenario for it`}`)
     if (!found) continue
     const { seed } = found.verdict
-    if (!caught.has(mutant)) t.comment(`update mutants.ts: ${mutant} is now caught by seed ${seed}`)
+    if (!caught.has(mutant)) t.comment(`update the mutant ${mutant}: it is now caught by seed ${seed}`)
     controls.set(`${profile} ${seed}`, { profile, seed, twice: false })
   }
   // A mutant counts as caught only if its edit is the cause of the failure.

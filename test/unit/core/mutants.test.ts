@@ -1,8 +1,13 @@
 import { test } from 'tap'
 import { mutatedSources } from '../../simulation/load-subject.js'
-import { mutants } from '../../simulation/mutants.js'
+import { mutants, mutantsByFolder } from '../../simulation/mutants/index.js'
 
-test('every mutant still matches the source of the core', (t) => {
+test('every mutant still matches its file', (t) => {
   for (const name of Object.keys(mutants)) t.doesNotThrow(() => mutatedSources(name), name)
+  t.end()
+})
+
+test('no mutant hides another one of the same name', (t) => {
+  t.strictSame(mutantsByFolder.flatMap(Object.keys), Object.keys(mutants))
   t.end()
 })

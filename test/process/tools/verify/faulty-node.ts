@@ -14,7 +14,7 @@ import { meshOptionsFor } from '../../../../src/server/node/create-node.js'
 import { NodeRuntime } from '../../../../src/server/node/node.js'
 import { clock, random } from '../../../../src/server/runtime/clock.js'
 import { loadSubject, type Subject } from '../../../simulation/load-subject.js'
-import { mutants } from '../../../simulation/mutants.js'
+import { mutants } from '../../../simulation/mutants/index.js'
 import { withDefaults } from '../../../support/limits.js'
 
 /** One in this many results is wrong. Faults that few subscribers notice are more frequent. */

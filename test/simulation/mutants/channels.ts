@@ -1,0 +1,74 @@
+// The mutants of `src/core/channels`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const channelsMutants: Mutants = {
+  /** A replaced state is no gap. */
+  replacedState: {
+    file: 'core/channels/channel.ts',
+    edits: [['this.retention.isState && this.ring.length > 0', 'false']],
+    caughtBy: 'stateIsReplaced',
+  },
+  /** An expired state is a gap. */
+  expiredState: {
+    file: 'core/channels/channel.ts',
+    edits: [['this.retention.isState && this.ring.length > 0', 'this.retention.isState']],
+    caughtBy: 'stateIsReplaced',
+  },
+
+  /** A purge writes its markers twice, so that they follow messages with `ack: local`. */
+  purgeTwice: {
+    file: 'core/channels/purges.ts',
+    edits: [["['first', 'second'].map(", "['first'].map("]],
+    caughtBy: 'purgeCoversLocalAck',
+  },
+  /** A retried purge removes no later messages. */
+  purgeKeys: {
+    file: 'core/channels/purges.ts',
+    edits: [['...(keyOf && { dedupKey', '...(keyOf && false && { dedupKey']],
+    caughtBy: 'retriesUndoNoPurge',
+  },
+  /** An observer that starts over keeps its markers. */
+  markersOutliveRecords: {
+    file: 'core/channels/purges.ts',
+    edits: [['const hasExpired = clockMs >= marker.untilMs', 'const hasExpired = true']],
+    caughtBy: 'observerRemembersPurge',
+  },
+  /** It drops those of a former cluster whose clock was ahead. */
+  markersFromFuture: {
+    file: 'core/channels/purges.ts',
+    edits: [['marker.time > clockMs * ticksPerMs', 'false']],
+    caughtBy: 'observerForgetsFuturePurge',
+  },
+  /** Markers have a quota. */
+  markerQuota: {
+    file: 'core/channels/purges.ts',
+    edits: [['added.length > this.quota.capacityFor(ownerOf(first))', 'false']],
+    caughtBy: 'markersHaveQuota',
+  },
+  /** Polls of other channels do not wait. */
+  purgeDefersNoOthers: {
+    file: 'core/channels/purges.ts',
+    edits: [[' && this.concerns(selection, (marker) => this.pending.has(marker))', '']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+
+  /** Subscribers of long-lived channels ignore the expired messages of other channels. */
+  ageSoftFloor: {
+    file: 'core/channels/retention-rules.ts',
+    edits: [["this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
+    caughtBy: 'quietCursorOutlivesRestart',
+  },
+  /** A marker lasts for the longest age of any message. */
+  markerOutlivesShared: {
+    file: 'core/channels/retention-rules.ts',
+    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.usual.ageMs, ...']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** A marker lasts as long as the values that it purges. */
+  markerOutlivesValues: {
+    file: 'core/channels/retention-rules.ts',
+    edits: [['(rule) => rule.lastsMs ?? 0)', '() => 0)']],
+    caughtBy: 'markerCoversUnseenValue',
+  },
+}

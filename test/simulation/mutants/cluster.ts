@@ -1,0 +1,191 @@
+// The mutants of `src/core/cluster`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const clusterMutants: Mutants = {
+  /** A jump of the cluster's clock shortens the life of no last value. */
+  clockJump: {
+    file: 'core/cluster/cluster-log.ts',
+    edits: [['(jumpMs > options.clockToleranceMs ? jumpMs : 0)', '0']],
+    caughtBy: 'wrongClockDeletesNothing',
+  },
+  /** The time for which a machine was suspended is no jump of the cluster's clock. */
+  suspensionIsNoJump: {
+    file: 'core/cluster/cluster-log.ts',
+    edits: [['this.now.ms + suspendedMs', 'this.now.ms']],
+    caughtBy: 'valueExpiresDuringSuspension',
+  },
+
+  /** R9: a member that returns to the view is not excluded again for its former silence. */
+  cleanReturn: {
+    file: 'core/cluster/failure-detector.ts',
+    edits: [['this.busyUntilMs = 0\n    this.excludedUntilMs = 0', '']],
+    caughtBy: 'memberReturns',
+  },
+  /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
+  earlyDetour: {
+    file: 'core/cluster/failure-detector.ts',
+    edits: [['if (quiet) peer.quietMs = nowMs', 'return undefined']],
+    alsoIn: [{ file: 'core/mesh/mesh-log.ts', edits: [['replicator.rerouted(id, nowMs)', '{}']] }],
+    caughtBy: 'cutCable',
+  },
+  /** A restarted node replaces its former life, even if its clock was set back. */
+  livingOutranks: {
+    file: 'core/cluster/failure-detector.ts',
+    edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive', '']],
+    caughtBy: ['clocksback', 4, 'C7'],
+  },
+  /** R11: `--dead-node-timeout` also ends for a node that is known only from the roster. */
+  goneFromRoster: {
+    file: 'core/cluster/failure-detector.ts',
+    edits: [[' || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs', '']],
+    caughtBy: 'forgetAcrossRestarts',
+  },
+  /** R11: a restarted node continues the count of `--dead-node-timeout`. */
+  silenceInRoster: {
+    file: 'core/cluster/failure-detector.ts',
+    edits: [['this.#silentSinceMs.set(id, nowMs - silentMs)', 'this.#silentSinceMs.set(id, nowMs)']],
+    caughtBy: 'forgetAcrossRestarts',
+  },
+
+  /** R8: a node that copies learns of the floors of removed channels. */
+  prefixFloorsAreCopied: {
+    file: 'core/cluster/page-sender.ts',
+    edits: [['this.#log.store.sharedFloors(origin)', '[] as Floor[]']],
+    caughtBy: 'floodOfChannelsSparesOthers',
+  },
+
+  /** R11: a restarted node has no vote until a quorum has admitted it. */
+  recovery: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['const isSafe = overlapsEarlierQuorums || isHandedOver', 'const isSafe = true']],
+    caughtBy: ['majorityrestarts', 7, 'deaf'],
+  },
+  /** R11: a view waits for absent nodes that may hold acknowledged messages. */
+  awaitAbsent: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['isSafe || isComplete ? [] : absent', '[]']],
+    caughtBy: 'restartedNodeWaits',
+  },
+  /** R11: clusters that were founded separately report a gap when they meet. */
+  foreignRoster: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['|| voters.some((voter) => isForeignTo(bestRoster, voter))', '']],
+    caughtBy: 'equalFoundersMeet',
+  },
+  /** R11: a goodbye hands the vote over, so a planned restart needs no third node. */
+  handOver: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['overlapsEarlierQuorums || isHandedOver', 'overlapsEarlierQuorums']],
+    caughtBy: 'plannedRestartWhileOneIsDown',
+  },
+  /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
+  smallCluster: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['votes + quorum > nodesByName.size && keepsSize', 'false']],
+    caughtBy: 'evenClustersRecover',
+  },
+
+  /** A read waits for the messages that were acknowledged before it. */
+  readBarrier: {
+    file: 'core/cluster/read-barrier.ts',
+    edits: [['ends?.every(isCommitted) ? sinceMs', 'ends ? sinceMs']],
+    caughtBy: 'readsIncludeAcknowledged',
+  },
+  /** Only the answer to a later ping tells an observer what was acknowledged before a read. */
+  barrierAfterPing: {
+    file: 'core/cluster/read-barrier.ts',
+    edits: [['if (read.sinceMs < pingedMs) read.ends', 'read.ends']],
+    caughtBy: 'earlierPongDoesNotCount',
+  },
+
+  /** R8: all members forget an origin together, and do not deliver its old messages again if it returns. */
+  forgetTogether: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [
+      ['get forgotten(): readonly LogEnd[] {', 'get forgotten() { return []'],
+      ['forgottenOf(id: NodeId): number {', 'forgottenOf(id) { return 0'],
+    ],
+    caughtBy: 'silentNodeReturns',
+  },
+  /** R8: no origin is forgotten while a node outside of the view may still know it. */
+  forgetWhole: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['!detector.mayLiveOutside(proposed, nowMs)', 'true']],
+    caughtBy: 'splitOutlastsMessages',
+  },
+  /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
+  forgetLast: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs', 'true']],
+    caughtBy: 'otherSideForgets',
+  },
+  /** R8: the other side of a partition gets a gap for an origin that was forgotten early. */
+  proxyFloorNeeded: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['member.proxyFloors.push({ forgotten: id, seq: later.seq })', '']],
+    caughtBy: 'dieOftenApart',
+  },
+  /** R8: there are never more dead origins than cursors have capacity for. */
+  boundedPast: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['listedInCursors.length <= deadMax', 'true']],
+    caughtBy: 'diesOften',
+  },
+  /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */
+  oldIsRead: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['[...end.after].some(([member, seq]) => reached(member) > seq)', 'false']],
+    caughtBy: 'machineSleeps',
+  },
+  /** An origin is forgotten only after a later message, because observers forget it later than members. */
+  forgetAfterMessage: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['origin.received === 0 && !mayBeUnseen', '!mayBeUnseen']],
+    caughtBy: 'observerMissesQuietRestart',
+  },
+  /** An origin is not forgotten while an observer may serve that has not learned of its end. */
+  forgetAfterLag: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['if (this.#hasDiedRecently(origin, nowMs)) return false', '']],
+    caughtBy: 'observerMissesRestart',
+  },
+  /** An origin is not forgotten before its last values are carried over. */
+  lastValueKeepsOrigin: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['lastValueSeqs.size === 0', 'true']],
+    caughtBy: 'valuesOutliveTheirOrigin',
+  },
+  /** A dead origin stays for the longest age. */
+  ageKeepsOrigin: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['if (isNeeded(origin)) return false', '']],
+    caughtBy: 'quietCursorOutlivesRestart',
+  },
+  /** Cursors leave out retired origins. */
+  ageRetires: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['origin.isRetired = origin.received === seq &&', 'origin.isRetired = false &&']],
+    caughtBy: 'dayOfRestarts',
+  },
+  /** A retired origin that has returned is listed in cursors again. */
+  ageReturn: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [
+      ['origin.isRetired = origin.received === seq && this.#ends.get(id)?.seq === seq', 'origin.isRetired = true'],
+    ],
+    caughtBy: 'retiredNodeReturns',
+  },
+  /** No origin is retired while a node may live outside the view. */
+  agePartition: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['!this.rules.hasLongLived || detector.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
+    caughtBy: 'noRetirementInPartition',
+  },
+  /** A retired origin leaves a floor when it is forgotten. */
+  ageForgottenFloor: {
+    file: 'core/cluster/tombstones.ts',
+    edits: [['const member = seq > 0 &&', 'const member = !origin?.retirement && seq > 0 &&']],
+    caughtBy: 'forgottenAfterPartition',
+  },
+}

@@ -1,0 +1,236 @@
+// The mutants of `src/core/delivery`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const deliveryMutants: Mutants = {
+  /** R7: a cursor names every origin. Its time alone is not enough. */
+  vectorCursor: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [
+      [
+        'if (cursor) return this.at(cursor)',
+        `if (cursor) {
+          const at = this.at(cursor)
+          for (const origin of at.orderedLog.origins)
+            at.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(cursor.time))
+          return at
+        }`,
+      ],
+    ],
+    caughtBy: ['crashes', 1, 'C4'],
+  },
+  /** R7: cursors keep the numbers of origins that this node does not know. */
+  keepUnknownOrigins: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [
+      [
+        'if (cursor) return this.at(cursor)',
+        'if (cursor) return Object.assign(this.at(cursor), { unknownOrigins: [] })',
+      ],
+    ],
+    caughtBy: ['crashes', 1, 'C5'],
+  },
+  /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
+  aheadIsRead: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['this.#withoutLogsReadElsewhere(before, ahead)', 'before']],
+    caughtBy: 'subscriberWaitsAhead',
+  },
+  /** A subscriber learns only of the channels that it follows. */
+  ownChannels: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['all.filter(isSelected)', 'all']],
+    caughtBy: ['features', 1, 'shared'],
+  },
+  /** That excuse ends for an origin that the serving node has forgotten, or another node would repeat its values. */
+  lastValueExcuseEnds: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['if (hasValues) reading.limitExcuses()', '']],
+    caughtBy: 'pagesAcrossForgottenOrigin',
+  },
+  /** `earliest` reports a beginning that is gone. */
+  earliestGap: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [["start.isEarliest = from === 'earliest'", '']],
+    caughtBy: 'beginningIsGone',
+  },
+  /** So do the subscribers that are already waiting. */
+  ageWaiting: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['reading.isLongLived = channels.every(', 'reading.isLongLived = false && channels.every(']],
+    caughtBy: 'longPartitionSparesWaitingSubscriber',
+  },
+  /** A delivery does not name a channel from which its message was purged. */
+  purgeSharedNames: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['if (time >= purges.latest) return all', 'if (time) return all']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** The gap for a purged message has the reason `purged`. */
+  purgeReason: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [["? 'purged' : gap", '? gap : gap']],
+    caughtBy: 'purgeTakesOnlyEarlier',
+  },
+  /** A later eviction keeps its own reason. */
+  purgeReasonEnds: {
+    file: 'core/delivery/delivery-builder.ts',
+    edits: [['time < missedBefore', 'time <= missedBefore']],
+    caughtBy: 'evictionAfterPurge',
+  },
+
+  /** The direct push leaves out a subscriber with several changed channels, which need one order. */
+  directOrder: {
+    file: 'core/delivery/direct-push.ts',
+    edits: [['each.changedIn !== channel.changedIn', 'true']],
+    caughtBy: ['swarm', 1, 'direct'],
+  },
+  /** The direct push leaves out a channel that has evicted a new message in the same step. */
+  directGap: {
+    file: 'core/delivery/direct-push.ts',
+    edits: [[' || findGap([channel], this.#reading)', '']],
+    caughtBy: 'batchOverrunsRing',
+  },
+
+  /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
+  lastValueExcuse: {
+    file: 'core/delivery/gaps.ts',
+    edits: [
+      ['time = Math.max(horizon, Math.min(...timesBeforeFirst))', ''],
+      ['Math.max(firstOf(origin).seq - 1, hasGap ?', 'Math.max(0, true ?'],
+    ],
+    caughtBy: 'pagesAcrossCopies',
+  },
+
+  /** R8: a copied prefix counts for all channels if subscribers are waiting. */
+  prefixFloorsWake: {
+    file: 'core/delivery/message-store.ts',
+    edits: [[' && this.subscribers.waiting === 0', '']],
+    caughtBy: 'removedChannelWakesSubscriber',
+  },
+  /** R11: subscribers that are waiting get that gap, too. */
+  gapForWaiting: {
+    file: 'core/delivery/message-store.ts',
+    edits: [['if (before.time < horizon) this.channels.touchAll()', '']],
+    caughtBy: 'separateFoundersMeet',
+  },
+  /** A restored value that subscribers have passed gives them a gap. */
+  stateFileGap: {
+    file: 'core/delivery/message-store.ts',
+    edits: [['this.channels.lastValues.raiseFloorForCopy(run[0])', ';']],
+    caughtBy: 'lateFileGivesGap',
+  },
+  /** Expiry under other rules counts for all channels. */
+  ageFingerprint: {
+    file: 'core/delivery/message-store.ts',
+    edits: [[' && floor.fingerprint === this.channels.rules.fingerprint', '']],
+    caughtBy: 'ruleIsNew',
+  },
+  /** Later ticks remove the rest. */
+  purgeContinues: {
+    file: 'core/delivery/message-store.ts',
+    edits: [['    this.channels.applyPurges()\n', '']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+  /** Other messages expire meanwhile. */
+  purgeAfterExpiry: {
+    file: 'core/delivery/message-store.ts',
+    edits: [
+      ['    this.channels.expire(nowMs)\n', '    this.channels.applyPurges()\n    this.channels.expire(nowMs)\n'],
+    ],
+    caughtBy: 'repeatedPurgeDelaysNoExpiry',
+  },
+
+  /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
+  commonHistory: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['isRelated ||= mark !== gapReported', '']],
+    caughtBy: 'subscriberHops',
+  },
+  /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
+  keepReported: {
+    file: 'core/delivery/read-position.ts',
+    edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
+    caughtBy: ['swarm', 2, 'C5'],
+  },
+  /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
+  gapAfterVisit: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['isRelated ||= mark !== gapReported', 'isRelated = true']],
+    caughtBy: ['majorityrestarts', 2439, 'majority'],
+  },
+  /** Each cursor names a node of its cluster. */
+  cursorNamesCluster: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['entries.push([oldest, 0, none])', '{}']],
+    caughtBy: 'restartBeforeFirstCursorMoves',
+  },
+  /** A gap stays due at an observer that still knows the former cluster. */
+  gapStaysDue: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['cursor.marks.includes(gapPending)', 'false']],
+    caughtBy: 'cursorVisitsOldObserver',
+  },
+  /** An expired message is skipped. */
+  skipExpired: {
+    file: 'core/delivery/read-position.ts',
+    edits: [[' || entry.expiresMs <= nowMs) return false', ') return false']],
+    caughtBy: 'signalExpires',
+  },
+  /** A copy is no new message. */
+  lastValueOnce: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['return this.#isBefore(lastValue.original)', 'return true']],
+    caughtBy: ['lasting', 5, 'lastValue'],
+  },
+  /** A cursor between two values of the same Lamport time knows which of them it has passed. */
+  lastValueTie: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id', '']],
+    caughtBy: 'pagesAcrossCopies',
+  },
+  /** It also ends for records that the serving node lacks, or another node would skip the values among them. */
+  lastValueExcuseShrinks: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['Math.min(this.#reportedOf(id), committed)', 'this.#reportedOf(id)']],
+    caughtBy: 'pagesAcrossUnknownCopy',
+  },
+  /** A gap is told once. */
+  gapOnce: {
+    file: 'core/delivery/read-position.ts',
+    edits: [["if ('reported' in cursor) reading.reported = cursor.reported", '']],
+    caughtBy: 'busyBesideQuiet',
+  },
+  /** A late list is not delivered. */
+  skipLateLists: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
+    caughtBy: ['presencesplits', 4, 'presence'],
+  },
+
+  /** A stream gets no new messages while it reads the ones that it has missed. */
+  catchUpFirst: {
+    file: 'core/delivery/subscribers.ts',
+    edits: [['if (subscription.isBehind) continue', '']],
+    caughtBy: ['swarm', 58, 'C4'],
+  },
+  /** A poll whose search stops answers immediately. */
+  searchAnswers: {
+    file: 'core/delivery/subscribers.ts',
+    edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
+    caughtBy: 'searchStops',
+  },
+  /** A poll waits until its channels are purged. */
+  purgeDefersPolls: {
+    file: 'core/delivery/subscribers.ts',
+    edits: [['!channels.purges.isRemoving(request)', 'true']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+
+  /** A message in several rings comes once. */
+  mergeOnce: {
+    file: 'core/delivery/unread.ts',
+    edits: [['if (previous?.is(earliest.entry)) chargeSkip', 'if (false) chargeSkip']],
+    caughtBy: ['features', 1, 'shared'],
+  },
+}

@@ -1,0 +1,64 @@
+// The mutants of the files that lie directly in `src/core`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const engineMutants: Mutants = {
+  /** A refused batch has stored nothing, even if its conflict is found at the commit. */
+  refusedBatch: {
+    file: 'core/admission.ts',
+    edits: [['conflict && !duplicates.includes(false)', 'conflict && duplicates.length > 0']],
+    caughtBy: ['conflicts', 1, 'C6'],
+  },
+  /** A batch that is stored in part names the messages that are not stored. */
+  partialBatch: {
+    file: 'core/admission.ts',
+    edits: [['{ ...stored, errors: conflict.errors }', 'stored']],
+    caughtBy: ['conflicts', 1, 'key'],
+  },
+  /** A member refuses the writes that have waited during its pause. */
+  staleAtMember: {
+    file: 'core/admission.ts',
+    edits: [['results.isStale(publish.publisher, sinceMs)', 'false']],
+    caughtBy: 'pausedNodeRefuses',
+  },
+  /** A request waits for the previous one of its producer. */
+  producerOrder: {
+    file: 'core/admission.ts',
+    edits: [['else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)', '']],
+    caughtBy: ['producers', 1, 'C9'],
+  },
+  /** A refused purge creates no channels. */
+  refusedPurgeIsFree: {
+    file: 'core/admission.ts',
+    edits: [
+      [
+        'if (refusal) return refusal\n      // Create',
+        'if (refusal) for (const each of added) channels.open(tenant, each.channel)\n      if (refusal) return refusal\n      // Create',
+      ],
+    ],
+    caughtBy: 'markersHaveQuota',
+  },
+
+  /** A stopping node shortens no lease. */
+  stopKeepsLeases: {
+    file: 'core/engine.ts',
+    edits: [
+      ['release(input.subscriber, this.ready &&', 'release(input.subscriber,'],
+      ['if (this.ready || this.#log.isStarting) ', ''],
+    ],
+    alsoIn: [
+      {
+        file: 'core/cluster/cluster-log.ts',
+        edits: [['if (this.draining) return stopping\n    return this.#hindrance', 'return this.#hindrance']],
+      },
+    ],
+    caughtBy: 'nodeStops',
+  },
+
+  /** A write that was queued before a pause has waited during it, however late the queue is released. */
+  staleInQueue: {
+    file: 'core/results.ts',
+    edits: [['sinceMs < this.#staleBeforeMs', 'sinceMs >= 0 && this.nowMs < this.#staleBeforeMs']],
+    caughtBy: 'queuedWriteIsStale',
+  },
+}

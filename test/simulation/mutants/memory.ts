@@ -1,0 +1,17 @@
+// The mutants of `src/core/memory`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const memoryMutants: Mutants = {
+  /** Eviction begins with the retention rule whose channels use the most memory. */
+  ageShares: {
+    file: 'core/memory/accounts.ts',
+    edits: [
+      [
+        'let rule = tenant?.rules.get(retention)',
+        'retention = tenant?.rules.keys().next().value ?? retention\n    let rule = tenant?.rules.get(retention)',
+      ],
+    ],
+    caughtBy: 'floodSparesQuietPattern',
+  },
+}

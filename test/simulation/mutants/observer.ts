@@ -1,0 +1,67 @@
+// The mutants of `src/core/observer`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const observerMutants: Mutants = {
+  /** An observer does not forward the writes that have waited during its pause. */
+  staleAtObserver: {
+    file: 'core/observer/forwards.ts',
+    edits: [['results.isStale(pending.publisher, pending.sinceMs)', 'false']],
+    caughtBy: 'pausedNodeRefuses',
+  },
+  /** An observer answers a publish once it has committed the message itself. */
+  showBeforeAck: {
+    file: 'core/observer/forwards.ts',
+    edits: [['this.#hasCommitted(outcome.ids)', 'true']],
+    caughtBy: ['observers', 1, 'own'],
+  },
+  /** An observer sends a publish to a second node only if the first has refused it. */
+  forwardOnce: {
+    file: 'core/observer/forwards.ts',
+    edits: [['this.#end(name, pending, inDoubt)\n', 'pending.sentTo = undefined\n']],
+    caughtBy: 'sourceIsCutOff',
+  },
+
+  /** An observer delivers copied records only when all of them have arrived. */
+  wholeAnswers: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
+    caughtBy: ['observers', 1, 'C2'],
+  },
+  /** An observer is as far behind as its source, and the way from there. */
+  lagAddsUp: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['sentMs - behindMs', 'sentMs']],
+    caughtBy: 'observersLoseMembers',
+  },
+  /** The lag is the age of the request, not of the answer. */
+  lagByRoundTrip: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['sentMs - behindMs', 'this.now.ms - behindMs']],
+    caughtBy: 'linkIsSlow',
+  },
+  /** An observer moves to the larger side of a partition. */
+  followLargerSide: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['return wasBetter && isBetter', 'return false']],
+    caughtBy: 'sourceIsCutOff',
+  },
+  /** An observer leaves a source through which it hears no member. */
+  leaveSilentSource: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['if (this.id) return this.#heardMs', 'if (this.id) return Infinity']],
+    caughtBy: 'sourceFallsSilent',
+  },
+  /** An observer drops all that it has when its source belongs to another cluster. */
+  startOver: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['this.log.isForeignTo(following)', 'false']],
+    caughtBy: 'restartBeforeFirstCursorMoves',
+  },
+  /** An observer says that it stops. */
+  observerSaysGoodbye: {
+    file: 'core/observer/observer-log.ts',
+    edits: [['removed: [this.self]', 'removed: []']],
+    caughtBy: 'stoppedObserverHasLeft',
+  },
+}

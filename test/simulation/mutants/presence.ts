@@ -1,0 +1,101 @@
+// The mutants of `src/core/presence`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const presenceMutants: Mutants = {
+  /** A close does not end a lease. */
+  closeLeavesGrace: {
+    file: 'core/presence/leases.ts',
+    edits: [['write(presenceGraceMs)', 'write(1)']],
+    caughtBy: 'pageReloads',
+  },
+  /** A close shortens a lease. */
+  closeShortens: {
+    file: 'core/presence/leases.ts',
+    edits: [["if (news === 'closed' && Math.max(", 'if (false && Math.max(']],
+    caughtBy: 'pageCloses',
+  },
+  /** A node renews the leases of its subscribers. */
+  renewLeases: {
+    file: 'core/presence/leases.ts',
+    edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'asked') {"]],
+    caughtBy: 'connectionStaysOpen',
+  },
+  /** Requests that have waited through a long pause make nobody present. */
+  oldRequests: {
+    file: 'core/presence/leases.ts',
+    edits: [['if (this.mayBeOutdated(nowMs))', 'if (false)']],
+    caughtBy: 'oldPollWakesUp',
+  },
+  /** A node stops renewing the lease of a presence session that has left. */
+  leaveEndsRenewals: {
+    file: 'core/presence/leases.ts',
+    edits: [['if (this.hasLeft(localSession))', 'if (false)']],
+    caughtBy: 'leaveBehindProxy',
+  },
+  /** A repeated state never replaces the copy of a later update. */
+  repeatsKeepLaterCopies: {
+    file: 'core/presence/leases.ts',
+    edits: [['if (!stored?.text ||', 'if (true ||']],
+    caughtBy: 'repeatIsOutdated',
+  },
+
+  /** An announcer that was paused removes nobody at first. */
+  cautiousAnnouncer: {
+    file: 'core/presence/rooms.ts',
+    edits: [['if (nowMs - awakeMs > recoveryMs)', 'if (false)']],
+    caughtBy: 'announcerIsPaused',
+  },
+  /** An outage spares only the leases that were running when it began. */
+  outagesDoNotAddUp: {
+    file: 'core/presence/rooms.ts',
+    edits: [
+      ['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs'],
+      ['Math.min(presenceGraceMs, nowMs - awakeMs + recoveryMs)', 'presenceGraceMs'],
+    ],
+    caughtBy: 'pausesInARow',
+  },
+  /** The same as the simulator sees it. */
+  outagesDoNotAddUpInClusters: {
+    file: 'core/presence/rooms.ts',
+    edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
+    caughtBy: ['ghosts', 4, 'ghost'],
+  },
+  /** A leave waits a moment for the first lease of another tab. */
+  handover: {
+    file: 'core/presence/rooms.ts',
+    edits: [['nowMs < record.acceptedAtMs + handoverMs', 'false']],
+    caughtBy: 'leaveOvertakesJoin',
+  },
+  /** The announcer copies a state before it expires. */
+  copyStates: {
+    file: 'core/presence/rooms.ts',
+    edits: [['present: this.#refreshMs', 'present: 1e9']],
+    caughtBy: 'stateLasts',
+  },
+  /** The announcer erases the state of a member that has left. */
+  eraseStates: {
+    file: 'core/presence/rooms.ts',
+    edits: [['left: never }', 'left: 1e9 }']],
+    caughtBy: 'stateEndsWithMember',
+  },
+  /** A list with members is published again before it expires. */
+  refreshLists: {
+    file: 'core/presence/rooms.ts',
+    edits: [['Math.min(this.options.presenceTimeoutMs, this.options.retentionMs / 2)', '1e9']],
+    caughtBy: 'roomIsQuiet',
+  },
+  /** After a view change, all lists are published again. */
+  repeatLists: {
+    file: 'core/presence/rooms.ts',
+    edits: [['if (term !== this.#term) this.#repeatAll(nowMs)', '']],
+    caughtBy: 'viewChanges',
+  },
+
+  /** A copy never replaces a newer update. */
+  copiesHaveVersions: {
+    file: 'core/presence/states.ts',
+    edits: [['Number.parseInt(tail, 10)', 'version']],
+    caughtBy: 'copyCrossesUpdate',
+  },
+}

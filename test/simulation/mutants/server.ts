@@ -1,0 +1,75 @@
+// The mutants of the files in `src/server` that the simulator runs, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const serverMutants: Mutants = {
+  /** The values are on disk before the header that includes them. */
+  stateFileSyncsFirst: {
+    file: 'server/node/state-journal.ts',
+    edits: [
+      ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
+    ],
+    caughtBy: ['statefiles', 2, 'stateFile'],
+  },
+  /** A save ends only when its header is on disk. */
+  stateFileSyncsHeader: {
+    file: 'server/node/state-journal.ts',
+    edits: [['header, 0)\n    yield this.disk.sync(file)', 'header, 0)']],
+    caughtBy: ['statefiles', 3, 'stateFile'],
+  },
+  /** A value that changes during a rewrite goes to the new file, too. */
+  stateFileRewrite: {
+    file: 'server/node/state-journal.ts',
+    edits: [["if (next) yield this.#append('next', next.written, bytes)", '']],
+    caughtBy: 'changeDuringRewrite',
+  },
+  /** After a failed write, the file is rewritten. */
+  stateFileReset: {
+    file: 'server/node/state-journal.ts',
+    edits: [['    this.#current = undefined\n', '']],
+    caughtBy: ['statefiles', 4, 'stateFile'],
+  },
+  /** The state file is rewritten after a purge. */
+  purgeRewritesFile: {
+    file: 'server/node/state-journal.ts',
+    edits: [['this.state.purgeVersion !== purgeVersion', 'false']],
+    caughtBy: 'purgeLeavesStateFile',
+  },
+  /** Purges do not keep the disk busy. */
+  purgeRewritesRarely: {
+    file: 'server/node/state-journal.ts',
+    edits: [[' && this.state.clockMs >= clockMs + purgeRewriteMs', '']],
+    caughtBy: 'purgeLeavesStateFile',
+  },
+
+  /** A recovery that meets a gap fails. */
+  recoveryGap: {
+    file: 'server/protocols/centrifugo/recovery.ts',
+    edits: [['page && !page.gap;', 'page;']],
+    caughtBy: ['centrifugo', 2, 'recovered'],
+  },
+  /** An offset names one message. The newest message is no substitute for it. */
+  recoveryOffset: {
+    file: 'server/protocols/centrifugo/recovery.ts',
+    edits: [['computeOffset(id) === offset', 'id !== ""']],
+    caughtBy: ['centrifugosplits', 1, 'C2'],
+  },
+  /** No push follows a reply with messages until the client has confirmed it. */
+  recoveryConfirmation: {
+    file: 'server/protocols/centrifugo/recovery.ts',
+    edits: [['!missed || missed.messages.length > 0', '!missed']],
+    caughtBy: ['centrifugolate', 4, 'C4'],
+  },
+  /** A subscribe that replaces a subscription recovers only from the position that was sent last. */
+  recoveryReplacement: {
+    file: 'server/protocols/centrifugo/recovery.ts',
+    edits: [['position.epoch !== epoch || position.offset !== offset', 'false']],
+    caughtBy: ['centrifugolate', 4, 'C2'],
+  },
+  /** The search covers as many messages as a reply may carry. */
+  recoverySearch: {
+    file: 'server/protocols/centrifugo/recovery.ts',
+    edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],
+    caughtBy: ['centrifugocalm', 8, 'needless'],
+  },
+}
