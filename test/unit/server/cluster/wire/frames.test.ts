@@ -170,7 +170,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
 
 const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as LinkMessage)
 
-const fileOf = (protocol: number): string => `test/unit/backend/wire/frames/protocol-${protocol}.txt`
+const fileOf = (protocol: number): string => `test/unit/server/cluster/wire/frames/protocol-${protocol}.txt`
 
 /** Each line of a sample has the name of a frame and its bytes in hex. */
 const formatSample = (frames: ReadonlyMap<string, Uint8Array>): string =>
