@@ -306,7 +306,8 @@ export class Publishing {
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)
     else if (this.context.isOpen()) this.#append(publish, sinceMs, repeats)
-    else if (this.#queueHeadroom.take(publish.principal, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
+    else if (this.#queueHeadroom.tryAcquire(publish.principal, 1, this.queue.size))
+      this.queue.addPublish(publish, sinceMs)
     else results.refuse(publish, queueFull)
   }
 
@@ -333,7 +334,7 @@ export class Publishing {
     const availableBytes = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - userBytes)
     const userShare = user === undefined ? 1 : 1 - shareLimits.wideReserve
     const fits = userBytes + sizeOfAll(publish.messages) <= availableBytes * userShare
-    if (fits && this.#earlyHeadroom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
+    if (fits && this.#earlyHeadroom.tryAcquire(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
@@ -345,7 +346,7 @@ export class Publishing {
     if (replicas < minReplicas)
       return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
     const used = this.context.unconfirmedBytes() + channels.usage.eviction.excess
-    if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
+    if (!channels.usage.unconfirmed.tryAcquire(principal, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication, or for free memory')
 
     // Skip the channel limits for the internal messages of presence rooms (leases and member lists). The limits were

@@ -21,7 +21,7 @@ import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
-import { costs, type Holding, Usage } from './memory/usage.js'
+import { costs, type Reclaimable, Usage } from './memory/usage.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
 import type { CoreOptions } from './options.js'
 import { Leases } from './presence/leases.js'
@@ -155,9 +155,9 @@ export class Engine {
 
     // If the input was admitted beyond a shared limit, reclaim that capacity from the heaviest user.
     const { memory, subscribers, subscriptions } = this.#usage
-    if (memory.debt) this.#takeBack(memory)
-    if (subscribers.debt) this.#takeBack(subscribers)
-    if (subscriptions.debt) this.#takeBack(subscriptions)
+    if (memory.pendingReclaim) this.#takeBack(memory)
+    if (subscribers.pendingReclaim) this.#takeBack(subscribers)
+    if (subscriptions.pendingReclaim) this.#takeBack(subscriptions)
 
     this.#log.end()
     return this.#effects
@@ -275,9 +275,9 @@ export class Engine {
    * Frees capacity after a request was admitted although a shared limit was reached. It does so by ending subscriptions
    * and pattern subscriptions of the user who consumes the most.
    */
-  #takeBack(quota: Quota<Holding>): void {
+  #takeBack(quota: Quota<Reclaimable>): void {
     const workMax = this.#results.work + this.#options.stepWorkMax
-    for (const held of quota.takeBack()) {
+    for (const held of quota.reclaim()) {
       if (!(held instanceof Channel)) {
         this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
         this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })

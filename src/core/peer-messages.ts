@@ -234,7 +234,7 @@ export interface State {
   readonly horizon: number
   /**
    * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
-   * `OrderedLog.lossHorizon`.
+   * `LamportOrderedLog.lossHorizon`.
    */
   readonly lossHorizon: number
   /**
@@ -299,7 +299,7 @@ export interface Sync extends View {
   readonly horizon: number
   /**
    * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
-   * `OrderedLog.lossHorizon`.
+   * `LamportOrderedLog.lossHorizon`.
    */
   readonly lossHorizon: number
   /**
@@ -541,7 +541,7 @@ export interface Following {
   readonly horizon: number
   /**
    * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
-   * `OrderedLog.lossHorizon`.
+   * `LamportOrderedLog.lossHorizon`.
    */
   readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]

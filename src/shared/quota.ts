@@ -10,14 +10,14 @@ export const shareLimits = {
    * A user who uses at most this fraction of a limit counts as a light user. Capacity is never reclaimed from a light
    * user.
    */
-  little: 0.005,
+  lightUserShare: 0.005,
   /** While capacity is scarce, one user may use at most this fraction of the capacity that is still free. */
-  ofFree: 0.25,
+  shareOfFree: 0.25,
   /**
    * Capacity is reclaimed from a user only if that user's usage is this many times that of the requesting user, and of
    * the average user. Otherwise users with equal usage on a full node would evict each other in turn.
    */
-  excess: 1.5,
+  reclaimRatio: 1.5,
   /**
    * Capacity counts as scarce when less than this fraction of a limit is free. This threshold applies to limits where
    * all usage can be reclaimed.
@@ -70,7 +70,7 @@ export class SharedLimit {
   }
 
   /** True if the fraction `reserve` of a group's share would still be free after the group has added `amount`. */
-  leaves(group: string, amount: number, reserve: number): boolean {
+  hasReserveAfter(group: string, amount: number, reserve: number): boolean {
     return this.capacityFor(group) - amount >= Math.floor(this.max * this.share * reserve)
   }
 
@@ -101,7 +101,7 @@ export class SharedLimit {
  * The resources, such as waiting polls, that are charged to one user, oldest first, and how much of each quota they
  * use.
  */
-interface Held<Item> {
+interface PrincipalUsage<Item> {
   items: Set<Item> | undefined
   readonly amounts: number[]
 }
@@ -111,8 +111,8 @@ interface Held<Item> {
  * no principal, and are not tracked. Several quotas can share one instance, because a separate map per quota would make
  * a long poll 10% slower through cache misses.
  */
-export class Holdings<Item> {
-  readonly #byPrincipal = new Map<string | undefined, Held<Item>>()
+export class UsageByPrincipal<Item> {
+  readonly #byPrincipal = new Map<string | undefined, PrincipalUsage<Item>>()
   readonly #zeros: number[] = []
 
   /**
@@ -138,35 +138,35 @@ export class Holdings<Item> {
 
   /** Adds `amount` to a principal's usage of the quota in `column`, and returns the new usage. */
   add(principal: string, column: number, amount: number): number {
-    const held = this.#open(principal)
-    const sum = (held.amounts[column] as number) + amount
-    held.amounts[column] = sum
-    if (sum === 0) this.#closeIfEmpty(principal, held)
+    const usage = this.#getOrCreate(principal)
+    const sum = (usage.amounts[column] as number) + amount
+    usage.amounts[column] = sum
+    if (sum === 0) this.#deleteIfEmpty(principal, usage)
     return sum
   }
 
-  hold(principal: string | undefined, item: Item): void {
+  track(principal: string | undefined, item: Item): void {
     if (principal === undefined) return
-    const held = this.#open(principal)
-    held.items = (held.items ?? new Set()).add(item)
+    const usage = this.#getOrCreate(principal)
+    usage.items = (usage.items ?? new Set()).add(item)
   }
 
-  release(principal: string | undefined, item: Item): void {
-    const held = this.#byPrincipal.get(principal)
-    if (!held?.items?.delete(item) || held.items.size > 0) return
-    held.items = undefined
-    this.#closeIfEmpty(principal, held)
+  untrack(principal: string | undefined, item: Item): void {
+    const usage = this.#byPrincipal.get(principal)
+    if (!usage?.items?.delete(item) || usage.items.size > 0) return
+    usage.items = undefined
+    this.#deleteIfEmpty(principal, usage)
   }
 
   /** Returns a principal's entry, and creates it if there is none. */
-  #open(principal: string): Held<Item> {
+  #getOrCreate(principal: string): PrincipalUsage<Item> {
     const existing = this.#byPrincipal.get(principal)
-    const held = existing ?? { items: undefined, amounts: this.#zeros.slice() }
-    if (!existing) this.#byPrincipal.set(principal, held)
-    return held
+    const usage = existing ?? { items: undefined, amounts: this.#zeros.slice() }
+    if (!existing) this.#byPrincipal.set(principal, usage)
+    return usage
   }
 
-  #closeIfEmpty(principal: string | undefined, { items, amounts }: Held<Item>): void {
+  #deleteIfEmpty(principal: string | undefined, { items, amounts }: PrincipalUsage<Item>): void {
     if (!items && amounts.every((amount) => amount === 0)) this.#byPrincipal.delete(principal)
   }
 }
@@ -174,7 +174,7 @@ export class Holdings<Item> {
 /**
  * A capacity limit that tenants and their users share. When it is full, capacity is reclaimed from the heaviest user.
  * The caller first asks `admits`, then records what it allocates, and finally ends the resources (such as waiting
- * polls) that `takeBack` yields. In this order, no resource disappears while a request is being handled, and no user is
+ * polls) that `reclaim` yields. In this order, no resource disappears while a request is being handled, and no user is
  * evicted for a request that then fails for another reason.
  */
 export class Quota<Item> extends SharedLimit {
@@ -182,48 +182,48 @@ export class Quota<Item> extends SharedLimit {
   /** The number of principals that use any of this quota, and their total usage. */
   readonly #principals = { count: 0, used: 0 }
   /**
-   * The few principals whose usage exceeds `shareLimits.little`, each with its tenant. A full node reclaims capacity
+   * The few principals whose usage exceeds `shareLimits.lightUserShare`, each with its tenant. A full node reclaims capacity
    * only from these principals.
    */
-  readonly #large = new Map<string, string>()
+  readonly #heavyUsers = new Map<string, string>()
   /**
    * The capacity that is still to be reclaimed after a request was admitted at another user's expense. That user is
    * `principal`, whose resources must be evicted until the total usage has dropped to `level`. Undefined if nothing is
    * to be reclaimed.
    */
-  debt: { readonly principal: string; readonly level: number } | undefined
+  pendingReclaim: { readonly principal: string; readonly level: number } | undefined
 
   constructor(
     max: number,
     { maxTenantShare }: { readonly maxTenantShare: number },
     /** Each user's resources, such as waiting polls, that the node can end to free capacity for other users. */
-    readonly holdings = new Holdings<Item>(),
+    readonly usageByPrincipal = new UsageByPrincipal<Item>(),
     private readonly reserve = shareLimits.narrowReserve,
   ) {
     super(max, maxTenantShare / 100)
-    this.#column = holdings.addColumn()
+    this.#column = usageByPrincipal.addColumn()
   }
 
   /** The principals that are not light users. */
   get heavyUsers(): readonly string[] {
-    return [...this.#large.keys()]
+    return [...this.#heavyUsers.keys()]
   }
 
-  heldBy(principal: string | undefined): number {
-    return this.holdings.amountOf(principal, this.#column)
+  usedByPrincipal(principal: string | undefined): number {
+    return this.usageByPrincipal.amountOf(principal, this.#column)
   }
 
   /** Adds `amount` to a tenant's usage, and `charged` to a principal's usage. Negative amounts release capacity. */
   override add(tenant: string, amount: number, principal?: string, charged = amount): void {
     super.add(tenant, amount)
     if (principal === undefined) return
-    const held = this.holdings.add(principal, this.#column, charged)
+    const usage = this.usageByPrincipal.add(principal, this.#column, charged)
     this.#principals.used += charged
-    const usesQuota = held > 0
-    const usedQuotaBefore = held > charged
+    const usesQuota = usage > 0
+    const usedQuotaBefore = usage > charged
     this.#principals.count += Number(usesQuota) - Number(usedQuotaBefore)
-    if (held > this.max * shareLimits.little) this.#large.set(principal, tenant)
-    else if (this.#large.size > 0) this.#large.delete(principal)
+    if (usage > this.max * shareLimits.lightUserShare) this.#heavyUsers.set(principal, tenant)
+    else if (this.#heavyUsers.size > 0) this.#heavyUsers.delete(principal)
   }
 
   /**
@@ -231,54 +231,56 @@ export class Quota<Item> extends SharedLimit {
    * reclaimed from a heavier user.
    */
   admits(tenant: string, amount: number, principal?: string, charged = amount): boolean {
-    if (this.leaves(tenant, amount, this.reserve)) return true
+    if (this.hasReserveAfter(tenant, amount, this.reserve)) return true
     const capacity = this.capacityFor(tenant)
-    const own = charged + this.heldBy(principal)
+    const own = charged + this.usedByPrincipal(principal)
     const isTrustedOrModest = principal === undefined || isModest(own, capacity, this.max)
     if (amount <= capacity && isTrustedOrModest) return true
 
-    const largest = this.#findLargest(tenant, own)
-    if (largest !== undefined) this.debt ??= { principal: largest, level: Math.min(this.used, this.max) }
-    return largest !== undefined
+    const heaviest = this.#findHeaviest(tenant, own)
+    if (heaviest !== undefined) this.pendingReclaim ??= { principal: heaviest, level: Math.min(this.used, this.max) }
+    return heaviest !== undefined
   }
 
   /** True if some heavy user's usage is much higher than `own`. */
   hasHeavier(own: number): boolean {
-    return [...this.#large.keys()].some((principal) => this.heldBy(principal) > own * shareLimits.excess)
+    return [...this.#heavyUsers.keys()].some(
+      (principal) => this.usedByPrincipal(principal) > own * shareLimits.reclaimRatio,
+    )
   }
 
   /**
    * Chooses the heavy user who must give up capacity so that a requesting user of this tenant can grow its usage to
    * `own`. Returns undefined if no user is heavy enough.
    */
-  #findLargest(tenant: string, own: number): string | undefined {
+  #findHeaviest(tenant: string, own: number): string | undefined {
     const principals = this.#principals
-    let largest: string | undefined
-    let most = own * shareLimits.excess
-    for (const [principal, home] of this.#large) {
-      const held = this.heldBy(principal)
-      if (held <= most || !this.holdings.get(principal)) continue
+    let heaviest: string | undefined
+    let maxUsed = own * shareLimits.reclaimRatio
+    for (const [principal, home] of this.#heavyUsers) {
+      const usage = this.usedByPrincipal(principal)
+      if (usage <= maxUsed || !this.usageByPrincipal.get(principal)) continue
       // Do not reclaim capacity from a user of another tenant unless that one user holds more than the whole requesting
       // tenant. Otherwise a large tenant could grow at the expense of a smaller one.
-      if (home !== tenant && held <= this.usedBy(tenant)) continue
-      largest = principal
-      most = held
+      if (home !== tenant && usage <= this.usedBy(tenant)) continue
+      heaviest = principal
+      maxUsed = usage
     }
 
-    const averageOfOthers = (principals.used - most) / Math.max(1, principals.count - 1)
-    return most > averageOfOthers * shareLimits.excess ? largest : undefined
+    const averageOfOthers = (principals.used - maxUsed) / Math.max(1, principals.count - 1)
+    return maxUsed > averageOfOthers * shareLimits.reclaimRatio ? heaviest : undefined
   }
 
   /**
    * Yields the resources (such as waiting polls) to take away from a heavy user to make room for another user, oldest
    * first. The caller must release each resource before it requests the next.
    */
-  *takeBack(): Generator<Item> {
-    const { principal, level = 0 } = this.debt ?? {}
-    this.debt = undefined
-    for (const item of this.holdings.get(principal) ?? []) {
+  *reclaim(): Generator<Item> {
+    const { principal, level = 0 } = this.pendingReclaim ?? {}
+    this.pendingReclaim = undefined
+    for (const item of this.usageByPrincipal.get(principal) ?? []) {
       if (this.used <= level) return
-      this.holdings.release(principal, item)
+      this.usageByPrincipal.untrack(principal, item)
       yield item
     }
   }
@@ -297,7 +299,7 @@ export class Headroom {
   /**
    * Returns true, and charges the principal, if the principal may add `amount` to a queue whose current size is `used`.
    */
-  take(principal: string | undefined, amount: number, used: number): boolean {
+  tryAcquire(principal: string | undefined, amount: number, used: number): boolean {
     const capacity = this.max - used
     if (amount > capacity) return false
     if (capacity >= this.max * shareLimits.wideReserve) {
@@ -313,4 +315,4 @@ export class Headroom {
 
 /** True if a user's usage `own` is small enough to be allowed when only `capacity` of the limit `max` is still free. */
 const isModest = (own: number, capacity: number, max: number): boolean =>
-  own <= Math.max(1, max * shareLimits.little, capacity * shareLimits.ofFree)
+  own <= Math.max(1, max * shareLimits.lightUserShare, capacity * shareLimits.shareOfFree)

@@ -1,5 +1,5 @@
 import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
-import type { OrderedLog } from '../../src/core/log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import { type PeerMessage, viewText } from '../../src/core/peer-messages.js'
 import type { Effect } from '../../src/core/step.js'
@@ -217,7 +217,7 @@ export class Views {
    * logs is alive, so that nobody can tell what its copy lacks. Or a node that went on without it holds more records.
    */
   #outlived(incarnation: Incarnation): void {
-    const logOf = ({ engine }: Incarnation): OrderedLog => engine.channels[0]?.orderedLog ?? missing()
+    const logOf = ({ engine }: Incarnation): LamportOrderedLog => engine.channels[0]?.orderedLog ?? missing()
     const knowsLogs = (other: Incarnation): boolean =>
       logOf(incarnation).ids.some((id) => logOf(other).received(id) > 0)
     const holdsMore = (other: Incarnation): boolean =>

@@ -11,7 +11,7 @@ import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention-rules.js'
-import { Ring } from './ring-buffer.js'
+import { RingBuffer } from './ring-buffer.js'
 
 /**
  * A floor: `seq` is the highest sequence number of one origin node that the channel has evicted. `first`
@@ -30,7 +30,7 @@ const noPatterns: readonly Pattern[] = []
 
 /** One channel: its retained messages, its floors, and its waiting subscribers. */
 export class Channel implements ChannelRef {
-  readonly ring: Ring
+  readonly ring: RingBuffer
   floors = noFloors
   /** The waiting subscribers, in no particular order, so that adding or removing one takes constant time. */
   subscribers: WaitingSubscription[] = []
@@ -92,7 +92,7 @@ export class Channel implements ChannelRef {
     records: RecordStore,
     readonly retention: Retention,
   ) {
-    this.ring = new Ring(records)
+    this.ring = new RingBuffer(records)
   }
 
   /**

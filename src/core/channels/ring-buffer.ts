@@ -7,14 +7,14 @@ import { precedes } from '../log/lamport-order.js'
 import type { Entry, RecordStore } from '../log/record-store.js'
 import { binarySearch } from './binary-search.js'
 
-/** `Ring.since` scans this many of the newest records linearly before it falls back to a binary search. */
+/** `RingBuffer.since` scans this many of the newest records linearly before it falls back to a binary search. */
 const nearby = 4
 
 /**
  * The retained messages of one channel, in the total order and without duplicates (invariant I9). Adding or removing a
  * message at either end takes constant time.
  */
-export class Ring {
+export class RingBuffer {
   readonly #cells = new Int32Ring()
 
   constructor(readonly records: RecordStore) {}

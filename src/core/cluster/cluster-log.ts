@@ -8,8 +8,8 @@ import type { Refusal } from '../../shared/errors.js'
 import { stopping } from '../admission.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { UnknownOrigins } from '../delivery/read-position.js'
-import { type Lamport, type Now, ticksPerMs } from '../log/hybrid-logical-clock.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import { type HybridLogicalClock, type Now, ticksPerMs } from '../log/hybrid-logical-clock.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import { isJetStreamId, type NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -69,7 +69,7 @@ export abstract class ClusterLog {
   readonly results: Results
   readonly store: MessageStore
   readonly stores: readonly MessageStore[]
-  readonly orderedLog: OrderedLog
+  readonly orderedLog: LamportOrderedLog
   readonly tombstones: Tombstones
   readonly followers: Followers
   readonly sender: PageSender
@@ -326,7 +326,7 @@ export abstract class ClusterLog {
 export interface MemberContext extends ClusterLog {
   /** The log of the records that this node itself has accepted. */
   readonly origin: OriginLog
-  readonly lamport: Lamport
+  readonly lamport: HybridLogicalClock
   readonly detector: FailureDetector
   readonly durable: { readonly isRestoring: boolean }
   readonly viewChange: {

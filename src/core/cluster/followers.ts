@@ -7,7 +7,7 @@
 
 import type { Refusal } from '../../shared/errors.js'
 import type { CommitListener } from '../delivery/message-store.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, Owned, StampedBlock } from '../log/record.js'
 import { type Entry, type Run, sizeOfRun } from '../log/record-store.js'
@@ -30,7 +30,7 @@ import type { Tombstones } from './tombstones.js'
  * observers.
  */
 interface FollowedNode extends Pick<LogContext, 'options' | 'now' | 'self' | 'results'> {
-  readonly orderedLog: OrderedLog
+  readonly orderedLog: LamportOrderedLog
   readonly tombstones: Tombstones
   readonly refusal: Refusal | undefined
   readonly clockTimes: SourceClocks

@@ -4,7 +4,7 @@
 // read waits for the records that a member held when the read arrived, like `ReadIndex` in etcd's Raft. A member knows
 // those records itself, and an observer asks its source with a ping.
 import type { Now } from '../log/hybrid-logical-clock.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { LogEnd } from '../log/record.js'
 import type { Results } from '../results.js'
 import type { Subscriber } from '../step.js'
@@ -25,7 +25,9 @@ export class ReadBarrier {
   /** When the latest read arrived. */
   latestMs = Number.NEGATIVE_INFINITY
 
-  constructor(private readonly log: { now: Now; orderedLog: OrderedLog; tombstones: Tombstones; results: Results }) {}
+  constructor(
+    private readonly log: { now: Now; orderedLog: LamportOrderedLog; tombstones: Tombstones; results: Results },
+  ) {}
 
   /** When `release` is next due. */
   get nextMs(): number {

@@ -11,7 +11,7 @@
 // first retire the origin (see `Retirement`), and forget it only after the longest age of any channel.
 import { RetentionRules } from '../channels/retention-rules.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, Retirement } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
@@ -75,7 +75,7 @@ export class Tombstones {
   readonly #ends = new Map<NodeId, OriginEnd>()
 
   constructor(
-    readonly orderedLog: OrderedLog,
+    readonly orderedLog: LamportOrderedLog,
     readonly options: CoreOptions,
     private readonly rules = new RetentionRules(options),
   ) {}

@@ -9,7 +9,7 @@ import { joinedBytesMax } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { byOrderPosition, orderPositionOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type Run } from '../log/record-store.js'
@@ -41,7 +41,7 @@ export interface MessageStoreOptions {
 
 /** The objects that the parts of one message store share: its ordered log, its channels and the options. */
 export interface StoreContext extends MessageStoreOptions {
-  readonly orderedLog: OrderedLog
+  readonly orderedLog: LamportOrderedLog
   readonly channels: Channels
 }
 
@@ -402,7 +402,7 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
  * True if this message's id equals the end of the log, so that the delivery can reuse the id as its cursor instead of
  * formatting a new cursor.
  */
-export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
+export const endsAt = (orderedLog: LamportOrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
   const { position } = entry
   return position?.origins === orderedLog.ids && position.seqs.every((seq, slot) => orderedLog.committed[slot] === seq)

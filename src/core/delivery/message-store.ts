@@ -1,6 +1,6 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
-import { OrderedLog } from '../log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type MergedFloor, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
@@ -27,7 +27,7 @@ export interface CommitListener {
  * node backed by JetStream has one for each tenant.
  */
 export class MessageStore {
-  readonly orderedLog = new OrderedLog()
+  readonly orderedLog = new LamportOrderedLog()
   readonly channels: Channels
   readonly subscribers: Subscribers
   listener: CommitListener | undefined

@@ -12,7 +12,7 @@ import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
 import type { Now } from '../log/hybrid-logical-clock.js'
 import { orderPositionOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import { type NodeId, startTimeOf } from '../log/node-id.js'
 import type { OrderPosition, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -94,7 +94,7 @@ export class ReadPosition {
   #cursorOrigins: readonly NodeId[] | undefined
 
   constructor(
-    readonly orderedLog: OrderedLog,
+    readonly orderedLog: LamportOrderedLog,
     public time = 0,
     readonly seqs: number[] = orderedLog.origins.map(() => 0),
   ) {}
@@ -103,7 +103,7 @@ export class ReadPosition {
    * Converts a cursor or log position into a read position in this node's log. If the cursor lists other origins than
    * this node does, `unknownOrigins` decides whether the subscriber has missed messages.
    */
-  static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
+  static at(orderedLog: LamportOrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
     const hasSameOrigins = cursor.origins === orderedLog.ids
     // If the cursor has no entry for a node's log, start reading that log after its discarded part, which counts as
     // already read. The discarded part is empty, unless the cluster discarded the log of a node that has since

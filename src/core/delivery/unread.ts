@@ -8,7 +8,7 @@
 
 import { missing } from '../../shared/missing.js'
 import { type Channel, channelsOf, Pattern, SharedChannels } from '../channels/channel.js'
-import type { Ring } from '../channels/ring-buffer.js'
+import type { RingBuffer } from '../channels/ring-buffer.js'
 import { byOrderPosition, compareOrderPositions, earliestOf, orderPositionOf } from '../log/lamport-order.js'
 import type { OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -216,13 +216,13 @@ const firstPage = (entries: Iterable<Entry>, reading: ReadPosition, { limit, byt
 
 /** The next unread message of one channel, and its index in that channel's ring buffer. */
 interface Head {
-  readonly ring: Ring
+  readonly ring: RingBuffer
   at: number
   entry: Entry
 }
 
 /** Returns the first unread message in a ring, starting at this index. */
-const findHead = (ring: Ring, from: number, reading: ReadPosition, page: PageBudget): Head | undefined => {
+const findHead = (ring: RingBuffer, from: number, reading: ReadPosition, page: PageBudget): Head | undefined => {
   for (let at = from; at < ring.length && !reading.hasMore; at++) {
     const entry = ring.at(at)
     if (entry && reading.wants(entry, page.step.nowMs)) return { ring, at, entry }

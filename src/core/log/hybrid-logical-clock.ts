@@ -10,26 +10,26 @@ export const ticksPerMs = 1024
 /**
  * The latest time that a clock may show, in milliseconds. Beyond it, Lamport times would no longer be safe integers.
  */
-export const clockMostMs = Math.floor(Number.MAX_SAFE_INTEGER / ticksPerMs) - 1
+export const maxClockMs = Math.floor(Number.MAX_SAFE_INTEGER / ticksPerMs) - 1
 
 /**
  * A Lamport time from a peer is rejected if it is more than this far in the future. Accepting it would push the logical
  * clocks of all nodes forward permanently.
  */
-const aheadMaxMs = 3_600_000
+const maxAheadMs = 3_600_000
 
 /**
  * A hybrid logical clock (Kulkarni et al., 2014): a Lamport time that never runs behind the cluster's clock (rule R1).
  * The cluster's clock starts from the wall clock of the first node, advances with monotonic time, and is adopted by
  * nodes that join. So a wall clock that is wrong or jumps changes neither the order nor the age of idempotency keys.
  */
-export class Lamport {
+export class HybridLogicalClock {
   #time = 0
   /** The difference between the cluster's clock and this node's monotonic clock. */
   #offsetMs: number
 
   constructor(start: Now) {
-    this.#offsetMs = Math.min(start.wall, clockMostMs) - start.ms
+    this.#offsetMs = Math.min(start.wall, maxClockMs) - start.ms
   }
 
   get time(): number {
@@ -80,6 +80,6 @@ export class Lamport {
    */
   admits(time: number, nowMs: number, peerClockMs = 0): boolean {
     const latest = Math.max(this.at(nowMs), peerClockMs * ticksPerMs)
-    return Number.isSafeInteger(time) && time >= 0 && time <= latest + aheadMaxMs * ticksPerMs
+    return Number.isSafeInteger(time) && time >= 0 && time <= latest + maxAheadMs * ticksPerMs
   }
 }

@@ -9,7 +9,7 @@ import { type Entry, lastOf, OriginLog, RecordStore, type Run } from './record-s
  * The logs of all origins known to this node. The set of origins changes only with the cluster's membership, so all
  * positions created in between share one array of ids. Positions leave out the retired origins (see `Retirement`).
  */
-export class OrderedLog {
+export class LamportOrderedLog {
   /** The origins of `ids`, followed by the retired origins. */
   origins: readonly OriginLog[] = []
   /** The ids of the origins that are not retired, in ascending order. */

@@ -683,7 +683,7 @@ export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
  */
 export class OriginLog {
   /**
-   * The index of this log in the arrays of `OrderedLog`, which have one element per log. It changes when logs are added
+   * The index of this log in the arrays of `LamportOrderedLog`, which have one element per log. It changes when logs are added
    * or removed, and is -1 once this log has been removed.
    */
   slot = 0

@@ -6,7 +6,7 @@ import { type Channel, retentionOf, SharedChannels } from '../channels/channel.j
 import type { Retention } from '../channels/retention-rules.js'
 import { recordOverhead } from '../log/block.js'
 import { earliestOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Entry } from '../log/record-store.js'
 import type { Evictable, Retained } from './eviction.js'
 import { Share } from './share.js'
@@ -150,7 +150,7 @@ export class Accounts {
 
   constructor(
     private readonly usage: Usage,
-    private readonly orderedLog: OrderedLog,
+    private readonly orderedLog: LamportOrderedLog,
     /**
      * Callbacks that free memory. `evict` evicts a message, together with up to `bytesMax` bytes of the following
      * messages in its batch. `drop` removes a channel that has no messages.

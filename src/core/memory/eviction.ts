@@ -252,7 +252,9 @@ export class Eviction implements Retained {
 
     // Eviction makes space in time only if it has not fallen behind.
     if (this.#isCrowded(tenant, keepingUp.all)) return false
-    return this.channelLimits.every(({ limit, unitBytes }) => limit.leaves(tenant, bytes / unitBytes, keepingUp.free))
+    return this.channelLimits.every(({ limit, unitBytes }) =>
+      limit.hasReserveAfter(tenant, bytes / unitBytes, keepingUp.free),
+    )
   }
 
   /**

@@ -2,7 +2,7 @@
 // stores and presence tracking check with this module before they allocate anything for a client. `shared/quota.ts` has
 // the rule by which tenants and principals share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
-import { Headroom, Holdings, Quota, SharedLimit, shareLimits } from '../../shared/quota.js'
+import { Headroom, Quota, SharedLimit, shareLimits, UsageByPrincipal } from '../../shared/quota.js'
 import { type Channel, Pattern, type WaitingSubscription } from '../channels/channel.js'
 import { purgeLimits } from '../channels/purges.js'
 import { Revocations } from '../channels/revocations.js'
@@ -68,7 +68,7 @@ export const subscriptionsPerPrincipal = 250_000
 export const capacityMargin = 0.05
 
 /** A resource that the node can reclaim from a user: a waiting poll, a push subscription, or a pattern. */
-export type Holding = WaitingSubscription | Channel
+export type Reclaimable = WaitingSubscription | Channel
 
 /**
  * Tracks the memory that a node holds for clients, and decides whether there is capacity for more. On JetStream, all
@@ -76,10 +76,10 @@ export type Holding = WaitingSubscription | Channel
  */
 export class Usage {
   readonly channels: Quota<never>
-  readonly subscriptions: Quota<Holding>
+  readonly subscriptions: Quota<Reclaimable>
   readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /** The heap memory of channels and subscribers, in bytes. */
-  readonly memory: Quota<Holding>
+  readonly memory: Quota<Reclaimable>
   readonly eviction: Eviction
   readonly heavyPublisher: HeavyPublisher
   readonly revocations: Revocations
@@ -87,12 +87,12 @@ export class Usage {
   readonly markers: SharedLimit
   /** The quota for last values, which the first `LastValues` creates. */
   lastValues: Quota<never> | undefined
-  readonly subscribers: Quota<Holding>
-  readonly holdings = new Holdings<Holding>()
+  readonly subscribers: Quota<Reclaimable>
+  readonly holdings = new UsageByPrincipal<Reclaimable>()
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
-  readonly maintenance = new Holdings<Channel>()
+  readonly maintenance = new UsageByPrincipal<Channel>()
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
   readonly #userMemoryMax: number
@@ -142,7 +142,7 @@ export class Usage {
   }
 
   #subscriberBytesOf(principal: string): number {
-    return this.memory.heldBy(principal) - this.holdings.amountOf(principal, this.#createdColumn)
+    return this.memory.usedByPrincipal(principal) - this.holdings.amountOf(principal, this.#createdColumn)
   }
 
   /** Charges a channel's principal for `bytes` more of that channel's memory. A negative amount releases memory. */
@@ -169,7 +169,7 @@ export class Usage {
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
   checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
-    if (this.subscriptions.heldBy(principal) + channels > subscriptionsPerPrincipal)
+    if (this.subscriptions.usedByPrincipal(principal) + channels > subscriptionsPerPrincipal)
       return overUserQuota(
         `a user may subscribe to at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
       )
@@ -221,8 +221,8 @@ export class Usage {
     this.subscribers.add(tenant, count, principal)
     this.subscriptions.add(tenant, count * channels.length, principal)
     this.memory.add(tenant, count * bytes, principal, count * chargeOf(subscription))
-    if (count > 0) this.holdings.hold(principal, subscription)
-    else this.holdings.release(principal, subscription)
+    if (count > 0) this.holdings.track(principal, subscription)
+    else this.holdings.untrack(principal, subscription)
   }
 }
 

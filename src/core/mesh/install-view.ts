@@ -3,7 +3,7 @@
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type Entry, lastOf } from '../log/record-store.js'
@@ -82,7 +82,7 @@ const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: reado
  * Drops the records that a partitioned node accepted after the majority had formed a view without it (rule R10). Their
  * sequence numbers stay unused. Returns a copy of `decision` whose end, `to`, lies before the dropped records.
  */
-const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
+const dropClosed = (orderedLog: LamportOrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided: committedUpTo, to } = decision
   // A closed log ends at the sequence number that the majority has fixed. Any other log keeps all its records.
   const closedAt = closed.find(({ origin }) => origin === id)?.seq ?? to
@@ -163,7 +163,7 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
 }
 
 /** Marks each log as committed up to the end that the view requires, including evicted and dropped records. */
-const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void => {
+const passEnds = (orderedLog: LamportOrderedLog, decisions: readonly Decision[]): void => {
   for (const { id, to } of decisions) {
     const origin = orderedLog.get(id)
     if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))
@@ -174,7 +174,7 @@ const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void 
  * Advances a log's committed position past missing records, which another node has evicted, provided that their Lamport
  * time is at most `time`.
  */
-const passHoles = (orderedLog: OrderedLog, id: NodeId, to: number, time: number): void => {
+const passHoles = (orderedLog: LamportOrderedLog, id: NodeId, to: number, time: number): void => {
   const origin = orderedLog.get(id)
   if (origin === undefined) return
   const end = Math.min(to, origin.received)

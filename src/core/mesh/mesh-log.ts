@@ -9,7 +9,7 @@ import type { Refusal } from '../../shared/errors.js'
 import { Publishing } from '../admission.js'
 import { ClusterLog, type MemberContext, type PeerInput } from '../cluster/cluster-log.js'
 import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
-import { Lamport, type Now } from '../log/hybrid-logical-clock.js'
+import { HybridLogicalClock, type Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
@@ -73,7 +73,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly behindMs = 0
   readonly isObserver = false
   readonly origin: OriginLog
-  readonly lamport: Lamport
+  readonly lamport: HybridLogicalClock
   readonly detector: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
@@ -96,7 +96,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.#startedMs = now.ms
     this.isCaughtUp = options.founder
     this.origin = this.orderedLog.add(self)
-    this.lamport = new Lamport(now)
+    this.lamport = new HybridLogicalClock(now)
     this.detector = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)

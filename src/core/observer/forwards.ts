@@ -119,7 +119,7 @@ export class Forwards {
   #add(forward: Forward, publisher: Publisher, sinceMs: number, principal?: string): void {
     const { store, results } = this.observer
     const bytes = sizeOfAll(forward.messages)
-    if (!store.context.usage.unconfirmed.take(principal, bytes, this.bytes)) {
+    if (!store.context.usage.unconfirmed.tryAcquire(principal, bytes, this.bytes)) {
       const refusal = overloaded(
         'unacknowledged_bytes',
         'too many messages are waiting for confirmation by the members',

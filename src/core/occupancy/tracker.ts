@@ -132,7 +132,7 @@ export class OccupancyTracker {
    */
   #checkCapacity(tenant: string, added: number, principal: string | undefined, charged: number): void {
     const { perPrincipal } = trackingLimits
-    if (principal !== undefined && this.#quota.heldBy(principal) + charged > perPrincipal) {
+    if (principal !== undefined && this.#quota.usedByPrincipal(principal) + charged > perPrincipal) {
       const reason = `a user has at most ${perPrincipal} tracked subscriptions at a node: give each user a sub, or use fewer channels`
       throw new NodeError('too_many_requests', reason, { limit: 'user_quota' })
     }

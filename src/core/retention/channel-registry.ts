@@ -5,7 +5,7 @@ import { overUserQuota, type Refusal } from '../../shared/errors.js'
 import { type Channel, Pattern } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
 import { isPatternName, kindOf, namesIn, plainName, presenceKindOf } from '../channels/names.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import { Accounts } from '../memory/accounts.js'
@@ -56,7 +56,7 @@ export abstract class ChannelRegistry extends ChannelMap {
   readonly #released: Channel[] = []
 
   constructor(
-    readonly orderedLog: OrderedLog,
+    readonly orderedLog: LamportOrderedLog,
     readonly options: CoreOptions,
     readonly usage: Usage,
   ) {
@@ -118,8 +118,8 @@ export abstract class ChannelRegistry extends ChannelMap {
   #chargeTo(principal: string | undefined, channel: Channel, needsMaintenance = false): void {
     const { channels, maintenance, holdings } = this.usage
     const { tenant, heapBytes, principal: previous } = channel
-    maintenance.release(previous, channel)
-    holdings.release(previous, channel)
+    maintenance.untrack(previous, channel)
+    holdings.untrack(previous, channel)
     // The tenant's usage stays the same (the amount 0). Only the user's charge moves.
     this.usage.chargeChannel(channel, -heapBytes)
     channels.add(tenant, 0, previous, -1)
@@ -127,8 +127,8 @@ export abstract class ChannelRegistry extends ChannelMap {
     channel.principal = principal
     this.usage.chargeChannel(channel, heapBytes)
     channels.add(tenant, 0, principal, 1)
-    if (needsMaintenance) maintenance.hold(principal, channel)
-    if (channel instanceof Pattern) holdings.hold(principal, channel)
+    if (needsMaintenance) maintenance.track(principal, channel)
+    if (channel instanceof Pattern) holdings.track(principal, channel)
   }
 
   /** True if the channel is already counted or reserved. For a pattern, the call also extends the reservation. */
@@ -225,7 +225,7 @@ export abstract class ChannelRegistry extends ChannelMap {
       channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
       // A pattern cannot be reclaimed while it has subscribers, and a failed attempt removes it from the user's
       // holdings. List the pattern again, so that its memory can be reclaimed now.
-      this.usage.holdings.hold(channel.principal, channel)
+      this.usage.holdings.track(channel.principal, channel)
     }
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
     channel.isReleased = true

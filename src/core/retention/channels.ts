@@ -8,7 +8,7 @@ import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
 import { detachString } from '../log/block.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import { Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
@@ -76,7 +76,7 @@ export class Channels extends ChannelRegistry {
   count = 0
 
   constructor(
-    orderedLog: OrderedLog,
+    orderedLog: LamportOrderedLog,
     options: CoreOptions,
     usage = new Usage(options),
     readonly counters = { evicted: 0 },

@@ -21,7 +21,7 @@ import { missing } from '../../shared/missing.js'
 import { binarySearch } from '../channels/binary-search.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, DedupKey, NewMessage } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { DedupAccount, DedupQuota, DedupRecords } from '../memory/dedup-quota.js'
@@ -57,7 +57,7 @@ export interface Repeat {
 const searchedMax = 16
 
 interface DedupContext {
-  readonly orderedLog: OrderedLog
+  readonly orderedLog: LamportOrderedLog
   readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /**
    * How long an idempotency key is remembered if its record does not specify a deduplication window, as on JetStream.

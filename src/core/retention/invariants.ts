@@ -3,13 +3,13 @@
 
 import { type Channel, channelsOf } from '../channels/channel.js'
 import { precedes } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import { chargeOf, type QuotaName, type Usage } from '../memory/usage.js'
 import type { Channels } from './channels.js'
 
 /** Checks that the array `orderedLog.committed` matches the `committed` field of each origin's log (invariant I1). */
-export const auditCommitted = (orderedLog: OrderedLog): string[] =>
+export const auditCommitted = (orderedLog: LamportOrderedLog): string[] =>
   orderedLog.origins.some(({ committed, slot }) => orderedLog.committed[slot] !== committed)
     ? ['I1: the committed vector is off']
     : []
@@ -76,7 +76,7 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
  * Checks each node's log: its records must be in order, nothing may be committed that was not received, and nothing may
  * be evicted that was not committed (invariants I1, I3 and I7).
  */
-export const auditOrigins = (orderedLog: OrderedLog): string[] => orderedLog.origins.flatMap(auditOrigin)
+export const auditOrigins = (orderedLog: LamportOrderedLog): string[] => orderedLog.origins.flatMap(auditOrigin)
 
 /** Returns the violations of the invariants I1, I3 and I7 in one origin's log. */
 const auditOrigin = (origin: OriginLog): string[] => {
@@ -136,7 +136,7 @@ export const auditPrincipals = (stores: readonly Channels[], usage: Usage): stri
   const check = (name: QuotaName, ofChannel: (each: Channel) => number, ofWaiting: typeof chargeOf): string[] => {
     // Start with what each principal is charged, and deduct what it should be charged. Nothing may remain.
     const excess = new Map(
-      usage[name].holdings.principals.map((principal) => [principal, usage[name].heldBy(principal)]),
+      usage[name].usageByPrincipal.principals.map((principal) => [principal, usage[name].usedByPrincipal(principal)]),
     )
     const deduct = (principal: string | undefined, due: number) =>
       excess.set(principal, (excess.get(principal) ?? 0) - due)

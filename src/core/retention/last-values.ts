@@ -16,7 +16,7 @@ import { computeBanLifetimeMs } from '../channels/revocations.js'
 import { recordOverhead, splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
-import type { OrderedLog } from '../log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import { costs, type Usage } from '../memory/usage.js'
@@ -126,7 +126,10 @@ export class LastValues {
   #admits(tenant: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
     if (quota.admits(tenant, bytes, principal)) return true
-    return quota.leaves(tenant, bytes, shareLimits.narrowReserve) && quota.hasHeavier(quota.heldBy(principal) + bytes)
+    return (
+      quota.hasReserveAfter(tenant, bytes, shareLimits.narrowReserve) &&
+      quota.hasHeavier(quota.usedByPrincipal(principal) + bytes)
+    )
   }
 
   /** Releases the reservations of committed values, which `charge` has counted by now. */
@@ -309,7 +312,7 @@ export type ValueCopy = NewMessage & { readonly lastValue: Required<LastValue> }
  * Returns a last value as a message that can be appended to another log. The copy records the position of the original,
  * and keeps the value's expiry time.
  */
-export const copyOf = (entry: Entry, log: OrderedLog, nowMs: number): ValueCopy => {
+export const copyOf = (entry: Entry, log: LamportOrderedLog, nowMs: number): ValueCopy => {
   const { tenant, channel, head, tail, publisher, attributes, origin, seq, time, expiresMs, lastValue } = entry
   const original = lastValue?.original ?? { seq, time, origin: { id: origin.id } }
   const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }

@@ -8,8 +8,8 @@ const createTaker = (max: number, maxTenantShare: number) => {
     let taken = 0
     for (; taken < count && quota.admits(tenant, 1, principal); taken++) {
       quota.add(tenant, 1, principal)
-      if (canBeTakenBack) quota.holdings.hold(principal, { tenant, principal })
-      for (const item of quota.takeBack()) quota.add(item.tenant, -1, item.principal)
+      if (canBeTakenBack) quota.usageByPrincipal.track(principal, { tenant, principal })
+      for (const item of quota.reclaim()) quota.add(item.tenant, -1, item.principal)
     }
     return taken
   }
@@ -58,12 +58,12 @@ test('a user is evicted in favour of a tenant that holds less than that user', (
 test('one user cannot fill a queue, and is admitted again when the queue has capacity', (t) => {
   const capacity = new Headroom(1000)
   let used = 0
-  while (capacity.take('eve', 1, used)) used++
+  while (capacity.tryAcquire('eve', 1, used)) used++
   t.equal(used, 801)
-  t.equal(capacity.take('bo', 1, used), true)
-  t.equal(capacity.take('bo', 1, 0), true)
-  t.equal(capacity.take('eve', 1, used), true)
-  while (capacity.take(undefined, 1, used)) used++
+  t.equal(capacity.tryAcquire('bo', 1, used), true)
+  t.equal(capacity.tryAcquire('bo', 1, 0), true)
+  t.equal(capacity.tryAcquire('eve', 1, used), true)
+  while (capacity.tryAcquire(undefined, 1, used)) used++
   t.equal(used, 1000, 'trusted clients may fill it')
   t.end()
 })

@@ -1,5 +1,5 @@
 // The building blocks of the codec for peer messages. Each `Field` can encode a value, and parse and validate it.
-import { clockMostMs } from '../../../core/log/hybrid-logical-clock.js'
+import { maxClockMs } from '../../../core/log/hybrid-logical-clock.js'
 import { type NodeId, parseNodeId } from '../../../core/log/node-id.js'
 import { badFrame, type PeerError } from './peer-error.js'
 
@@ -120,7 +120,7 @@ export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boo
 export const ascends = (ids: readonly NodeId[]): boolean => ids.every((id, i) => i === 0 || String(ids[i - 1]) < id)
 
 /** A field for a timestamp, in milliseconds since 1970. */
-export const clock = where(wholeMs, 'a time', (ms) => ms <= clockMostMs)
+export const clock = where(wholeMs, 'a time', (ms) => ms <= maxClockMs)
 
 /**
  * The maximum number of origins that one peer message may list. An origin is a node that has accepted messages and

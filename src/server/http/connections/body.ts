@@ -46,10 +46,10 @@ export class Inbound {
 
       quota.add(group, bytes - heldBytes, principal)
       heldBytes = bytes
-      if (bytes > 0) quota.holdings.hold(principal, stop)
-      else quota.holdings.release(principal, stop)
+      if (bytes > 0) quota.usageByPrincipal.track(principal, stop)
+      else quota.usageByPrincipal.untrack(principal, stop)
 
-      for (const stopOther of quota.takeBack()) stopOther(new NodeError(displaced.code, displaced.reason, displaced))
+      for (const stopOther of quota.reclaim()) stopOther(new NodeError(displaced.code, displaced.reason, displaced))
     }
   }
 

@@ -180,8 +180,8 @@ export class Charges {
     if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, sign)
     if (this.#bytes === 0) return
     requestMemory.add(this.account, sign * this.#bytes, this.account)
-    if (sign > 0) requestMemory.holdings.hold(this.account, this)
-    else requestMemory.holdings.release(this.account, this)
+    if (sign > 0) requestMemory.usageByPrincipal.track(this.account, this)
+    else requestMemory.usageByPrincipal.untrack(this.account, this)
   }
 
   /** Called before the first input of each request. A proxy may send each request for a different client. */
@@ -239,7 +239,7 @@ export class Charges {
     this.#book(-1)
     this.#bytes = bytes
     this.#book(1)
-    for (const other of requestMemory.takeBack()) other.connection.shed(requestMemoryFull)
+    for (const other of requestMemory.reclaim()) other.connection.shed(requestMemoryFull)
     return true
   }
 

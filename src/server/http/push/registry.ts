@@ -144,7 +144,7 @@ export class PushRegistry {
 
     this.#count(connection, 1)
     this.#opened++
-    for (const evicted of this.#quota.takeBack()) {
+    for (const evicted of this.#quota.reclaim()) {
       if (!evicted.isClosed) evicted.end(createErrorResponse(displaced.code, displaced.reason, displaced))
     }
 
@@ -172,8 +172,8 @@ export class PushRegistry {
   #count(connection: PushConnection, count: 1 | -1): void {
     const { request, principal, counts } = connection
     this.#quota.add(request.tenant, count, principal)
-    if (count > 0) this.#quota.holdings.hold(principal, connection)
-    else this.#quota.holdings.release(principal, connection)
+    if (count > 0) this.#quota.usageByPrincipal.track(principal, connection)
+    else this.#quota.usageByPrincipal.untrack(principal, connection)
     counts.open += count
   }
 

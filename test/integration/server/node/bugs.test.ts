@@ -1,7 +1,7 @@
 // Exceptions are planted in the core. One in ordering or membership stops its node; one from a message stops none.
 import { type Test, test } from 'tap'
 import { Channel } from '../../../../src/core/channels/channel.js'
-import { Ring } from '../../../../src/core/channels/ring-buffer.js'
+import { RingBuffer } from '../../../../src/core/channels/ring-buffer.js'
 import { DeliveryBuilder } from '../../../../src/core/delivery/delivery-builder.js'
 import { DirectPush } from '../../../../src/core/delivery/direct-push.js'
 import { Arena } from '../../../../src/core/log/arena.js'
@@ -31,7 +31,7 @@ const poisons: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, tail]) => isPoison(tail)),
   'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
   'before it is retained': (t) => plant(t, Channels.prototype, 'keep', (_, [run]) => (run as Entry[]).some(isPoison)),
-  'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
+  'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
 }
 
 for (const [where, plantPoison] of Object.entries(poisons))

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { test } from 'tap'
 import { Engine } from '../../../../src/core/engine.js'
 import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { OriginLog } from '../../../../src/core/log/record-store.js'
 import { costs } from '../../../../src/core/memory/usage.js'
@@ -37,7 +37,7 @@ const bodies: { readonly [part: string]: (n: number) => string } = {
 /** Where a message is retained: in the log, or in a queue while it waits for a view or for JetStream. */
 const keepers: { readonly [place: string]: () => (message: NewMessage, n: number) => object } = {
   'the log': () => {
-    const { records } = new OrderedLog()
+    const { records } = new LamportOrderedLog()
     const origin = new OriginLog(nodeId(1), records)
     return (message, n) => {
       const entry = origin.append(message, n + 1, n + 1, 0)
@@ -88,7 +88,7 @@ for (const [part, bodyOf] of Object.entries(bodies))
     })
 
 test('a channel keeps nothing of the request that created it', (t) => {
-  const channels = new Channels(new OrderedLog(), coreDefaults)
+  const channels = new Channels(new LamportOrderedLog(), coreDefaults)
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
     const request = `/a tenant of some length/${space}/a name of some length ${n}`

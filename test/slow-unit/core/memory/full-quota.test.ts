@@ -164,14 +164,17 @@ test('a pattern that survives one reclaim can still be reclaimed after its creat
   node.step({ type: 'cancel', subscriber: eve?.subscriber ?? {} })
   const { subscriber } = node.poll('now', patterns, { subscriber: { principal: 'eve' } })
   const reclaim = (): void => {
-    usage.memory.debt = { principal: 'eve', level: usage.memory.used - 1 }
+    usage.memory.pendingReclaim = { principal: 'eve', level: usage.memory.used - 1 }
     node.step({ type: 'tick' })
   }
   reclaim()
-  t.ok(subscriber.subscription && usage.memory.heldBy('eve') > usage.memory.heldBy('mallory'), 'eve still pays')
+  t.ok(
+    subscriber.subscription && usage.memory.usedByPrincipal('eve') > usage.memory.usedByPrincipal('mallory'),
+    'eve still pays',
+  )
   node.step({ type: 'cancel', subscriber })
   reclaim()
-  t.equal(usage.memory.heldBy('eve'), 0)
+  t.equal(usage.memory.usedByPrincipal('eve'), 0)
   t.strictSame(node.engine.audit(), [])
   t.end()
 })

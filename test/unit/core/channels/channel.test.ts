@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { WaitingSubscription } from '../../../../src/core/channels/channel.js'
-import { Ring } from '../../../../src/core/channels/ring-buffer.js'
+import { RingBuffer } from '../../../../src/core/channels/ring-buffer.js'
 import { groupAudiences } from '../../../../src/core/delivery/audiences.js'
 import { byOrder } from '../../../../src/core/log/lamport-order.js'
 import { type Entry, OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
@@ -24,7 +24,7 @@ test('a ring behaves like a sorted list, however it is filled and emptied', (t) 
   const origins = [new OriginLog(nodeId(1), records), new OriginLog(nodeId(2), records)]
   fc.assert(
     fc.property(moves, (list: readonly Move[]) => {
-      const ring = new Ring(records)
+      const ring = new RingBuffer(records)
       const twin: Entry[] = []
       let seq = 0
       for (const move of list) {
@@ -52,7 +52,7 @@ test('a ring behaves like a sorted list, however it is filled and emptied', (t) 
 
 test('a ring finds the first record at or after a time', (t) => {
   const records = new RecordStore()
-  const ring = new Ring(records)
+  const ring = new RingBuffer(records)
   const origin = new OriginLog(nodeId(1), records)
   const entries = [10, 20, 30].map((time) => entry(origin, time, time))
   for (const each of entries) ring.insert(each)
@@ -70,7 +70,7 @@ test('a ring finds the first record at or after a time', (t) => {
 
 test('a ring says whether a new record has become its newest', (t) => {
   const records = new RecordStore()
-  const [ring, origin] = [new Ring(records), new OriginLog(nodeId(1), records)]
+  const [ring, origin] = [new RingBuffer(records), new OriginLog(nodeId(1), records)]
   t.equal(ring.since(1), 0)
   t.strictSame(
     [10, 30, 20].map((time, i) => ring.insert(entry(origin, i + 1, time))),

@@ -1,7 +1,7 @@
 // The channels of one store without an engine, so that a test decides the order, the age and the origin of each record.
 import { type Pattern, WaitingSubscription } from '../../../../src/core/channels/channel.js'
 import { patternName } from '../../../../src/core/channels/names.js'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { Block } from '../../../../src/core/log/record.js'
 import type { Run } from '../../../../src/core/log/record-store.js'
 import { Usage } from '../../../../src/core/memory/usage.js'
@@ -19,7 +19,7 @@ export const blockOn = (channels: readonly string[], more: MessageFields = {}): 
 }
 
 export class TestStore {
-  readonly orderedLog = new OrderedLog()
+  readonly orderedLog = new LamportOrderedLog()
   readonly origin = this.orderedLog.add(nodeId(1))
   readonly other = this.orderedLog.add(nodeId(2))
   readonly channels: Channels

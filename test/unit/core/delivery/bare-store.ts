@@ -3,7 +3,7 @@
 import { MessageStore } from '../../../../src/core/delivery/message-store.js'
 import { UnknownOrigins } from '../../../../src/core/delivery/read-position.js'
 import { joinMessages } from '../../../../src/core/log/block.js'
-import type { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import type { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Run } from '../../../../src/core/log/record-store.js'
@@ -18,7 +18,7 @@ export class BareStore {
   readonly effects: Effect[] = []
   readonly results = new Results((effect) => this.effects.push(effect))
   readonly store: MessageStore
-  readonly log: OrderedLog
+  readonly log: LamportOrderedLog
   /** The last sequence number of each discarded log. */
   readonly forgotten = new Map<NodeId, number>()
   /** How old the next committed records are. */

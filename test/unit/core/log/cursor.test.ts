@@ -11,7 +11,7 @@ import {
   parseCursor,
   withReported,
 } from '../../../../src/core/log/cursor.js'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { alphabet } from '../../../../src/core/log/node-id.js'
 import { fc } from '../../../support/seed.js'
 import { entry, nodeId } from '../../../support/single-node.js'
@@ -171,7 +171,7 @@ test('the optional parts of a cursor are present after parsing only if they were
 })
 
 test('an id names only origins that have records, and exists only after the commit', (t) => {
-  const log = new OrderedLog()
+  const log = new LamportOrderedLog()
   const origin = log.add(nodeId(1))
   log.add(nodeId(2))
   const third = entry(origin, 3, 1)
@@ -183,7 +183,7 @@ test('an id names only origins that have records, and exists only after the comm
 })
 
 test('records that have positions of their own get those positions as ids', (t) => {
-  const log = new OrderedLog()
+  const log = new LamportOrderedLog()
   const origin = log.add(nodeId(1))
   const run = [entry(origin, 1, 10), entry(origin, 2, 11)] as const
   const positions = run.map(({ time, seq }) => ({ time, origins: [origin.id, nodeId(2)], seqs: [seq, 7 * seq] }))

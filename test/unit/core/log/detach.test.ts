@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { detachBlock, sizeOf } from '../../../../src/core/log/block.js'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { Piece } from '../../../../src/core/log/record.js'
 import { OriginLog } from '../../../../src/core/log/record-store.js'
 import { nodeId } from '../../../support/single-node.js'
@@ -8,7 +8,7 @@ import { nodeId } from '../../../support/single-node.js'
 const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
 
 test('a message keeps its text when the read buffer is overwritten', (t) => {
-  const origin = new OriginLog(nodeId(1), new OrderedLog().records)
+  const origin = new OriginLog(nodeId(1), new LamportOrderedLog().records)
   const bytes = Buffer.alloc(600_000)
   for (const [seq, [from, to]] of [
     [0, 256],

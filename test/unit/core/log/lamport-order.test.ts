@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Lamport, ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
+import { HybridLogicalClock, ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import { byOrderPosition } from '../../../../src/core/log/lamport-order.js'
 import { makeNodeId, parseNodeId } from '../../../../src/core/log/node-id.js'
 import { OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
@@ -8,7 +8,7 @@ import { entry, nodeId } from '../../../support/single-node.js'
 const hour = 3_600_000
 
 test('Lamport time rises with every stamp and with the clock, and never goes back', (t) => {
-  const lamport = new Lamport({ ms: 10, wall: 1000 })
+  const lamport = new HybridLogicalClock({ ms: 10, wall: 1000 })
   const first = lamport.stamp(10)
   t.equal(first, 1000 * ticksPerMs)
   t.equal(lamport.stamp(10), first + 1)
@@ -22,7 +22,7 @@ test('Lamport time rises with every stamp and with the clock, and never goes bac
 })
 
 test('a new node adopts the clock of the cluster; a ready one only advances', (t) => {
-  const lamport = new Lamport({ ms: 0, wall: 5 * hour })
+  const lamport = new HybridLogicalClock({ ms: 0, wall: 5 * hour })
   lamport.setClock(3 * hour, 100)
   t.equal(lamport.clockMs(200), 3 * hour + 100)
   lamport.advanceClock(2 * hour, 200)
@@ -34,7 +34,7 @@ test('a new node adopts the clock of the cluster; a ready one only advances', (t
 
 test('a stamp that no clock of the cluster explains is not admitted', (t) => {
   const wall = 50 * hour
-  const lamport = new Lamport({ ms: 0, wall })
+  const lamport = new HybridLogicalClock({ ms: 0, wall })
   t.ok(lamport.admits((wall + hour) * ticksPerMs, 0))
   t.notOk(lamport.admits((wall + hour) * ticksPerMs + 1, 0))
   t.ok(lamport.admits((wall + 3 * hour) * ticksPerMs, 0, wall + 2 * hour), 'the sender has told its time')
@@ -58,7 +58,7 @@ test('node ids sort by age, and a malformed id is refused', (t) => {
 })
 
 test('an earlier time from a peer does not set the Lamport time back', (t) => {
-  const lamport = new Lamport({ ms: 0, wall: 1000 })
+  const lamport = new HybridLogicalClock({ ms: 0, wall: 1000 })
   const first = lamport.stamp(0, 10)
   lamport.witness(first)
   t.equal(lamport.stamp(0), first + 10)
@@ -66,7 +66,7 @@ test('an earlier time from a peer does not set the Lamport time back', (t) => {
 })
 
 test('a wall clock in the far future still gives safe integers as Lamport times', (t) => {
-  t.ok(Number.isSafeInteger(new Lamport({ ms: 0, wall: 2 ** 50 }).stamp(0)))
+  t.ok(Number.isSafeInteger(new HybridLogicalClock({ ms: 0, wall: 2 ** 50 }).stamp(0)))
   t.end()
 })
 

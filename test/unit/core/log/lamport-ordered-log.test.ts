@@ -1,10 +1,10 @@
 import { test } from 'tap'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 
 test('a record that waits for its commit is not counted as seen', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
   const first = entry(one, 1, 100)
   orderedLog.advance(first)
@@ -17,7 +17,7 @@ test('a record that waits for its commit is not counted as seen', (t) => {
 })
 
 test('a later record that waits for its commit does not count as seen either', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   orderedLog.advance(entry(origin, 1, 100))
   entry(origin, 2, 200)
@@ -26,14 +26,14 @@ test('a later record that waits for its commit does not count as seen either', (
 })
 
 test('a reopened log continues after its discarded records', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   orderedLog.reopen(nodeId(1), 7, 0)
   t.strictSame(orderedLog.logEnds(), [[nodeId(1), 7]])
   t.end()
 })
 
 test('the horizon, the time and the committed numbers never go back', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   for (const number of [100, 50]) {
     orderedLog.raiseHorizon(number)
@@ -45,7 +45,7 @@ test('the horizon, the time and the committed numbers never go back', (t) => {
 })
 
 test('a record is late if its time is earlier, or if it is equal and its origin sorts first', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const recordOf = (number: number, time: number) => entry(orderedLog.add(nodeId(number)), 1, time)
   orderedLog.commit([recordOf(2, 100)])
   const late = recordOf(4, 99)
@@ -59,7 +59,7 @@ test('a record is late if its time is earlier, or if it is equal and its origin 
 })
 
 test('the position of a late record covers the committed records that sort before it', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   for (const [number, committed] of [3, 0, 3, 1].entries()) {
     const origin = orderedLog.add(nodeId(number))
     for (const seq of [1, 2, 3]) entry(origin, seq, 98 + seq)
@@ -73,7 +73,7 @@ test('the position of a late record covers the committed records that sort befor
 })
 
 test('consecutive records of an origin share their position data, until another origin commits', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
   const [first, second, third] = [entry(one, 1, 1), entry(one, 2, 2), entry(one, 3, 3)]
   for (const each of [first, second]) orderedLog.commit([each])

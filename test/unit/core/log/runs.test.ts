@@ -2,7 +2,7 @@
 import { type Test, test } from 'tap'
 import { Channel } from '../../../../src/core/channels/channel.js'
 import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
-import { Ring } from '../../../../src/core/channels/ring-buffer.js'
+import { RingBuffer } from '../../../../src/core/channels/ring-buffer.js'
 import { Arena } from '../../../../src/core/log/arena.js'
 import { Entry, OriginLog } from '../../../../src/core/log/record-store.js'
 import type { From, Outcome } from '../../../../src/core/step.js'
@@ -172,7 +172,7 @@ test('a run stays readable while compaction has moved only a part of it', (t) =>
 
 const bugsOnTheWayIn: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold'),
-  'half-way into its ring': (t) => plant(t, Ring.prototype, 'push', 2),
+  'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'push', 2),
 }
 
 for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))

@@ -88,7 +88,7 @@ test('the accounts agree with a recount after every change, and are empty once e
   t.equal(JSON.stringify(books), JSON.stringify(recounts))
   for (let i = 0; i < 3; i++) store.sweep(100_000)
   t.strictSame(booksOf(store.usage), emptyBooks)
-  t.strictSame(store.usage.memory.holdings.principals, [])
+  t.strictSame(store.usage.memory.usageByPrincipal.principals, [])
   t.equal(store.channels.lastValues.count, 0)
   t.end()
 })

@@ -62,7 +62,7 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
     node.poll('now', [patternName('a*'), 'b'], { subscriber: { principal }, waitMs: 1000 })
   node.pass(70_000)
   t.strictSame(
-    [...usage.holdings.principals, ...usage.maintenance.principals, ...usage.channels.holdings.principals],
+    [...usage.holdings.principals, ...usage.maintenance.principals, ...usage.channels.usageByPrincipal.principals],
     [],
   )
   t.equal(orderedLog.records.count, 0)

@@ -7,7 +7,7 @@ import {
   patternName,
 } from '../../../../src/core/channels/names.js'
 import { formatId } from '../../../../src/core/log/cursor.js'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import { costs } from '../../../../src/core/memory/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
@@ -17,7 +17,7 @@ import { message, nodeId } from '../../../support/single-node.js'
 import { blockOn, TestStore, times } from '../channels/test-store.js'
 
 t.test('a message whose channel is deleted before its commit goes to the next channel of that name', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
   const before = channels.open('main', 'a')
@@ -38,7 +38,7 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
 })
 
 t.test('an evicted message keeps its key, but not its channels', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, { ...coreDefaults, retentionBytes: 0 })
   const names = joinNames(Array.from({ length: 1000 }, (_, i) => `user:${i}`))
@@ -51,7 +51,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
 })
 
 t.test('a step evicts beyond its work limit rather than let the retained messages grow without bound', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const limits = { retentionBytes: 5000, unacknowledgedBytes: 5000, stepWorkMax: 1 }
   const channels = new Channels(orderedLog, { ...coreDefaults, ...limits })
@@ -67,7 +67,7 @@ t.test('a step evicts beyond its work limit rather than let the retained message
 })
 
 t.test('a repeat gets its own id although the clock has jumped between two messages with one claim', (t) => {
-  const orderedLog = new OrderedLog()
+  const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
   const dedupKey = { user: '', key: 'producer', ackedBelow: 0 }
@@ -88,7 +88,7 @@ t.test('a channel is reserved once, and its first principal pays for as long as 
   store.reserve(['a'], 'ann')
   store.nowMs += 100
   store.reserve(['a'], 'bo')
-  t.strictSame([memory.heldBy('ann'), memory.heldBy('bo')], [costs.channel + 1, 0])
+  t.strictSame([memory.usedByPrincipal('ann'), memory.usedByPrincipal('bo')], [costs.channel + 1, 0])
   store.add(blockOn(['b', 'c']))
   t.equal(store.reserve(['a', 'b'], 'bo'), undefined, 'a node beyond its limit still accepts the channels that it has')
   t.equal(store.reserve(['d'], 'bo'), 'channels')

@@ -375,7 +375,10 @@ test('the memory of a head moves to its user, and the heaviest client is evicted
   t.strictSame([heavy[0]?.state, heavy.at(-1)?.state], ['closed', 'open'])
   server.connections.destroy()
   await rest()
-  t.strictSame([requestMemory.used, requestMemory.holdings.principals, server.connections.forwarded.used], [0, [], 0])
+  t.strictSame(
+    [requestMemory.used, requestMemory.usageByPrincipal.principals, server.connections.forwarded.used],
+    [0, [], 0],
+  )
 })
 
 test('input that waits without a token counts as memory, also a head behind a proxy', async (t) => {

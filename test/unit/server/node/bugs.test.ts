@@ -1,6 +1,6 @@
 // An embedded node stops after a bug in ordering, instead of delivering messages that may be wrong.
 import { test } from 'tap'
-import { OrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
+import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { CarillonError } from '../../../../src/sdk/client/index.js'
 import { embed } from '../../../support/test-nodes.js'
 import { once, plant } from './plant.js'
@@ -11,8 +11,8 @@ for (const bug of ['an exception in ordering', 'a broken invariant'])
     const node = await embed(t, { onError: (error) => errors.push(error) })
     const seen: unknown[] = []
     await node.subscribe('a', (event) => seen.push(event)).ready
-    if (bug === 'a broken invariant') t.capture(OrderedLog.prototype, 'inOrder', () => false)
-    else plant(t, OrderedLog.prototype, 'advance', once())
+    if (bug === 'a broken invariant') t.capture(LamportOrderedLog.prototype, 'inOrder', () => false)
+    else plant(t, LamportOrderedLog.prototype, 'advance', once())
     await t.rejects(node.publish('a', {}))
     t.match(errors, [{ code: 'node_failed' }])
     await node.close()
