@@ -29,7 +29,7 @@ export interface Comparison {
 }
 
 /** The minimum number of runs that is needed to estimate the noise. */
-export const runsMin = 2
+export const minRuns = 2
 
 /** The thresholds for comparing two results. Each threshold is a ratio between the new measurement and the baseline. */
 const ratios = {
@@ -37,7 +37,7 @@ const ratios = {
    * The minimum amount of measurement noise to assume when comparing benchmark results, as a factor. Without it, runs
    * that agree closely by chance would make a tiny difference look significant.
    */
-  noiseMin: 1.08,
+  minNoise: 1.08,
   /**
    * If every new run is worse than every baseline run by at least this factor, the result is a regression, however
    * noisy it is. This rule requires three new and three baseline runs: with only two of each, both new runs are the
@@ -48,7 +48,7 @@ const ratios = {
    * A slowdown factor that a benchmark must be able to detect. If the variance between runs could hide a slowdown this
    * large, the result is reported as too noisy to compare.
    */
-  hiddenMax: 2,
+  maxHidden: 2,
 }
 
 /**
@@ -79,16 +79,16 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
   const rise = average(later) - average(earlier)
   const standardError = Math.sqrt(estimateError(earlier) + estimateError(later))
   const runs = Math.min(earlier.length, later.length)
-  const noiseFloor = Math.max(ratios.noiseMin, 1 + drift / runs)
+  const noiseFloor = Math.max(ratios.minNoise, 1 + drift / runs)
   const quantile = 2.4 + 4 / (earlier.length + later.length - 3)
   const noise = Math.max(noiseFloor, Math.exp(quantile * standardError))
 
   const distance = Math.min(...later) - Math.max(...earlier)
   const exceedsNoise = Math.exp(Math.abs(rise)) > noise
-  const isEveryRunWorse = runs > runsMin && Math.exp(distance) >= ratios.apart
+  const isEveryRunWorse = runs > minRuns && Math.exp(distance) >= ratios.apart
   if (exceedsNoise || isEveryRunWorse) return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
 
-  const mayHideRegression = Math.exp(rise + 2 * standardError) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
+  const mayHideRegression = Math.exp(rise + 2 * standardError) >= Math.max(ratios.maxHidden, 1 + threshold / 100)
   return { noise, verdict: mayHideRegression ? 'too noisy to compare' : 'within the noise' }
 }
 
@@ -115,7 +115,7 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
 
       // Do not compare the CPU time of external nodes (`--server`), because it includes their work for real users.
       const isForeign = figure === 'CPU µs/msg' && result.settings.server.length > 0
-      const hasTooFewRuns = Math.min(earlier.length, later.length) < runsMin
+      const hasTooFewRuns = Math.min(earlier.length, later.length) < minRuns
       const isKillStepOfSearch = isSearch && row > 0
       if (hasTooFewRuns || isKillStepOfSearch || isForeign) return []
 
@@ -138,7 +138,7 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')
     throw new CommandError(2, `the baseline has different settings: ${differences}. Match them, or --save a new one.`)
-  if (closest.runs.length < runsMin)
+  if (closest.runs.length < minRuns)
     throw new CommandError(2, 'the baseline has only one run. Create a new one with --save.')
   return closest
 }

@@ -22,7 +22,7 @@ import {
 } from '../src/tools/cli/flags.js'
 import { startCluster } from '../src/tools/cli/local-nodes.js'
 import { CommandError, ProgressLine, print, say, wrapped } from '../src/tools/cli/terminal.js'
-import { type Comparison, compareResults, findBaseline, readBaseline, runsMin } from './baseline.js'
+import { type Comparison, compareResults, findBaseline, minRuns, readBaseline } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
 import { describeTitle, formatHeader, formatResult, formatRow, formatSteps, type Judged, summarize } from './report.js'
@@ -54,7 +54,7 @@ interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, D
 }
 
 /** The maximum number of load generator processes by default. More would take CPU time from the nodes under test. */
-const generatorsMax = 4
+const maxGenerators = 4
 /** The default duration of a load step in seconds, for a rate search and for a fixed rate. */
 const stepSeconds = { search: 3, given: 10 }
 /**
@@ -80,7 +80,7 @@ const nodeVariables = optionNames.filter((name) => !specOf(name).secret && !clus
 const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(toVariableName)
 
 /** The maximum number of bytes that `catch-up` publishes to external nodes (`--server`) without `--allow-overload`. */
-const historyBytesMax = 2 ** 25
+const maxHistoryBytes = 2 ** 25
 
 /**
  * Lists the environment variables that configure the started nodes, as NAME=value, for the report. A variable whose
@@ -135,7 +135,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
 
   // Refuse a load that could harm the real users of running nodes or of an external system.
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
-  const hasLargeHistory = workload === 'catch-up' && historyLength * channels * size > historyBytesMax
+  const hasLargeHistory = workload === 'catch-up' && historyLength * channels * size > maxHistoryBytes
   const isHeavy = rate === 'search' || hasLargeHistory
   if (shared.length > 0 && overload && !flags.allowOverload)
     refuse(`--overload slows down real users of ${shared.join(', ')}. Add --allow-overload to run it anyway.`)
@@ -175,7 +175,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     maxP99,
     duration: flags.duration ?? stepSeconds[rate === 'search' ? 'search' : 'given'],
     warmup,
-    generators: flags.generators ?? Math.min(generatorsMax, Math.ceil(availableParallelism() / 2)),
+    generators: flags.generators ?? Math.min(maxGenerators, Math.ceil(availableParallelism() / 2)),
     kill,
     ...(overload && { overload, overloadDuration }),
   }
@@ -306,7 +306,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   )
   const isCompared = (flags.save ?? flags.baseline) !== undefined
   const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
-  if (isCompared && repeat < runsMin) refuse(`--save and --baseline require --repeat ${runsMin} or more`)
+  if (isCompared && repeat < minRuns) refuse(`--save and --baseline require --repeat ${minRuns} or more`)
 
   // Check the files and the nodes before the measurement, which may take a long time.
   await checkWritable('--html', flags.html)
@@ -372,7 +372,7 @@ export const command = (): Command =>
     .argument('[workload...]', 'see below (default: app)')
     .addHelpText('after', workloadHelp)
     .optionsGroup('Rate:')
-    .option('--rate <number,…>', 'rate per second of each step (default: search)', numbersFrom(1, searchLimits.rateMax))
+    .option('--rate <number,…>', 'rate per second of each step (default: search)', numbersFrom(1, searchLimits.maxRate))
     .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberFrom(0.01, 60_000, false), 50)
     .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
     .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)

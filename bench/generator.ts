@@ -37,14 +37,14 @@ const limits = {
    * The maximum number of subscribers that connect concurrently. If a node's accept queue overflowed, the dropped
    * connections would be delayed by a second.
    */
-  openingMax: 100,
+  maxOpening: 100,
   /**
    * The maximum number of unacknowledged messages and bytes per load generator. Further messages are queued, and the
    * wait counts as latency. With `--overload` they are dropped rather than queued, so that the generator's own queue
    * does not lengthen the cluster's measured recovery time.
    */
-  pendingMax: 20_000,
-  pendingBytesMax: 2 ** 24,
+  maxPending: 20_000,
+  maxPendingBytes: 2 ** 24,
   /** How long after the end of a load step the generator may still start operations that are behind schedule. */
   graceMs: 1000,
   /**
@@ -142,7 +142,7 @@ class LoadGenerator implements Calls {
       const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[plannedAtIndex], arrivedAt))
       this.#subscribers.push(subscriber)
       this.#trackPending(subscriber.ready)
-      if (this.#pending >= limits.openingMax) await this.#finishPending()
+      if (this.#pending >= limits.maxOpening) await this.#finishPending()
     }
     await this.#finishPending()
   }
@@ -157,9 +157,9 @@ class LoadGenerator implements Calls {
     const share = this.#isVisiting ? 1 / generators : this.#lanes.length / this.#published.length
     const rate = offer.rate * share
     const laterRate = (offer.laterRate ?? offer.rate) * share
-    const pendingMax = this.#isVisiting
+    const maxPending = this.#isVisiting
       ? subscribers / generators
-      : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
+      : Math.min(limits.maxPending, limits.maxPendingBytes / size)
 
     // Give each load generator a different time offset, so that at low rates they do not all send at the same instant.
     const phase = index / generators
@@ -182,7 +182,7 @@ class LoadGenerator implements Calls {
         const plannedAt = planTime(started)
         const isDue = plannedAt <= now
         if (!isDue) break
-        if (this.#pending < pendingMax) {
+        if (this.#pending < maxPending) {
           const operation = this.#isVisiting ? this.#visit(plannedAt) : this.#publish(plannedAt)
           this.#trackPending(operation)
         } else if (offer.laterRate) this.#countEvent('skipped', plannedAt)
@@ -190,7 +190,7 @@ class LoadGenerator implements Calls {
         started++
       }
 
-      const isFull = this.#pending >= pendingMax
+      const isFull = this.#pending >= maxPending
       const isHeldBack = isFull && started < total && planTime(started) <= clock()
       if (isHeldBack) this.#tally.counts.wasCapped = true
     }

@@ -125,14 +125,14 @@ const listBestSteps = (result: BenchResult | undefined): readonly Step[] => {
 /** Returns the chart of p50 and p99 latency by rate. `rates` holds all rates of the result and its baseline. */
 const createRateChart = (result: Judged, rates: readonly number[]): ReportChart => {
   const { baseline, settings } = result
-  const rateMax = topOf(Math.max(...rates))
+  const maxRate = topOf(Math.max(...rates))
   const latencyDots = (source: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
     listBestSteps(source)
-      .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
+      .map(({ rate, latency }) => ({ x: rate / maxRate, value: latency?.[name] }))
       .toSorted((a, b) => a.x - b.x)
   return {
     title: 'Latency by rate',
-    labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
+    labels: [0, 0.5, 1].map((share) => `${whole(maxRate * share)}/s`),
     lines: [
       { name: 'p50', style: 'median', dots: latencyDots(result, 'p50') },
       { name: 'p99', style: '', dots: latencyDots(result, 'p99') },

@@ -47,7 +47,7 @@ const drop = intervals / 2
  * The cluster counts as recovered from an overload only if it stays healthy for at least the last fifth of the
  * observation period that follows the overload.
  */
-const recoveryIntervalsMax = drop * 0.8
+const maxRecoveryIntervals = drop * 0.8
 
 /**
  * Returns how many time intervals the cluster needed to recover after the overload ended, or undefined if it never
@@ -55,7 +55,7 @@ const recoveryIntervalsMax = drop * 0.8
  * p99 latency stays within the limit. Using p99 keeps one short pause of the machine from counting as a relapse.
  */
 const findRecovery = (all: readonly Timeline[]): number | undefined =>
-  upTo(recoveryIntervalsMax).find((i) => {
+  upTo(maxRecoveryIntervals).find((i) => {
     const count = (names: readonly LoadEvent[], to?: number): number => countEvents(all, names, drop + i, to)
     const isTimely = count(['timely'], drop + i + 1) > 0 && count(['slow'], drop + i + 1) === 0
     if (!isTimely) return false

@@ -223,7 +223,7 @@ const describeReconnects = ({ reconnects }: Step): string => {
  * The fraction of the planned operations that a generator must start on time. Below it, the planned load was not
  * reached.
  */
-const offeredShareMin = 0.95
+const minOfferedShare = 0.95
 
 /**
  * Describes the result of an overload test in words: the planned rate, the rates at which operations were started, sent
@@ -232,7 +232,7 @@ const offeredShareMin = 0.95
 const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string => {
   const { capacity, rate, offered, sent, goodput, skipped, rejected, unknown, shed, seconds, recoveryMs } = result
   const format = (each: number): string => `${formatFigure(each)}/s (${formatPercent(each / capacity)})`
-  const isLimited = skipped > 0 || offered < rate * offeredShareMin
+  const isLimited = skipped > 0 || offered < rate * minOfferedShare
   const goal = `every operation was confirmed, with p99 within ${maxP99} ms`
   return [
     `Overload for ${seconds} s, with ${formatFigure(capacity)} operations per second as the capacity (100%):`,
@@ -240,7 +240,7 @@ const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string 
     `The goodput was ${format(goodput)}.${isLimited ? ' The load generator could not offer the planned load.' : ''}`,
     `Operations not sent: ${whole(skipped)}, rejected: ${whole(rejected)}, with unknown outcome: ${whole(unknown)}.`,
     `The nodes shed ${formatCount(shed, 'request')}.`,
-    ...(goodput >= rate * offeredShareMin
+    ...(goodput >= rate * minOfferedShare
       ? ['The nodes kept up, so they were not overloaded: raise --rate or --overload.']
       : []),
     recoveryMs === null
@@ -318,7 +318,7 @@ const describeLimit = (run: Run, { maxP99, rate }: Settings): string => {
     .filter((step) => step.rate > bestRate)
     .toSorted((a, b) => a.rate - b.rate)
   if (!failed[0]) return ''
-  const nearest = failed.slice(0, searchLimits.failuresMax)
+  const nearest = failed.slice(0, searchLimits.maxFailures)
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
   const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
   const symptom = symptoms[overload ?? ''] ?? `a p99 of ${maxP99} ms`

@@ -203,7 +203,7 @@ export class Runner {
     if (overload === 'brief stall') return this.#keepsUp(rate, false)
     if (!overload) return true
 
-    const mayRepeat = otherCores > 0 && this.#disturbedRepeats < searchLimits.disturbedMax
+    const mayRepeat = otherCores > 0 && this.#disturbedRepeats < searchLimits.maxDisturbed
     if (!mayRepeat) return false
     this.#disturbedRepeats++
     return this.#keepsUp(rate)

@@ -8,21 +8,21 @@ export type Overload = 'p99 too high' | 'brief stall' | 'backlog' | 'unconfirmed
 
 export const searchLimits = {
   /** The minimum and maximum ratio between the next rate to try and the highest rate that has succeeded. */
-  factorMin: 1.05,
-  factorMax: 2,
+  minFactor: 1.05,
+  maxFactor: 2,
   /**
    * The search for the highest sustainable rate ends after this many consecutive attempts have failed to raise the rate
    * by even the smallest increment.
    */
-  failuresMax: 2,
+  maxFailures: 2,
   /** If the first rate fails, the search tries at most this many lower rates before it gives up. */
-  descentsMax: 4,
+  maxDescents: 4,
   /**
    * A load step that fails while other programs are using the CPU is measured again. This is the maximum number of such
    * repeats in one search for the highest sustainable rate.
    */
-  disturbedMax: 8,
-  rateMax: 10_000_000,
+  maxDisturbed: 8,
+  maxRate: 10_000_000,
 }
 
 /**
@@ -60,28 +60,28 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
  * far: the factor shrinks after a failure, and grows again after two consecutive successes.
  */
 export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
-  const { factorMin, factorMax, failuresMax, descentsMax, rateMax } = searchLimits
-  const round = (rate: number): number => Math.min(rateMax, Number(rate.toPrecision(3)))
+  const { minFactor, maxFactor, maxFailures, maxDescents, maxRate } = searchLimits
+  const round = (rate: number): number => Math.min(maxRate, Number(rate.toPrecision(3)))
 
   // Lower the rate until the cluster sustains it.
   let best = round(first)
   for (let tried = 1; !(await keepsUp(best)); tried++) {
-    if (tried === descentsMax) return 0
-    best = round(best / factorMax ** 2)
+    if (tried === maxDescents) return 0
+    best = round(best / maxFactor ** 2)
   }
 
   // Raise the rate until even the smallest increment fails repeatedly.
-  let factor = factorMax
+  let factor = maxFactor
   let failures = 0
   let wasGood = false
-  while (failures < failuresMax && best < rateMax) {
+  while (failures < maxFailures && best < maxRate) {
     const rate = round(best * factor)
     const isGood = await keepsUp(rate)
-    const failedAtSmallestIncrement = !isGood && factor <= factorMin
+    const failedAtSmallestIncrement = !isGood && factor <= minFactor
     failures = failedAtSmallestIncrement ? failures + 1 : 0
     if (isGood) best = rate
-    if (!isGood) factor = Math.max(factorMin, Math.sqrt(factor))
-    else if (wasGood) factor = Math.min(factorMax, factor ** 2)
+    if (!isGood) factor = Math.max(minFactor, Math.sqrt(factor))
+    else if (wasGood) factor = Math.min(maxFactor, factor ** 2)
     wasGood = isGood
   }
   return best

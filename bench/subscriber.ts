@@ -77,7 +77,7 @@ export interface SubscriberRoute {
 }
 
 /** The maximum random delay before the next node is tried. The client library's backoff starts with the same value. */
-const retryMaxMs = 250
+const maxRetryMs = 250
 const pollSeconds = 20
 
 /**
@@ -112,7 +112,7 @@ export class MinimalSubscriber implements BenchSubscriber {
     this.close()
     this.#failures++
     this.#isReady = false
-    this.#retry = setTimeout(() => this.#connect(), Math.random() * retryMaxMs)
+    this.#retry = setTimeout(() => this.#connect(), Math.random() * maxRetryMs)
   }
 
   close(): void {

@@ -267,7 +267,7 @@ export class Publishing {
 
   constructor(private readonly context: PublishingContext) {
     this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
-    this.#queueHeadroom = new Headroom(context.options.queueMax)
+    this.#queueHeadroom = new Headroom(context.options.maxQueue)
   }
 
   /** The number of publishes that are queued or await confirmation. */

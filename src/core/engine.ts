@@ -123,7 +123,7 @@ export class Engine {
 
   /** The current limit on retained messages, in bytes. The input `retain` changes it. */
   get retentionLimit(): number {
-    return this.#usage.eviction.bytesMax
+    return this.#usage.eviction.maxBytes
   }
 
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
@@ -220,7 +220,7 @@ export class Engine {
     } else if (messages.length === 1) {
       this.#log.publish(publish)
     } else {
-      const blocks = joinMessages(messages, this.#options.frameBytes)
+      const blocks = joinMessages(messages, this.#options.maxPeerBatchBytes)
       this.#log.publish({ ...publish, messages: blocks })
     }
   }
@@ -276,7 +276,7 @@ export class Engine {
    * and pattern subscriptions of the user who consumes the most.
    */
   #takeBack(quota: Quota<Reclaimable>): void {
-    const workMax = this.#results.work + this.#options.stepWorkMax
+    const maxWork = this.#results.work + this.#options.maxStepWork
     for (const held of quota.reclaim()) {
       if (!(held instanceof Channel)) {
         this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
@@ -284,7 +284,7 @@ export class Engine {
       }
       const channels = held instanceof Channel ? [held] : held.channels
       for (const channel of channels) this.#log.storeOf(channel.tenant)?.channels.takeBack(channel)
-      if (this.#results.work > workMax) return
+      if (this.#results.work > maxWork) return
     }
   }
 
@@ -399,7 +399,7 @@ export class Engine {
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
     const capacities = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
     const { maxMemory, maxChannels } = this.#options
-    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: eviction.bytesMax }
+    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: eviction.maxBytes }
     const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
 
     const gauges = {

@@ -6,7 +6,7 @@ import type { Owned } from './log/record.js'
 import type { NodeInfo } from './peer-messages.js'
 
 /** Maximum number of messages in a `JetStreamBatch`. */
-export const messagesMax = 1000
+export const maxMessages = 1000
 
 /** The messages of one publish. They are stored as one message of the JetStream stream, so all are stored or none. */
 export interface JetStreamBatch {

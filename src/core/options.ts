@@ -85,7 +85,7 @@ export const coreDefaults = {
   /** The most bytes of messages that are retained. The input `retain` lowers it while other things need the memory. */
   retentionBytes: 256 * 2 ** 20,
   /** Limits the quota for last values, which is otherwise as large as `retentionBytes`. */
-  lastValueBytesMax: Number.POSITIVE_INFINITY,
+  maxLastValueBytes: Number.POSITIVE_INFINITY,
   /**
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
    */
@@ -94,48 +94,48 @@ export const coreDefaults = {
    * The maximum number of publishes that may be queued while the node is joining the cluster, or while the cluster's
    * membership is changing.
    */
-  queueMax: 10_000,
+  maxQueue: 10_000,
   /** The heap memory that channels and subscribers may use before new ones are refused. 0 means no limit. */
   maxMemory: 0,
   /** The most messages that the node retains, however small they are. `maxMemory` may allow fewer. */
-  messagesMax: Number.POSITIVE_INFINITY,
+  maxMessages: Number.POSITIVE_INFINITY,
   /** A user whose subscriptions are charged this much of `maxMemory` may not subscribe to more. */
-  userMemoryMax: Number.POSITIVE_INFINITY,
+  maxUserMemory: Number.POSITIVE_INFINITY,
   /** How many bytes of channels and dedup keys one user may keep while the memory for messages is full. */
-  publisherMemoryMax: Number.POSITIVE_INFINITY,
-  subscribersMax: 100_000,
+  maxPublisherMemory: Number.POSITIVE_INFINITY,
+  maxSubscribers: 100_000,
   /** The maximum number of subscriptions, where each waiting subscriber counts once for each of its channels. */
-  subscriptionsMax: 10_000_000,
+  maxSubscriptions: 10_000_000,
   maxChannels: 1_000_000,
   /**
    * The percentage of a node-wide limit that one tenant may use. The percentage is taken of the capacity that the other
    * tenants leave free, not of the whole limit.
    */
   maxTenantShare: 90,
-  keysMax: 1_000_000,
-  membersMax: 64,
-  cursorOriginsMax: 256,
+  maxKeys: 1_000_000,
+  maxMembers: 64,
+  maxCursorOrigins: 256,
   /** The maximum total size of the messages in one response to a subscriber. A single larger message is still sent. */
   deliveryBytes: 2 ** 18,
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
-  frameBytes: 512 * 1024,
+  maxPeerBatchBytes: 512 * 1024,
   /**
    * The maximum number of messages in one batch to a push connection. Further messages follow immediately in the
    * next batch.
    */
-  pushBatchMax: 1000,
+  maxPushBatch: 1000,
   /**
    * The maximum work that one engine step may spend on subscribers, in the units of `Results.work` (records skipped and
    * names compared). The remaining subscribers are served in later steps.
    */
-  stepWorkMax: 10_000,
+  maxStepWork: 10_000,
   /**
    * If a subscriber's patterns match more channels than this, its messages are found by scanning the whole log. That is
    * then faster than merging the message lists of all matching channels.
    */
-  patternChannelsMax: 256,
+  maxPatternChannels: 256,
   /** The maximum number of channels from which one request with `from=last` may take messages. */
-  lastChannelsMax: 10_000,
+  maxLastChannels: 10_000,
   /**
    * A room member stays listed for `presenceTimeoutMs` after its client was last seen, and for `presenceGraceMs` after
    * its connection has closed.

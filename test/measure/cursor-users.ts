@@ -17,7 +17,7 @@ export interface Plan {
 }
 
 const usersPerStep = 100
-const usersMax = 3000
+const maxUsers = 3000
 const warmupMs = 8000
 const durationMs = 10_000
 
@@ -82,7 +82,7 @@ const measure = async (users: number): Promise<boolean> => {
   return holds
 }
 
-for (let users = 0; users < usersMax; ) {
+for (let users = 0; users < maxUsers; ) {
   // The users start at different moments. Positions that arrive together would be cheaper to replicate.
   for (let i = 0; i < usersPerStep; i++) await Promise.all([addUser(users++), sleep(7)])
   // A step gets a second chance, because one pause of the machine can spoil its latency.

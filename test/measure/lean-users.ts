@@ -26,7 +26,7 @@ export interface Tally {
   delays: number[]
 }
 
-const [attemptTimeoutMs, silenceMs, handshakesMax] = [5000, 13_000, 50]
+const [attemptTimeoutMs, silenceMs, maxHandshakes] = [5000, 13_000, 50]
 const tally: Tally = { online: 0, received: 0, faults: 0, missedPings: 0, delays: [] }
 const buffer = Buffer.allocUnsafe(2 ** 16)
 
@@ -147,7 +147,7 @@ process.once('message', (plan: UsersPlan) => {
     while (users.length < plan.count)
       await new Promise<void>((resolve) => users.push(new LeanUser(plan.first + users.length, plan, resolve)))
   }
-  for (let i = 0; i < handshakesMax; i++) void join()
+  for (let i = 0; i < maxHandshakes; i++) void join()
   const checkTimeouts = (): void => {
     const nowMs = Date.now()
     for (const user of users) if (user.dueMs < nowMs) user.timeOut()

@@ -16,7 +16,7 @@ export interface Coverage {
   readonly lines: { readonly [file: string]: readonly string[] }
 }
 
-const testMaxMs = 600_000
+const maxTestMs = 600_000
 
 /** Resolves with undefined if the test fails even without a bug. */
 export const measureCoverage = async (sandbox: Sandbox, test: string): Promise<Coverage | undefined> => {
@@ -25,7 +25,7 @@ export const measureCoverage = async (sandbox: Sandbox, test: string): Promise<C
   if (existsSync(kept)) return JSON.parse(readFileSync(kept, 'utf8'))
   const folder = join(sandbox.root, 'coverage', key)
   const startMs = performance.now()
-  if (!(await sandbox.passes(test, testMaxMs, { NODE_V8_COVERAGE: folder }))) return undefined
+  if (!(await sandbox.passes(test, maxTestMs, { NODE_V8_COVERAGE: folder }))) return undefined
   const ms = performance.now() - startMs
   const lines: Record<string, string[]> = {}
   const built = `${pathToFileURL(sandbox.root)}/dist/`

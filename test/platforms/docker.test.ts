@@ -151,7 +151,7 @@ test('three nodes with Compose', async (t) => {
 })
 
 /** After a refused placement, this many failed checks, one each second, show that NATS will not recover by itself. */
-const failedChecksMax = 30
+const maxFailedChecks = 30
 
 /**
  * Waits until the first node is ready. Some new clusters of NATS 2.10.27, which the lab has, can never place a stream
@@ -165,7 +165,7 @@ const waitForPlacement = async (t: Test, compose: string): Promise<void> => {
 
     const log = await terminal.attempt(`${compose} logs a`)
     if (log.output.includes('no suitable peers')) failedChecks++
-    if (failedChecks === failedChecksMax) {
+    if (failedChecks === maxFailedChecks) {
       failedChecks = 0
       t.comment('restarting NATS, which finds no suitable peers')
       await terminal.run(`${compose} restart nats-1 nats-2 nats-3`)

@@ -147,7 +147,7 @@ test('a full node is taken out of rotation only while the others have capacity f
 
 for (const [name, options] of Object.entries({
   memory: { limits: { ...limits, core: { maxMemory: 100_000 } } },
-  subscribers: { limits: { ...limits, core: { subscribersMax: 20 } } },
+  subscribers: { limits: { ...limits, core: { maxSubscribers: 20 } } },
   connections: { limits, maxConnections: 20 },
 }))
   test(`a node is full at its limit of ${name}`, async (t) => {

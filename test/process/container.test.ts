@@ -4,7 +4,7 @@ import { connect, type Socket } from 'node:net'
 import { test } from 'tap'
 import { createNode } from '../../src/index.js'
 import type { NodeStatus } from '../../src/server/node/node.js'
-import { processBytesMin, workerCount } from '../../src/server/node/workers.js'
+import { minProcessBytes, workerCount } from '../../src/server/node/workers.js'
 import { missing } from '../../src/shared/missing.js'
 import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
@@ -49,7 +49,7 @@ test('workers, and the nodes of `carillon cluster`, share the container', async 
   t.equal(messagesOf(await until('a status', () => withWorker.status())), expected)
   t.equal(messagesOf(JSON.parse((await ask(url, 'GET', '/cluster')).text)), expected)
 
-  t.capture(process, 'constrainedMemory', () => 1.9 * processBytesMin)
+  t.capture(process, 'constrainedMemory', () => 1.9 * minProcessBytes)
   t.equal(workerCount('auto'), 0)
 })
 

@@ -9,7 +9,7 @@ export const size = 20
 /** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
 export const sendHalf = (): { net: SimulatedNetwork; nodes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
   const net = new SimulatedNetwork()
-  const nodes = net.start(['a', 'b', 'c'], { frameBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const nodes = net.start(['a', 'b', 'c'], { maxPeerBatchBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const [, , c] = nodes
   let first: number | undefined
   net.lose = (from, _, message) => {

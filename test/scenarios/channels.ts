@@ -77,7 +77,7 @@ export const stateIsReplaced = scenario('a replaced value causes no gap, but an 
 export const searchStops = scenario(
   'a pattern search that runs out of work responds with a cursor, and skips no message',
   () => {
-    const node = new SingleNode({ patternChannelsMax: 0, stepWorkMax: 6 })
+    const node = new SingleNode({ maxPatternChannels: 0, maxStepWork: 6 })
     node.publish(message('a0', 0))
     const from = tipOf(node)
     node.publish([1, 2, 3].map((n) => message('other', n)).concat(message('a1', 4)))

@@ -214,7 +214,7 @@ export const onlyMarkersErase = scenario('an ordinary message never erases anyth
 export const purgedValuesDuringHistoryRead = scenario(
   'a history read on JetStream returns no last value that is purged while it runs',
   () => {
-    const options = { retentionCount: 1, stepWorkMax: 50, channelRetention: ['v:*=newest:1d'] }
+    const options = { retentionCount: 1, maxStepWork: 50, channelRetention: ['v:*=newest:1d'] }
     const { node, start, send, publish } = begin(options)
     send(Array.from({ length: 300 }, (_, n) => message(`v:${100 + n}`, 'secret')))
     publish('other', 'other')

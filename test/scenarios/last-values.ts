@@ -11,7 +11,7 @@ const expect = (got: string, wanted: string): string | undefined =>
 const deletion = (channel: string) => message(channel, 'deleted', { ttlMs: 1 })
 
 export const valuesOutliveTheirOrigin = scenario('last values remain readable after their origin is forgotten', () => {
-  const cluster = new LastValueCluster('ab', { frameBytes: 1 })
+  const cluster = new LastValueCluster('ab', { maxPeerBatchBytes: 1 })
   const numbers = Array.from({ length: 100 }, (_, n) => n)
   cluster.net.observe('o', [cluster.node('b')])
   cluster.publish('a', ...numbers.map((n) => message(`v:${n}`, n)))
@@ -35,8 +35,8 @@ export const copyIsNoNews = scenario(
 export const pagesAcrossCopies = scenario(
   'a paged read of last values returns each once, although they are carried over in between',
   () => {
-    for (const patternChannelsMax of [0, 256]) {
-      const cluster = new LastValueCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
+    for (const maxPatternChannels of [0, 256]) {
+      const cluster = new LastValueCluster('ab', { maxPatternChannels, maxStepWork: 5 })
       const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
       const valuesOf = (name: string) => (name === first ? [1, 3, 5] : [2, 4, 6]).map((n) => message(`v:${n}`, n))
       // The clock of b is one millisecond behind, and b must not receive a's values before it accepts its own.
@@ -128,7 +128,7 @@ export const deletionMeetsOlderValue = scenario(
 export const lateValueIsCarried = scenario(
   'a subscriber gets a gap for a late value that is carried over before it is read',
   () => {
-    const cluster = new LastValueCluster('ab', { retentionMs: 300_000, cursorOriginsMax: 2 })
+    const cluster = new LastValueCluster('ab', { retentionMs: 300_000, maxCursorOrigins: 2 })
     const { net } = cluster
     const [a, b] = [cluster.node('a'), cluster.node('b')]
     net.cut(a, b)

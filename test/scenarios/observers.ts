@@ -1,6 +1,6 @@
 // Scenarios of observers, and of the members that they follow.
 
-import { observerLagSetting, rememberedObserversMax } from '../../src/core/mesh/absent-observers.js'
+import { maxRememberedObservers, observerLagSetting } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
@@ -357,8 +357,8 @@ export const restartedObserverIsPresent = scenario('a restarted observer replace
 export const absentObserversAreBounded = scenario('a member remembers a limited number of observers', () => {
   const { net, b, observer } = observeSecond(10)
   const state = { id: observer.id, url: '', ready: true, info: noInfo }
-  const observers = Array.from({ length: rememberedObserversMax }, (_, n) => ({ ...state, name: `o${n}` }))
+  const observers = Array.from({ length: maxRememberedObservers }, (_, n) => ({ ...state, name: `o${n}` }))
   net.step(b, { type: 'received', from: observer.id, message: { type: 'observers', observers } })
   net.step(b, { type: 'unlinked', peer: observer.id })
-  return expectAll([b.status.absent_observers?.length, rememberedObserversMax])
+  return expectAll([b.status.absent_observers?.length, maxRememberedObservers])
 })

@@ -224,7 +224,7 @@ export const purgeOutlastsStaleFile = scenario(
 )
 
 export const purgeLeavesStateFile = scenario('a purged value leaves the state file with the next rewrite', () => {
-  const { net, a } = begin('a', { stepWorkMax: 20 })
+  const { net, a } = begin('a', { maxStepWork: 20 })
   const disk = new MemoryDisk()
   const journal = journalOf(a, disk)
   const save = (): boolean => Array.from(journal.save()) && disk.content?.includes('secret') === true
@@ -246,7 +246,7 @@ export const purgeLeavesStateFile = scenario('a purged value leaves the state fi
 })
 
 export const largePurgeIsSpread = scenario('a large purge takes many steps, but hides its messages immediately', () => {
-  const { net, a } = begin('a', { stepWorkMax: 100 })
+  const { net, a } = begin('a', { maxStepWork: 100 })
   const start = now(a)
   publish(a, 'other', 'small', ...Array.from({ length: 900 }, (_, n) => `u:${n}`))
   purge(a, ['u:*'])
@@ -293,7 +293,7 @@ export const markersHaveQuota = scenario(
 )
 
 export const repeatedPurgeDelaysNoExpiry = scenario('repeated purges do not keep other messages from expiring', () => {
-  const { net, a } = begin('a', { stepWorkMax: 100, retentionMs: 1000 })
+  const { net, a } = begin('a', { maxStepWork: 100, retentionMs: 1000 })
   publish(a, 'old', ...Array.from({ length: 900 }, (_, n) => `u:${n}`))
   for (let ms = 0; ms < 2500; ms += 2) {
     purge(a, ['u:*'])

@@ -121,7 +121,7 @@ export const readyAfterLastCopy = scenario('a node is ready only when it has com
 
 /** Another value changes with each save, while a rewrite takes several saves. No file on the way lacks a change. */
 export const changeDuringRewrite = scenario('the state file loses no change while it is being rewritten', () => {
-  const cluster = new LastValueCluster('x', { frameBytes: 1 })
+  const cluster = new LastValueCluster('x', { maxPeerBatchBytes: 1 })
   const disk = new MemoryDisk()
   const journal = journalOf(cluster.node('x'), disk, { slackBytes: 0, slices: 1, idleMs: 0 })
   for (let n = 0; n < 20; n++) {

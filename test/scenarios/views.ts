@@ -271,7 +271,7 @@ export const silentNodeDies = scenario('a node that dies without a message leave
 /** How many lives of a node publish something. */
 const incarnationCount = 130
 /** Cursors have capacity for far fewer. */
-const cursorOriginsMax = 90
+const maxCursorOrigins = 90
 
 const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
   const publisher = node.publish(message('a', net.ms))
@@ -287,7 +287,7 @@ const liveOn = (
   apart: readonly SimulatedNode[] = [],
 ): SimulatedNode => {
   net.kill(before)
-  const node = net.add(before.name, { founder: false, cursorOriginsMax })
+  const node = net.add(before.name, { founder: false, maxCursorOrigins })
   for (const other of apart) net.cut(node, other)
   net.link(neighbour, node)
   net.until(() => node.engine.ready && neighbour.view.includes(node.name))
@@ -298,7 +298,7 @@ const liveOn = (
 /** One node dies again and again, then the other is restarted, too. A subscriber follows. */
 export const diesOften = scenario('every node accepts publishes, however often one of them restarted', () => {
   const net = new SimulatedNetwork()
-  let [a, b] = net.start(['a', 'b'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode]
+  let [a, b] = net.start(['a', 'b'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode]
   let cursor = tipOf(a)
   for (let incarnation = 1; incarnation <= incarnationCount; incarnation++) {
     b = liveOn(net, b, a)
@@ -323,7 +323,7 @@ export const readerStopsAtForgottenEnd = scenario(
   'a subscriber that has read all of a node that is forgotten early gets no gap',
   () => {
     const net = new SimulatedNetwork()
-    let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode, SimulatedNode]
     const lives: { id: string; before: string; after: string }[] = []
     for (let life = 0; lives.every(({ id }) => tipOf(a).includes(id)); life++) {
       const before = tipOf(a)
@@ -331,9 +331,9 @@ export const readerStopsAtForgottenEnd = scenario(
       net.pass(10)
       lives.push({ id: b.id, before, after: tipOf(a) })
       say(net, a)
-      if (life !== Math.floor(cursorOriginsMax / 3) - 1) continue
+      if (life !== Math.floor(maxCursorOrigins / 3) - 1) continue
       net.kill(c)
-      c = net.add('c', { founder: true, cursorOriginsMax })
+      c = net.add('c', { founder: true, maxCursorOrigins })
       net.link(a, c)
       net.until(() => c.view === 'abc' && c.engine.ready)
       say(net, a)
@@ -352,7 +352,7 @@ export const lateLifeMeetsCursor = scenario(
   'a node that joins late reports no false gap when it forgets nodes that died earlier',
   () => {
     const net = new SimulatedNetwork()
-    let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode, SimulatedNode]
     for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
       const cursor = tipOf(a)
       if (!say(net, a)) return 'a takes no publishes'
@@ -375,7 +375,7 @@ export const dieOftenApart = scenario(
   'nodes accept their own cursors, however often nodes died on both sides of a partition',
   () => {
     const net = new SimulatedNetwork()
-    const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { cursorOriginsMax }) as [
+    const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { maxCursorOrigins }) as [
       SimulatedNode,
       SimulatedNode,
       SimulatedNode,
@@ -421,7 +421,7 @@ export const wrongClock = scenario(
     busy(net, 5000)
     const hangups = net.nodes.flatMap((node) => node.hangups)
     if (hangups.length > 0) return 'a node is cut off for its clock'
-    const { time = 0 } = parseCursor(tipOf(a), cursorOriginsMax) ?? {}
+    const { time = 0 } = parseCursor(tipOf(a), maxCursorOrigins) ?? {}
     return time / ticksPerMs > net.now.wall + 60_000 ? 'one node moves the clock of the cluster' : undefined
   },
 )

@@ -10,7 +10,7 @@ import type { World } from './world.js'
 
 const tenant = 'crowded'
 /** The light publisher stops after this many messages, so that it is never the heaviest. */
-const lightMost = 8
+const maxLight = 8
 
 /** An acknowledged message. */
 interface Sent {
@@ -54,7 +54,7 @@ export class Crowding {
     if (!run.publishing) return
     run.world.schedule.after(prng.scaled(5, 40), () => this.#publish())
     const number = ++this.#count
-    const isLight = number % 25 === 0 && number <= 25 * lightMost
+    const isLight = number % 25 === 0 && number <= 25 * maxLight
     const channel = isLight || prng.chance(0.2) ? 'chat' : `${prng.pick(['job', 'run'])}.${number}`
     const sent = { channel, publisher: isLight ? 'light' : 'flood', tail: `"n":${number}}` }
     const messages = [{ tenant, head: '', ...sent }]

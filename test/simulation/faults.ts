@@ -67,7 +67,7 @@ export interface FaultPlan {
   readonly everyMs: number
   readonly longestMs: number
   /** The most that a wall clock is set forward or back. */
-  readonly jumpMostMs: number
+  readonly maxJumpMs: number
 }
 
 /** All faults of a run, decided before it starts. */
@@ -120,7 +120,7 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
       return [{ kind, host, weakness: drawWeakness(prng), ...span }]
     case 'jump':
       return [
-        { kind, host, byMs: (prng.chance(0.5) ? 1 : -1) * prng.scaled(10, plan.jumpMostMs), atMs: span.atMs, forMs: 0 },
+        { kind, host, byMs: (prng.chance(0.5) ? 1 : -1) * prng.scaled(10, plan.maxJumpMs), atMs: span.atMs, forMs: 0 },
       ]
     case 'ntp':
       return Array.from({ length: plan.hosts }, (_, i) => ({

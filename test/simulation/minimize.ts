@@ -3,7 +3,7 @@ import { scenarioOf } from './scenario.js'
 import { type Options, simulate, type Verdict } from './simulate.js'
 
 /** Maximum runs, so that the result comes soon. */
-const runsMost = 400
+const maxRuns = 400
 
 /**
  * Delta debugging: leaves out as many faults as it can while the run still breaks the same rule. The prng of all else
@@ -18,10 +18,10 @@ export const minimize = (
   let runs = 0
   for (
     let size = Math.ceil(faults.length / 2);
-    size >= 1 && runs < runsMost;
+    size >= 1 && runs < maxRuns;
     size = size > 1 ? Math.ceil(size / 2) : 0
   ) {
-    for (let from = 0; from < faults.length && runs < runsMost; ) {
+    for (let from = 0; from < faults.length && runs < maxRuns; ) {
       const fewer = faults.filter((_, i) => i < from || i >= from + size)
       const tried = simulate({ ...options, change: { ...options.change, faults: fewer }, verbose: false })
       runs++

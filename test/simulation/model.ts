@@ -10,11 +10,11 @@ import { Violation } from './violation.js'
 export type Vector = ReadonlyMap<NodeId, number>
 
 /** Cursors here may name every life there was. */
-const originsMax = 1000
+const maxOrigins = 1000
 
 /** A gap has reported the losses up to `reported`, and those of forgotten origins up to the time `horizon`. */
 export const vectorOf = (cursor: string) => {
-  const parsed = parseCursor(cursor, originsMax)
+  const parsed = parseCursor(cursor, maxOrigins)
   if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
   const toVector = (position?: Position): Vector =>
     new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))

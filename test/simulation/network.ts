@@ -19,7 +19,7 @@ interface Parts {
 }
 
 /** The shortest ping timeout of an end, as a share of the scenario's. */
-export const leastPingTimeout = 0.7
+export const minPingTimeout = 0.7
 
 const countRecords = (message: PeerMessage): number => {
   if (message.type === 'relay') return countRecords(message.message)
@@ -91,7 +91,7 @@ export class Network {
   }
 
   pingTimeoutMs(): number {
-    return this.#conditions.pingTimeoutMs * this.#prng.between(leastPingTimeout, 2 - leastPingTimeout)
+    return this.#conditions.pingTimeoutMs * this.#prng.between(minPingTimeout, 2 - minPingTimeout)
   }
 
   /** What becomes of one message. */

@@ -202,7 +202,7 @@ class Tab {
 
   #served(): void {
     const { nowMs } = this.presence.world
-    if (nowMs - this.servedMs > this.presence.awayMaxMs) this.servedSinceMs = nowMs
+    if (nowMs - this.servedMs > this.presence.maxAwayMs) this.servedSinceMs = nowMs
     this.servedMs = nowMs
   }
 
@@ -369,7 +369,7 @@ export class Presence {
   }
 
   /** A client that is away for longer may leave. */
-  get awayMaxMs(): number {
+  get maxAwayMs(): number {
     return this.graceMs - announceMs
   }
 
@@ -415,7 +415,7 @@ export class Presence {
   #holderOf(id: string): Tab | undefined {
     const { nowMs } = this.world
     const stays = (tab: Tab): boolean =>
-      tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.graceMs && tab.servedMs > nowMs - this.awayMaxMs
+      tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.graceMs && tab.servedMs > nowMs - this.maxAwayMs
     return this.#tabs.find((tab) => tab.id === id && stays(tab))
   }
 
@@ -452,7 +452,7 @@ export class Presence {
     const { nowMs } = this.world
     for (const { id, isOpen, servedSinceMs, servedMs } of this.#tabs) {
       if (listed.some((member) => member.id === id)) continue
-      if (isOpen && servedSinceMs < nowMs - announceMs && servedMs > nowMs - this.awayMaxMs)
+      if (isOpen && servedSinceMs < nowMs - announceMs && servedMs > nowMs - this.maxAwayMs)
         throw new Violation('presence', `${id} has been there for ${nowMs - servedSinceMs} ms, and is not listed`)
       for (const update of this.#updates.get(id) ?? [])
         if (update.confirmedMs < nowMs - this.graceMs - announceMs) update.erasedMs = Math.min(update.erasedMs, nowMs)

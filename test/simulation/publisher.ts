@@ -8,7 +8,7 @@ import { Request, type Result, type Settled } from './request.js'
 import type { Run } from './run.js'
 import { Violation } from './violation.js'
 
-const triesMost = 8
+const maxTries = 8
 
 export interface Job {
   /** The node that must take it, since all is well. */
@@ -65,7 +65,7 @@ export class Publisher {
 
   /** Publishes to this node, which must take it. */
   ask(host: Host, payloads: readonly Payload[]): Job {
-    const plain = { keyed: false, ack: 'all', minReplicas: 1, tries: triesMost, after: undefined, told: [] } as const
+    const plain = { keyed: false, ack: 'all', minReplicas: 1, tries: maxTries, after: undefined, told: [] } as const
     const job = { ...plain, host, payloads }
     this.#attempt(job)
     return job
@@ -169,7 +169,7 @@ export class Publisher {
         const deps = incarnation.engine.ready ? vectorOf(this.#run.tip(incarnation)).vector : undefined
         const dedupKey = job.producer && { user: '', key: job.producer.id, ackedBelow: job.producer.ackedBelow }
         attempts = job.payloads.map((payload) => {
-          const padding = job.host ? 0 : this.#prng.below(scenario.load.paddingMost + 1)
+          const padding = job.host ? 0 : this.#prng.below(scenario.load.maxPadding + 1)
           const attempt = truth.attempt(payload, incarnation.id, world.nowMs, padding, dedupKey)
           attempt.deps = deps
           attempt.isForwarded = incarnation.host.isObserver
@@ -303,7 +303,7 @@ export class Publisher {
     if (job.overlaps) return
     if (job.producer && settled?.type === 'published' && !settled.outcome.ok && settled.outcome.code === 'key_conflict')
       throw new Violation('key', `the retry of ${job.payloads[0]} is refused as another message`)
-    const isPatient = job.tries < triesMost && !(job.producer && this.#prng.chance(0.3))
+    const isPatient = job.tries < maxTries && !(job.producer && this.#prng.chance(0.3))
     if (this.#again(job, result) && isPatient) {
       this.#run.world.schedule.after(this.#prng.scaled(5, 600), () => this.#attempt(job))
       return

@@ -84,7 +84,7 @@ class PurgeRun {
     this.#state = Math.imul(seed, 0x9e3779b1)
     this.#changesRules = seed % 2 === 0
     const retentionMs = this.#changesRules ? briefMs : 600_000
-    this.#cluster = new LastValueCluster('abc', { retentionMs, stepWorkMax: this.#pick([20, 10_000]) })
+    this.#cluster = new LastValueCluster('abc', { retentionMs, maxStepWork: this.#pick([20, 10_000]) })
     const { net, options } = this.#cluster
     const delayMs = this.#pick([0, 0, 5])
     net.delay = () => delayMs

@@ -1,5 +1,5 @@
 import type { Host, Incarnation } from './incarnation.js'
-import { leastPingTimeout } from './network.js'
+import { minPingTimeout } from './network.js'
 import { Violation } from './violation.js'
 import type { World } from './world.js'
 
@@ -12,7 +12,7 @@ interface View {
 const searchMs = 1000
 
 /** A shorter suspicion time leaves no time to try another way first: heartbeats and TCP's patience are too long for it. */
-const leastSuspectMs = 2000
+const minSuspectMs = 2000
 
 /**
  * A whole view stays whole: once all nodes are in one view, and as long as each can talk to each other, directly or
@@ -38,7 +38,7 @@ export class Reach {
     const { nowMs, scenario } = this.#world
     const { suspectTimeoutMs = 3000 } = scenario.core
     const restMs = searchMs + suspectTimeoutMs
-    const briefMs = Math.min(suspectTimeoutMs / 2, leastPingTimeout * scenario.conditions.pingTimeoutMs)
+    const briefMs = Math.min(suspectTimeoutMs / 2, minPingTimeout * scenario.conditions.pingTimeoutMs)
     const isOutage = this.#excusedToMs === Number.POSITIVE_INFINITY
     const talk = this.#allTalk()
     if (!this.#isExcused) {
@@ -64,7 +64,7 @@ export class Reach {
   /** A life is about to be in a view of these members. */
   installs(incarnation: Incarnation, members: readonly string[]): void {
     const { members: incarnations, scenario } = this.#world
-    if ((scenario.core.suspectTimeoutMs ?? leastSuspectMs) < leastSuspectMs) return
+    if ((scenario.core.suspectTimeoutMs ?? minSuspectMs) < minSuspectMs) return
     const left = incarnations.find(({ id, leaving }) => !leaving && !members.includes(id))
     if (!left || this.#isExcused || !this.isWhole) return
     throw new Violation(

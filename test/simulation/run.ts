@@ -92,7 +92,7 @@ export class Run {
       { length: scenario.load.keys },
       (_, i) => new Key(`key ${i}`, this.channels[i % this.channels.length] ?? ''),
     )
-    const { retentionMs, publishTimeoutMs, cursorOriginsMax } = { ...coreDefaults, ...scenario.core }
+    const { retentionMs, publishTimeoutMs, maxCursorOrigins } = { ...coreDefaults, ...scenario.core }
     this.#retentionMs = retentionMs
     this.truth = new Truth(1.1 * retentionMs * scenario.longerRetention + publishTimeoutMs + keySlackMs)
     this.facts = {
@@ -116,10 +116,10 @@ export class Run {
       isCrowdedOut: ({ origin, time, sentMs }) => {
         // The other side of a partition knows only what this origin said before it.
         const last = this.views.splitSince(sentMs) ? time : ((origin && this.truth.lastOf(origin)?.time) ?? time)
-        return this.truth.laterThan(last) >= Math.floor(cursorOriginsMax / 4)
+        return this.truth.laterThan(last) >= Math.floor(maxCursorOrigins / 4)
       },
       removalsBefore: (node, dead) => this.views.removalsBefore(node, dead),
-      isCrowded: () => this.truth.laterThan(0) > cursorOriginsMax,
+      isCrowded: () => this.truth.laterThan(0) > maxCursorOrigins,
       evicts: () => evicts(scenario) || this.truth.payloads.length >= 1000,
     }
     this.world.witness = {

@@ -39,7 +39,7 @@ export interface Load {
   readonly localAck: boolean
   readonly twoReplicas: boolean
   readonly batches: boolean
-  readonly paddingMost: number
+  readonly maxPadding: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
   readonly hasFeatures?: true
   /** One publisher floods the nodes with messages and channels. See `Crowding`. */
@@ -103,7 +103,7 @@ interface Tuning {
   /** Besides what follows from the kinds. */
   readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
   readonly longerRetention?: (prng: Prng) => number
-  readonly jumpMostMs?: number
+  readonly maxJumpMs?: number
   /** A view needs more than half of the hosts. */
   readonly hasMajority?: true
   /** Instead of up to a minute: how far wall clocks are off at the start. */
@@ -126,9 +126,9 @@ const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prn
 const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.whole(2000, 20_000) } : {}),
   ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.whole(1500, 6000) } : {}),
-  ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
+  ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.whole(300, 3000) } : {}),
   ...(prng.chance(0.4) ? { deliveryBytes: prng.whole(100, 2000) } : {}),
-  ...(prng.chance(0.3) ? { queueMax: prng.whole(1, 8) } : {}),
+  ...(prng.chance(0.3) ? { maxQueue: prng.whole(1, 8) } : {}),
 })
 
 const hourMs = 3_600_000
@@ -160,7 +160,7 @@ const withObservers: Tuning = {
     maxObserverLagMs: prng.pick([1500, 4000]),
     ...(prng.chance(0.4) ? tinyRings(prng) : {}),
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
-    ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
+    ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.whole(300, 3000) } : {}),
   }),
   load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
 }
@@ -191,8 +191,8 @@ const withFeatures: Tuning = {
   core: (prng) => ({
     ...withObservers.core?.(prng),
     channelRetention: prng.chance(0.5) ? ['state.*=newest', 'b.*=2'] : [],
-    patternChannelsMax: prng.pick([0, 2, 256]),
-    stepWorkMax: prng.pick([1, 15, 10_000]),
+    maxPatternChannels: prng.pick([0, 2, 256]),
+    maxStepWork: prng.pick([1, 15, 10_000]),
   }),
   load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
 }
@@ -212,10 +212,10 @@ const withLastValues: Tuning = {
   core: (prng) => ({
     retentionMs: prng.scaled(500, 2000),
     maxObserverLagMs: 1500,
-    frameBytes: prng.pick([200, 2 ** 18]),
+    maxPeerBatchBytes: prng.pick([200, 2 ** 18]),
     channelRetention: ['v.*=newest:30d'],
-    patternChannelsMax: prng.pick([0, 256]),
-    stepWorkMax: prng.pick([15, 10_000]),
+    maxPatternChannels: prng.pick([0, 256]),
+    maxStepWork: prng.pick([15, 10_000]),
   }),
   load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLastValues: true }),
 }
@@ -261,7 +261,7 @@ const withPresence: Tuning = {
     presenceTimeoutMs: 24_000,
     ...(prng.chance(0.3) && { retentionBytes: 2000 }),
   }),
-  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 600, paddingMost: 1000, hasPresence: true }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 600, maxPadding: 1000, hasPresence: true }),
 }
 
 /** Publishers send 20 to 300 kB a second, so some weak hosts keep up with them and others never do. */
@@ -269,7 +269,7 @@ const heavyLoad = (prng: Prng): Partial<Load> => ({
   publishers: 3,
   subscribers: 2,
   publishEveryMs: prng.scaled(40, 200),
-  paddingMost: 3000,
+  maxPadding: 3000,
 })
 
 const withWeakHost: Tuning = {
@@ -336,7 +336,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
       bootstrapMs: 300,
       suspectTimeoutMs: 600,
       heartbeatMs: 100,
-      ...(prng.chance(0.7) ? { cursorOriginsMax: prng.whole(30, 120) } : {}),
+      ...(prng.chance(0.7) ? { maxCursorOrigins: prng.whole(30, 120) } : {}),
     }),
     faultyMs: () => 100_000,
     load: (prng) => ({ ...lightLoad(prng), publishers: 4, publishEveryMs: 100 }),
@@ -345,8 +345,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
   batches: {
     kinds: () => ['crash'],
     hosts: (prng) => prng.whole(2, 4),
-    core: (prng) => ({ frameBytes: prng.whole(300, 3000) }),
-    load: () => ({ batches: true, paddingMost: 1000 }),
+    core: (prng) => ({ maxPeerBatchBytes: prng.whole(300, 3000) }),
+    load: () => ({ batches: true, maxPadding: 1000 }),
   },
   blackout: { kinds: () => ['blackout', 'crash'], hosts: (prng) => prng.whole(1, 3), everyMs: () => 2500 },
   messages: { kinds: swarm, hosts: (prng) => prng.whole(2, 5), conditions: lossy },
@@ -356,7 +356,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   hours: {
     kinds: () => ['jump', 'ntp', 'crash', 'leave'],
     hosts: (prng) => prng.whole(2, 4),
-    jumpMostMs: 6 * hourMs,
+    maxJumpMs: 6 * hourMs,
     skewMs: (prng) => (prng.chance(0.5) ? prng.scaled(60_000, 6 * hourMs) : 0),
     aheadMs: (prng) => (prng.chance(0.5) ? 2 * hourMs : 0),
     clockBack: true,
@@ -445,9 +445,9 @@ export const profiles: { readonly [name: string]: Tuning } = {
       maxObserverLagMs: 4000,
       retentionBytes: prng.whole(30_000, 90_000),
       maxChannels: prng.whole(80, 200),
-      stepWorkMax: prng.pick([3, 30, 10_000]),
+      maxStepWork: prng.pick([3, 30, 10_000]),
     }),
-    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, paddingMost: 0, hasCrowding: true }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, maxPadding: 0, hasCrowding: true }),
   },
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
@@ -474,7 +474,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     longestMs: (prng) => prng.pick([8000, 40_000]),
     faultyMs: () => 42_000,
     core: (prng) => ({ ...withPresence.core?.(prng), presenceTimeoutMs: 16_000, presenceGraceMs: 7000 }),
-    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, paddingMost: 0, hasPresence: true }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, maxPadding: 0, hasPresence: true }),
   },
   weak: withWeakHost,
   weakmajority: { ...withWeakHost, hasMajority: true },
@@ -508,13 +508,13 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
   const faults = prng.fork('faults')
   const everyMs = tuning.everyMs?.(faults) ?? faults.scaled(250, 4000)
   const longestMs = tuning.longestMs?.(faults) ?? faults.scaled(500, 9000)
-  const jumpMostMs = tuning.jumpMostMs ?? 120_000
+  const maxJumpMs = tuning.maxJumpMs ?? 120_000
   const observers = tuning.observers?.(prng.fork('observers')) ?? 0
   const plan = {
     hosts: hosts + observers,
     everyMs,
     longestMs,
-    jumpMostMs,
+    maxJumpMs,
     fromMs: faults.chance(0.3) ? 0 : settleMs,
     untilMs: healMs,
   }
@@ -576,5 +576,5 @@ const loadOf = (prng: Prng): Load => ({
   localAck: prng.chance(0.1),
   twoReplicas: prng.chance(0.15),
   batches: prng.chance(0.4),
-  paddingMost: prng.pick([0, 0, 60, 3000]),
+  maxPadding: prng.pick([0, 0, 60, 3000]),
 })

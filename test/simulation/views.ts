@@ -7,7 +7,7 @@ import { missing } from '../../src/shared/missing.js'
 import type { Incarnation } from './incarnation.js'
 import { Reach } from './reach.js'
 import { Violation } from './violation.js'
-import { driftMax, type World } from './world.js'
+import { maxDrift, type World } from './world.js'
 
 /** How far rounding and bursts of records may take the Lamport time ahead of the clocks. */
 const lamportLeadMs = 50
@@ -234,7 +234,7 @@ export class Views {
    */
   #excuseBefore(time: number): void {
     const { nowMs } = this.#world
-    const excessMs = time / ticksPerMs - (this.#wallOffsetMs + nowMs * (1 + driftMax))
+    const excessMs = time / ticksPerMs - (this.#wallOffsetMs + nowMs * (1 + maxDrift))
     if (excessMs > lamportLeadMs) throw new Violation('horizon', `a loss reaches ${excessMs} ms beyond every clock`)
     this.lossTime = Math.max(this.lossTime, time)
   }

@@ -34,7 +34,7 @@ export interface Witness {
 const alarmLateMs = 1.5
 const auditMs = 1000
 /** The greatest fraction by which a host's monotonic clock runs fast or slow. */
-export const driftMax = 1e-4
+export const maxDrift = 1e-4
 
 /**
  * Hosts with their lives, in virtual time. It carries out what engines ask for, as `Node` does; nothing else happens.
@@ -55,7 +55,7 @@ export class World {
     const clocks = this.prng.fork('clocks')
     this.hosts = Array.from({ length: scenario.hosts + scenario.observers }, (_, i) => {
       const skewMs = scenario.aheadMs + clocks.between(-1, 1) * scenario.skewMs
-      return new Host(i, Math.round(skewMs), 1 + clocks.between(-driftMax, driftMax), i >= scenario.hosts)
+      return new Host(i, Math.round(skewMs), 1 + clocks.between(-maxDrift, maxDrift), i >= scenario.hosts)
     })
     this.network = new Network({
       schedule: this.schedule,

@@ -46,7 +46,7 @@ export interface Outcome {
   readonly log: string
 }
 
-const extraSecondsMax = 90
+const maxExtraSeconds = 90
 
 interface Setup {
   readonly flags: readonly string[]
@@ -65,7 +65,7 @@ const shortLimits: Setup = {
     '--retention-bytes=64MiB',
     '--max-channels=300',
   ],
-  limits: { http: { pipelineMax: 32, headerTimeoutMs: 2000, bodyTimeoutMs: 3000, slowMs: 2000, writeTimeoutMs: 2000 } },
+  limits: { http: { maxPipeline: 32, headerTimeoutMs: 2000, bodyTimeoutMs: 3000, slowMs: 2000, writeTimeoutMs: 2000 } },
 }
 
 /** One node as a process, with an inspector. */
@@ -169,7 +169,7 @@ const drive = async (
     const attacked = clients.takeLatencies()
     const isEnough = async (): Promise<boolean> =>
       plan.isEnough?.(await countsAfter(attackers, 'report'), await node.status()) ?? true
-    for (let seconds = 0; seconds < extraSecondsMax && !(await isEnough()); seconds++) await sleep(1000)
+    for (let seconds = 0; seconds < maxExtraSeconds && !(await isEnough()); seconds++) await sleep(1000)
     const counts = await countsAfter(attackers, 'stop')
     await settled(node, connections)
     const memory = await memoryOf(node, stretches.at(-1)?.memory)

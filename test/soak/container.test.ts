@@ -13,7 +13,7 @@ import { seed } from '../support/seed.js'
 import { until } from '../support/until.js'
 
 const openFiles = Number(/open files\s+(\d+)/.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1])
-const connectionsMax = Math.min(httpDefaults.maxConnections, openFiles - 1000)
+const maxConnections = Math.min(httpDefaults.maxConnections, openFiles - 1000)
 
 const channelCount = httpDefaults.maxStreamingConnections
 /** Messages of different ages lie side by side, so their expiry leaves holes in the node's memory. */
@@ -146,7 +146,7 @@ const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
     'silent connections': () => node.openSilent(),
   }
   // Handshakes are slow, so a flood with TLS ends when it could have filled half of the container.
-  const count = Math.min(connectionsMax - users.length, hasTls ? 8 * mib : connectionsMax)
+  const count = Math.min(maxConnections - users.length, hasTls ? 8 * mib : maxConnections)
   for (const [kind, open] of Object.entries(strangers)) {
     const sockets: Socket[] = []
     const flood = inLanes(count, 32, async () => sockets.push(await open()))
@@ -166,7 +166,7 @@ const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
 }
 
 // With too few open files, connections cannot fill 1 GiB. A container that is smaller in proportion then runs too.
-const sizes = new Set([1024, Math.floor((1024 * connectionsMax) / httpDefaults.maxConnections)])
+const sizes = new Set([1024, Math.floor((1024 * maxConnections) / httpDefaults.maxConnections)])
 for (const mib of sizes) {
   for (const hasTls of [false, true])
     test(`a node stays within ${mib} MiB ${hasTls ? 'with' : 'without'} TLS`, (t) => fill(t, mib, hasTls))

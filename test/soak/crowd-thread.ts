@@ -20,7 +20,7 @@ export interface CrowdPlan {
  * The thread posts `'connected'`, and publishes until it receives any message. It posts this result when every client
  * has every message exactly once, and throws if that does not happen.
  */
-export interface CrowdResult extends Pick<Crowd, 'left' | 'mostMoves'> {
+export interface CrowdResult extends Pick<Crowd, 'left' | 'maxMoves'> {
   /** The longest time for which this thread has served no client. It tells a slow test from a fault of the nodes. */
   readonly stallMs: number
 }
@@ -56,4 +56,4 @@ parentPort?.postMessage('connected')
 while (!isOver) await broadcast()
 await until('every client has every message once', () => crowd.wronged.length === 0)
 const stallMs = Math.round(stalls.max / 1e6)
-parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves, stallMs } satisfies CrowdResult)
+parentPort?.postMessage({ left: crowd.left, maxMoves: crowd.maxMoves, stallMs } satisfies CrowdResult)

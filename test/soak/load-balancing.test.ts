@@ -79,8 +79,8 @@ const checkEvenLoad = async (t: Test, proxy: ProxyName, edit: Edit): Promise<voi
   await until('the fourth node has joined', () => fourth.joined(4))
   await evensOut(t, 'after a fourth node has joined', [...three, fourth])
   await sleep(20_000)
-  const { mostMoves } = await finish()
-  t.ok(mostMoves <= 3, `a client has moved ${mostMoves} times at most`)
+  const { maxMoves } = await finish()
+  t.ok(maxMoves <= 3, `a client has moved ${maxMoves} times at most`)
 }
 
 const checkFewMoves = async (t: Test, edit: Edit): Promise<void> => {

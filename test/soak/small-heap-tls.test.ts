@@ -26,7 +26,7 @@ const node = new TestProcess({
   env: {
     NODE_OPTIONS: '--max-old-space-size=192',
     CARILLON_JWT_SECRET: secret,
-    ...limitsEnv({ core: { subscribersMax: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } }),
+    ...limitsEnv({ core: { maxSubscribers: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } }),
   },
 })
 node.start()

@@ -8,7 +8,7 @@ import { RawConnection } from '../support/raw-connection.js'
 import { ask, expectStatus, type Reply } from '../support/request.js'
 import { until } from '../support/until.js'
 
-const env = { NODE_OPTIONS: '--max-old-space-size=192', ...limitsEnv({ core: { subscriptionsMax: 100_000 } }) }
+const env = { NODE_OPTIONS: '--max-old-space-size=192', ...limitsEnv({ core: { maxSubscriptions: 100_000 } }) }
 const cluster = await TestProcesses.launch(1, ['--max-channels', '5000', '--log-level', 'info'], [], env)
 const [{ cli, port, url }] = cluster.nodes as [TestProcess]
 

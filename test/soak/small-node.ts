@@ -33,7 +33,7 @@ interface Sample {
 
 const secret = 'a secret for tokens that only the tests know'
 /** Compiled code and pools stay after an attack. */
-const keptBytesMax = 24 * 2 ** 20
+const maxKeptBytes = 24 * 2 ** 20
 
 const tokenOf = (sub: string): Promise<string> =>
   new SignJWT({ sub, tenants: '*', publish: '*', subscribe: '*' })
@@ -80,7 +80,7 @@ const drive = async (
     const { counters, gauges } = await node.status()
     if (counters.http_connections !== 0 || gauges.subscriptions !== 0 || Number(gauges.memory_bytes) > 65_536)
       return false
-    return bytesInUse(await node.inspector.memory()) <= before + keptBytesMax
+    return bytesInUse(await node.inspector.memory()) <= before + maxKeptBytes
   }
   const results = new Map<string, Sample[]>()
   const attackers = startAttackers(t)
@@ -120,7 +120,7 @@ export const attackSmallNode = async (
   const access = ['--tls-cert', cert, '--tls-key', key, '--auth', 'jwt']
   const node = await startAttackedNode(t, {
     flags: [...access, '--max-connections-per-address', `${2000 * scale}`, ...flags],
-    limits: { core: { subscriptionsMax: 80_000 * scale }, http: { excessMax: Math.ceil(256 * scale) } },
+    limits: { core: { maxSubscriptions: 80_000 * scale }, http: { maxExcess: Math.ceil(256 * scale) } },
     env: { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
   })
   const target = { port: node.process.port, ca: authority.pem, token: await tokenOf('greedy'), scale }

@@ -30,7 +30,7 @@ const load = { subscribers: 100, publishers: 5, tickMs: 200, tokenSeconds: 20 }
 /** A backlog of this many messages is one second. */
 const caughtUp = 10_000
 /** The requests that a node may shed if the restarts saturate the machine. Two busy cores have caused 4 to 11. */
-const shedMax = 100
+const maxShed = 100
 
 const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
 
@@ -85,7 +85,7 @@ const checkLimits = async (t: Test, node: TestProcess, mayShed = false): Promise
   // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
   const { limit_publish_queue: sentBack, limit_queue_delay: shed = 0, ...others } = counters
   if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
-  compare(t, shed, '<=', mayShed ? shedMax : 0, `${node.name} has shed ${shed} requests`)
+  compare(t, shed, '<=', mayShed ? maxShed : 0, `${node.name} has shed ${shed} requests`)
   const reached = Object.entries(others).filter(([name, n]) => /^limit_|^(keys|producers)_evicted/.test(name) && n > 0)
   t.strictSame(reached, [], `${node.name} has reached no other limit`)
 }

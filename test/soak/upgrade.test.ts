@@ -28,7 +28,7 @@ const findDefaultCommit = (): string =>
     '--follow',
     '--diff-filter=AM',
     '--',
-    `test/unit/backend/wire/frames/protocol-${protocols.max}.txt`,
+    `test/unit/server/cluster/wire/frames/protocol-${protocols.max}.txt`,
   )
 
 /** Builds a commit in a temporary folder, and returns that folder. */

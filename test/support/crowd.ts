@@ -150,7 +150,7 @@ export class Crowd {
     return this.clients.filter(({ seen }) => seen.length !== this.published || seen.some((n, i) => n !== i + 1))
   }
 
-  get mostMoves(): number {
+  get maxMoves(): number {
     return Math.max(...this.clients.map(({ moves }) => moves))
   }
 }

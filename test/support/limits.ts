@@ -27,7 +27,7 @@ const tolerant: typeof production = {
   suspectTimeout: 30,
   pauseDetection: { core: { stalePauseMs: dayMs } },
   loadShedding: {
-    http: { shedding: { ...sheddingDefaults, delayMaxMs: dayMs, targetMs: dayMs, floodMs: dayMs, throttleMs: dayMs } },
+    http: { shedding: { ...sheddingDefaults, maxDelayMs: dayMs, targetMs: dayMs, floodMs: dayMs, throttleMs: dayMs } },
   },
 }
 

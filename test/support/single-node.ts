@@ -59,7 +59,7 @@ export class SingleNode {
   readonly engine: Engine
   effects: Effect[] = []
   /** The most work that one step has done. */
-  mostWork = 0
+  maxWork = 0
   readonly #deferrals = new Deferrals()
   readonly #deferred: Subscribe[] = []
 
@@ -84,7 +84,7 @@ export class SingleNode {
   step(input: Parameters<Engine['step']>[0]): readonly Effect[] {
     const effects = this.engine.step(input, this.now)
     this.effects.push(...effects)
-    this.mostWork = Math.max(this.mostWork, this.engine.work)
+    this.maxWork = Math.max(this.maxWork, this.engine.work)
     this.#deferred.push(...this.#deferrals.take(input, effects))
     return effects
   }

@@ -6,7 +6,7 @@ interface HasName {
 }
 
 /** A block of the index is split in two when it grows beyond this many items. */
-const blockMax = 256
+const maxBlock = 256
 
 /** A binary search: returns the index of the first item whose name does not sort before `name`. */
 const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item) => string): number =>
@@ -30,8 +30,8 @@ export class NameIndex<Item extends HasName> {
       return
     }
     block.splice(search(block, item.name, ownName), 0, item)
-    if (block.length > blockMax) {
-      const upperHalf = block.splice(blockMax / 2)
+    if (block.length > maxBlock) {
+      const upperHalf = block.splice(maxBlock / 2)
       blocks.splice(at + 1, 0, upperHalf)
     }
   }

@@ -96,7 +96,7 @@ export abstract class ClusterLog {
       graceMs: silenceMs + newsMs,
       currentMs: () => this.currentMs,
       expectsCluster: () => this.expectsCluster,
-      originsMax: options.cursorOriginsMax,
+      maxOrigins: options.maxCursorOrigins,
       isOver: (id, reached) => this.tombstones.isOver(id, reached),
     })
     this.#unknownOrigins = unknownOrigins

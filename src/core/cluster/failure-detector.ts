@@ -127,14 +127,14 @@ export class PeerState {
   }
 
   /** Leaves the peer out of proposals because it has rejected one. The time doubles with each rejection. */
-  rejected(nowMs: number, leastMs: number, mostMs: number): void {
-    this.busyMs = Math.min(mostMs, Math.max(leastMs, this.busyMs * 2))
+  rejected(nowMs: number, minMs: number, maxMs: number): void {
+    this.busyMs = Math.min(maxMs, Math.max(minMs, this.busyMs * 2))
     this.busyUntilMs = nowMs + this.busyMs
   }
 
   /** Leaves the peer out of proposals because it has been unresponsive. The time doubles with each exclusion. */
-  exclude(nowMs: number, leastMs: number, mostMs: number): void {
-    this.excludedMs = Math.min(mostMs, Math.max(leastMs, this.excludedMs * 2))
+  exclude(nowMs: number, minMs: number, maxMs: number): void {
+    this.excludedMs = Math.min(maxMs, Math.max(minMs, this.excludedMs * 2))
     this.excludedUntilMs = nowMs + this.excludedMs
   }
 }
@@ -149,10 +149,10 @@ const forgetMs = 60_000
 
 /**
  * A node that is short of CPU time extends its suspect timeout, by `factor` times the delay of its periodic check, and
- * by at most `timeoutsMax` timeouts. Its own slowness delays each round trip, and all nodes slow down together after a
+ * by at most `maxTimeouts` timeouts. Its own slowness delays each round trip, and all nodes slow down together after a
  * failover, so they would otherwise exclude each other. This is the local health of Lifeguard (Dadgar et al., 2018).
  */
-export const slownessLimits = { factor: 10, timeoutsMax: 2 }
+export const slownessLimits = { factor: 10, maxTimeouts: 2 }
 
 /** The table of all known peers, with their liveness and their routes: over a direct link, or through one neighbour. */
 export class FailureDetector {
@@ -199,7 +199,7 @@ export class FailureDetector {
 
     const neededMs = slownessLimits.factor * (repeatedMs - heartbeatMs)
     const extensionMs = Math.max(0, this.extensionMs - elapsedMs, neededMs)
-    this.extensionMs = Math.min(extensionMs, slownessLimits.timeoutsMax * suspectTimeoutMs)
+    this.extensionMs = Math.min(extensionMs, slownessLimits.maxTimeouts * suspectTimeoutMs)
   }
 
   /** False if the peer is unknown, has been replaced by a restart, or is no longer running according to `isRunning`. */
@@ -402,7 +402,7 @@ export class FailureDetector {
 
   /** Returns true if the table of peers has space for one more. If it is full, a dead peer is evicted if possible. */
   #makeSpace(nowMs: number): boolean {
-    if (this.#peers.size < this.options.membersMax) return true
+    if (this.#peers.size < this.options.maxMembers) return true
     for (const peer of this.#peers.values()) {
       const isObsolete = peer.superseded || nowMs - peer.aliveMs >= forgetMs
       if (peer.linked || !isObsolete) continue

@@ -187,7 +187,7 @@ export class Followers implements CommitListener {
   commit(run: Run, nowMs: number): void {
     if (this.#followers.size === 0) return
     const size = sizeOfRun(run)
-    const isFrameFull = this.#bytes > 0 && this.#bytes + size > this.log.options.frameBytes
+    const isFrameFull = this.#bytes > 0 && this.#bytes + size > this.log.options.maxPeerBatchBytes
     if (isFrameFull) this.#send(nowMs)
 
     const { origin, seq } = run[0]

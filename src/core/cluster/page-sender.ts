@@ -35,12 +35,12 @@ export const queueMs = 100
  * The maximum number of channels that are checked for evictions while one catch-up page is built. Checking that many
  * takes about a millisecond.
  */
-const scanMax = 20_000
+const maxScan = 20_000
 /**
  * The maximum number of channels that a transfer remembers as having evicted records that it had yet to send. If
  * more channels do so, the transfer scans all channels for evictions again.
  */
-const raisedMax = 50_000
+const maxRaised = 50_000
 /**
  * The estimated bytes needed to send one channel's highest evicted sequence number to a node that is catching up,
  * excluding the tenant and channel names.
@@ -53,7 +53,7 @@ const silences = 3
  * number of consecutive transfers that do so. Each of them searches all channels again, so without a limit, a catch-up
  * over a bad link would never end. Beyond the limit, the receiver treats all channels as evicted.
  */
-export const resumesMax = 5
+export const maxResumes = 5
 
 export interface SenderContext extends Pick<LogContext, 'options' | 'now'> {
   readonly store: MessageStore
@@ -127,8 +127,8 @@ export class PageSender {
       if (isAbandoned) {
         this.#transfers.delete(peer)
       } else if (transfer.nextMs <= now.ms) {
-        const bytesMax = Math.min(options.frameBytes, transfer.window.bytes / 2)
-        this.#send(peer, transfer, bytesMax)
+        const maxBytes = Math.min(options.maxPeerBatchBytes, transfer.window.bytes / 2)
+        this.#send(peer, transfer, maxBytes)
       }
     }
   }
@@ -136,9 +136,9 @@ export class PageSender {
   /**
    * Sends the next page of a transfer. If that page completes an observer's catch-up, the observer becomes a follower.
    */
-  #send(peer: NodeId, transfer: OutgoingTransfer, bytesMax: number): void {
+  #send(peer: NodeId, transfer: OutgoingTransfer, maxBytes: number): void {
     this.#pages++
-    const page = transfer.createPage(this.#pages, bytesMax)
+    const page = transfer.createPage(this.#pages, maxBytes)
     this.log.send([peer], page)
     transfer.isOver = page.isComplete && transfer.purpose === 'follow'
     if (transfer.isOver) this.log.followers.add(peer, transfer.number)
@@ -230,7 +230,7 @@ class OutgoingTransfer {
     // Only a request for all logs can continue a broken transfer. A transfer of selected logs would never send the
     // floors of the other logs.
     const isForAllLogs = until.length === 0
-    if (replaced && isForAllLogs && replaced.#resumes < resumesMax) this.#resume(replaced)
+    if (replaced && isForAllLogs && replaced.#resumes < maxResumes) this.#resume(replaced)
     this.#confirmed = this.#since
 
     const owesFloors = orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor))
@@ -305,13 +305,13 @@ class OutgoingTransfer {
   raised(channel: Channel, origin: OriginLog, seq: number): void {
     if (this.isOver || seq <= this.#sentOf(origin) || !this.#owesFloor(origin, seq)) return
     this.#raised.add(channel)
-    if (this.#raised.size <= raisedMax) return
+    if (this.#raised.size <= maxRaised) return
     this.#raised.clear()
     this.#unsearched = this.#log.store.channels.all()
   }
 
-  /** Builds the next page. Its size exceeds `bytesMax` by at most one record. */
-  createPage(number: number, bytesMax: number): Page {
+  /** Builds the next page. Its size exceeds `maxBytes` by at most one record. */
+  createPage(number: number, maxBytes: number): Page {
     const { store, now } = this.#log
     const open = store.orderedLog.origins.flatMap((origin): OpenPart | [] => {
       const after = this.#sentOf(origin)
@@ -320,11 +320,11 @@ class OutgoingTransfer {
       return hasNews ? { origin, after, end, next: origin.next(after, end), records: [], floors: [] } : []
     })
 
-    let bytes = this.#addRecords(open, bytesMax)
+    let bytes = this.#addRecords(open, maxBytes)
     const isAtEnd = open.every(({ next }) => !next)
     // Each channel's highest evicted sequence number is sent after the records, because the receiver can apply that
     // number only once it has committed the log that far.
-    if (isAtEnd) bytes += this.#addFloors(open, bytesMax - bytes)
+    if (isAtEnd) bytes += this.#addFloors(open, maxBytes - bytes)
     const isComplete = isAtEnd && !this.#unsearched && this.#raised.size === 0
     const parts = open.map((part) => this.#closePart(part, isComplete))
 
@@ -342,9 +342,9 @@ class OutgoingTransfer {
    * Adds records to the page in Lamport order, and returns their size in bytes. If possible, a page ends at a boundary
    * between publish batches, because the receiver may commit only whole batches.
    */
-  #addRecords(open: readonly OpenPart[], bytesMax: number): number {
+  #addRecords(open: readonly OpenPart[], maxBytes: number): number {
     let bytes = 0
-    while (bytes < bytesMax) {
+    while (bytes < maxBytes) {
       const heads = open.map(({ next }) => next)
       const entry = earliestOf(heads)
       const part = open[heads.indexOf(entry)]
@@ -352,7 +352,7 @@ class OutgoingTransfer {
 
       // End a page that is at least half full before the next publish batch begins.
       const startsBatch = entry.time > this.#batchEndTime
-      const isHalfFull = this.#bytesInBatches + bytes > bytesMax / 2
+      const isHalfFull = this.#bytesInBatches + bytes > maxBytes / 2
       if (bytes > 0 && startsBatch && isHalfFull) {
         this.#bytesInBatches = 0
         return bytes
@@ -364,7 +364,7 @@ class OutgoingTransfer {
       // Take records from this log until the next record of another log comes first.
       const { origin, end } = part
       const rival = earliestOf(heads.filter((head) => head !== entry))
-      const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && (!rival || precedes(next, rival)))
+      const run = entry.runWhile(maxBytes - bytes, (next) => next.seq <= end && (!rival || precedes(next, rival)))
       bytes += this.#addRun(part, run)
       part.next = origin.next(lastOf(run).seq, end)
     }
@@ -389,10 +389,10 @@ class OutgoingTransfer {
   }
 
   /** Adds floors that the receiver still lacks to the catch-up page, and returns their size in bytes. */
-  #addFloors(open: readonly OpenPart[], bytesMax: number): number {
+  #addFloors(open: readonly OpenPart[], maxBytes: number): number {
     const raised = this.#raised.values()
     let bytes = 0
-    for (let searched = 0; searched < scanMax && bytes < bytesMax; searched++) {
+    for (let searched = 0; searched < maxScan && bytes < maxBytes; searched++) {
       const channel: Channel | undefined = raised.next().value ?? this.#unsearched?.next().value
       if (!channel) {
         this.#unsearched = undefined
@@ -477,8 +477,8 @@ class SendWindow {
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
     // Shrink the send window only if catch-up pages are queueing on the way to the receiver. Without queueing, few
     // bytes in flight mean only that there was little to send, and not that the link is slow.
-    const leastBytes = gain >= 1 ? this.bytes : windowLimits.least
-    const bytes = Math.max(gain * last.inFlight, leastBytes)
+    const minBytes = gain >= 1 ? this.bytes : windowLimits.least
+    const bytes = Math.max(gain * last.inFlight, minBytes)
     this.bytes = Math.min(windowLimits.most, bytes)
     return true
   }

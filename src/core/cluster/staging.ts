@@ -107,8 +107,8 @@ export class Staging {
     // If last values are in use, double the limit, because they may take up as many bytes as all other retained
     // messages.
     const { options, store } = this.context
-    const retainedMax = store.channels.lastValues.isInUse ? 2 * options.retentionBytes : options.retentionBytes
-    return this.bytes > retainedMax + windowLimits.most
+    const maxRetained = store.channels.lastValues.isInUse ? 2 * options.retentionBytes : options.retentionBytes
+    return this.bytes > maxRetained + windowLimits.most
   }
 
   /** True if every staged publish batch has arrived completely. */

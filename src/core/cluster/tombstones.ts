@@ -25,12 +25,12 @@ import type { FailureDetector } from './failure-detector.js'
  */
 const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
-const forgottenMax = 1024
+const maxForgotten = 1024
 /**
  * The maximum number of `proxyFloors` of one log. The oldest floors beyond that are merged into `evictedUpTo`, which
  * applies to every cursor. That does little harm, because a cursor from before those floors is very old.
  */
-const proxyFloorsMax = 8
+const maxProxyFloors = 8
 
 /**
  * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
@@ -226,11 +226,11 @@ export class Tombstones {
    * happens when a node in a crash loop leaves more logs than fit into a cursor.
    */
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
-    const deadMax = Math.floor(this.options.cursorOriginsMax * deadShare)
+    const maxDead = Math.floor(this.options.maxCursorOrigins * deadShare)
     const listedInCursors = dead.filter(({ received }) => received > 0)
-    if (listedInCursors.length <= deadMax) return new Set()
+    if (listedInCursors.length <= maxDead) return new Set()
     listedInCursors.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
-    const keptCount = Math.floor(deadMax * keptShare)
+    const keptCount = Math.floor(maxDead * keptShare)
     return new Set(listedInCursors.slice(0, listedInCursors.length - keptCount))
   }
 
@@ -336,7 +336,7 @@ export class Tombstones {
     // Replace the log by a floor at that later record. The oldest surplus floors are merged into `evictedUpTo`.
     if (member) {
       member.proxyFloors.push({ forgotten: id, seq: later.seq })
-      const excess = member.proxyFloors.length - proxyFloorsMax
+      const excess = member.proxyFloors.length - maxProxyFloors
       const dropped = member.proxyFloors.splice(0, excess)
       for (const floor of dropped) member.evictedUpTo = Math.max(member.evictedUpTo, floor.seq)
     }
@@ -345,7 +345,7 @@ export class Tombstones {
     // Remember where the log ended, so that old cursors can be checked. Only the newest such entries are kept.
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))
     const [oldestId] = this.#forgotten.keys()
-    if (this.#forgotten.size > forgottenMax && oldestId) this.#forgotten.delete(oldestId)
+    if (this.#forgotten.size > maxForgotten && oldestId) this.#forgotten.delete(oldestId)
     return origin
   }
 

@@ -15,7 +15,7 @@ export interface Audience {
  * A group of subscribers stores the list of its channels with new messages only if the list has at most this many
  * entries. Longer lists are computed on demand, because storing them for every group would take too much memory.
  */
-const listedMax = 16
+const maxListed = 16
 
 /**
  * A set of subscribers that have the same changed channels. `groupAudiences` splits the groups channel by channel
@@ -49,7 +49,7 @@ class AudienceGroup implements Audience, SubscriberGroup {
    */
   moveSubscriber(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
-      const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
+      const listed = this.listed && this.listed.length < maxListed ? [...this.listed, channel] : undefined
       // If the subscriber is the only member of this group, update the group in place. Otherwise a new group would be
       // allocated for each of the subscriber's channels that has new messages.
       if (this.size === 1) {

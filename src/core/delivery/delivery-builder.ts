@@ -5,7 +5,7 @@
 import { missing } from '../../shared/missing.js'
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
 import { isPresenceName } from '../channels/names.js'
-import { joinedBytesMax } from '../log/block.js'
+import { maxJoinedBytes } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { byOrderPosition, orderPositionOf } from '../log/lamport-order.js'
@@ -112,7 +112,7 @@ export class DeliveryBuilder {
   #parse(text: string): Cursor | undefined {
     if (this.#parsed?.text === text) return this.#parsed.cursor
     const { orderedLog, options } = this.context
-    const cursor = parseCursor(text, options.cursorOriginsMax, orderedLog.ids)
+    const cursor = parseCursor(text, options.maxCursorOrigins, orderedLog.ids)
     if (cursor) this.#parsed = { text, cursor }
     return cursor
   }
@@ -164,19 +164,19 @@ export class DeliveryBuilder {
     return this.make([], this.tip, [], undefined)
   }
 
-  /** Returns the limits for one search: at most `limit` messages, `bytes` of payload and `workMax` units of work. */
+  /** Returns the limits for one search: at most `limit` messages, `bytes` of payload and `maxWork` units of work. */
   #createBudget(
     limit: number,
     bytes = this.context.options.deliveryBytes,
-    workMax = Number.POSITIVE_INFINITY,
+    maxWork = Number.POSITIVE_INFINITY,
   ): PageBudget {
     const { results, options, channels } = this.context
     return {
       limit,
       bytes,
       step: results,
-      workMax,
-      mergedMax: options.patternChannelsMax,
+      maxWork,
+      maxMerged: options.maxPatternChannels,
       lastValues: channels.lastValues,
     }
   }
@@ -190,18 +190,18 @@ export class DeliveryBuilder {
     // request for many last-value channels, because each of those channels holds only one message.
     const isOrdinaryRead =
       start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options))
-    if (isOrdinaryRead) return unread(channels, start, this.#createBudget(limit, bytes, options.stepWorkMax))
+    if (isOrdinaryRead) return unread(channels, start, this.#createBudget(limit, bytes, options.maxStepWork))
 
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
-    const page = this.#createBudget(limit, bytes, freshStartWork * options.lastChannelsMax)
+    const page = this.#createBudget(limit, bytes, freshStartWork * options.maxLastChannels)
     // Give up early if the patterns match more than four times as many channels as one request may read. The margin is
     // needed because this cheap count includes empty channels, which linger for three retention periods. The exact
     // limit is checked below, on the channels that have messages.
-    if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
+    if (countMatches(channels) > 4 * options.maxLastChannels) return undefined
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
-    if (all.length > options.lastChannelsMax) return undefined
+    if (all.length > options.maxLastChannels) return undefined
 
     const { recentMs, last = 1 } = start
     const found =
@@ -232,7 +232,7 @@ export class DeliveryBuilder {
 
   /** Yields all messages since `before` as deliveries for push subscriptions, split into batches of limited size. */
   *pages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
-    const page = this.#createBudget(this.context.options.pushBatchMax)
+    const page = this.#createBudget(this.context.options.maxPushBatch)
     const reading = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, reading, page)
@@ -375,15 +375,15 @@ export class DeliveryBuilder {
    * of its own.
    */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
-    const isMany = countMatches(channels) > this.context.options.patternChannelsMax
+    const isMany = countMatches(channels) > this.context.options.maxPatternChannels
     const first = isMany ? entries[0] : (oldest(listed(channels)) ?? entries[0])
     return first && !first.lastValue?.original ? formatId(first) : undefined
   }
 }
 
 /** True if the patterns match more channels than `from=last` may read, but each channel retains only one message. */
-const areManyLastValues = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
-  countMatches(channels) > lastChannelsMax &&
+const areManyLastValues = (channels: readonly Channel[], { maxLastChannels }: CoreOptions): boolean =>
+  countMatches(channels) > maxLastChannels &&
   channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
 
 /**
@@ -437,7 +437,7 @@ const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => 
   let bytes = 0
   for (; end < entries.length && bytes < sharedTextBytes; end++) {
     const entry = entries[end] as Entry
-    if (entry.contentBytes > joinedBytesMax || entry.channelRef instanceof SharedChannels) break
+    if (entry.contentBytes > maxJoinedBytes || entry.channelRef instanceof SharedChannels) break
     if (!entry.continues(entries[end - 1] as Entry)) break
     bytes += entry.contentBytes
   }

@@ -19,7 +19,7 @@ import type { ReadPosition } from './read-position.js'
  * channel's new `messages`. These limits keep the work of the fast path within a constant factor of the work of
  * committing the messages.
  */
-export const directMax = { subscribers: 4, channels: 32, messages: 32 }
+export const maxDirect = { subscribers: 4, channels: 32, messages: 32 }
 
 /**
  * Builds the deliveries to subscribers for one batch of newly committed messages. The batch must not contain a late
@@ -40,7 +40,7 @@ export class DirectPush {
   /** Returns one delivery for all subscribers of a changed channel, or undefined if the fast path cannot serve them. */
   answer(channel: Channel): Delivery | undefined {
     const { subscribers, ring } = channel
-    if (subscribers.length > directMax.subscribers) return undefined
+    if (subscribers.length > maxDirect.subscribers) return undefined
     const { orderedLog, options, results } = this.builder.context
 
     // Collect the unread messages, newest first.
@@ -51,7 +51,7 @@ export class DirectPush {
       if (!entry || this.#reading.covers(entry)) break
       bytes += entry.contentBytes
       const isPlain = entry.channelRef === channel && !entry.lastValue?.original && entry.expiresMs > results.nowMs
-      const isTooMuch = bytes > options.deliveryBytes || messages.length === directMax.messages
+      const isTooMuch = bytes > options.deliveryBytes || messages.length === maxDirect.messages
       if (!isPlain || isTooMuch) return undefined
       const id = formatId(entry)
       this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.tip.text()
@@ -59,7 +59,7 @@ export class DirectPush {
     }
 
     const { length } = messages
-    if (length === 0 || length > options.pushBatchMax || findGap([channel], this.#reading)) return undefined
+    if (length === 0 || length > options.maxPushBatch || findGap([channel], this.#reading)) return undefined
     const suitsAll = subscribers.every((each) => takesOnly(each, channel) && length <= each.limit)
     if (!suitsAll) return undefined
     return { messages: messages.reverse(), cursor: this.#cursor as string }
@@ -71,6 +71,6 @@ export class DirectPush {
  * subscriber's channels has changed too, the messages of both channels must be merged into one order.
  */
 const takesOnly = ({ isBehind, ahead, gap, channels }: WaitingSubscription, channel: Channel): boolean => {
-  if (isBehind || ahead || gap || channels.length > directMax.channels) return false
+  if (isBehind || ahead || gap || channels.length > maxDirect.channels) return false
   return channels.every((each) => each === channel || each.changedIn !== channel.changedIn)
 }

@@ -67,7 +67,7 @@ const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boo
  * channels' floors. The hash suppresses needless gap events. With more channels, hashing would take too long, so the
  * subscriber receives the gap event.
  */
-export const hashedChannelsMax = 40_000
+export const maxHashedChannels = 40_000
 
 /**
  * Returns a positive hash of the floors that lie ahead of the subscriber's position. While the hash stays the same, the
@@ -75,7 +75,7 @@ export const hashedChannelsMax = 40_000
  * reported anyway. The hash is a sum, so that it does not depend on the order in which a node lists the channels.
  */
 export const hashFloors = (channels: readonly Channel[], reading: ReadPosition): number => {
-  if (!hasFloorAhead(channels, reading) || countMatches(channels) > hashedChannelsMax) return 0
+  if (!hasFloorAhead(channels, reading) || countMatches(channels) > maxHashedChannels) return 0
   let sum = 1
   for (const origin of reading.orderedLog.origins) {
     const floor = reading.mergedFloor(origin)

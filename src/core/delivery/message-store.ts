@@ -53,7 +53,7 @@ export class MessageStore {
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
     const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
     if (!mayGrow || !this.channels.dedupKeys.areNew(first)) return [first]
-    return first.runWhile(this.context.options.frameBytes, accepts)
+    return first.runWhile(this.context.options.maxPeerBatchBytes, accepts)
   }
 
   /**

@@ -89,7 +89,7 @@ export class ReadPosition {
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
-  originsMax = Number.POSITIVE_INFINITY
+  maxOrigins = Number.POSITIVE_INFINITY
   /** The origins that the subscriber's cursor names, unless they are those of this node. */
   #cursorOrigins: readonly NodeId[] | undefined
 
@@ -112,7 +112,7 @@ export class ReadPosition {
       ? orderedLog.withRetired(cursor.seqs).slice()
       : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
-    reading.originsMax = unknownOrigins.options.originsMax
+    reading.maxOrigins = unknownOrigins.options.maxOrigins
     if ('reported' in cursor) reading.reported = cursor.reported
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
@@ -148,7 +148,7 @@ export class ReadPosition {
     // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
     // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
     // gap is reported without delay.
-    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.originsMax
+    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.maxOrigins
     // Treat the cursor as coming from another cluster if it names no node known here, or if an earlier request has
     // marked it as still owing the subscriber a gap event. The mark counts even if this node knows some of the cursor's
     // nodes, as an observer with the old cluster's data would.
@@ -365,7 +365,7 @@ export class ReadPosition {
    */
   #unknownOriginsToKeep(): UnknownOrigin[] {
     const knownCount = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
-    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.originsMax
+    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.maxOrigins
     if (excess <= 0) return this.unknownOrigins
     const reported = this.unknownOrigins
       .filter(({ mark }) => mark === gapReported)
@@ -389,7 +389,7 @@ export class ReadPosition {
     // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
     const namesNoKnownNode = entries.length === unknown.length
-    if (oldest && namesNoKnownNode && unknown.length < this.originsMax) entries.push([oldest, 0, none])
+    if (oldest && namesNoKnownNode && unknown.length < this.maxOrigins) entries.push([oldest, 0, none])
 
     entries.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
@@ -410,7 +410,7 @@ export class ReadPosition {
  * node's times.
  */
 const skewMs = 5000
-const seenMax = 1024
+const maxSeen = 1024
 
 /**
  * The result of checking a cursor's entry for a log that this node does not have:
@@ -440,7 +440,7 @@ interface UnknownOriginsOptions {
   readonly currentMs?: () => number
   /** True while this node may be about to join an older cluster, none of whose members this node knows yet. */
   readonly expectsCluster?: () => boolean
-  readonly originsMax: number
+  readonly maxOrigins: number
   /**
    * True if the subscriber has read all messages of the dead node `id`. `reached` returns the subscriber's sequence
    * number in a given member's log.
@@ -491,7 +491,7 @@ export class UnknownOrigins {
   /** Records when this unknown node id was first seen in a cursor, which starts its grace period. */
   see(id: NodeId, ms: number): void {
     const [oldest] = this.#seenMs.keys()
-    if (this.#seenMs.size >= seenMax && oldest) this.#seenMs.delete(oldest)
+    if (this.#seenMs.size >= maxSeen && oldest) this.#seenMs.delete(oldest)
     this.#seenMs.set(id, ms)
   }
 }

@@ -149,7 +149,7 @@ export class Subscribers {
 
     for (const { channel } of wanted) {
       const pattern = channels.open(tenant, channel) as Pattern
-      results.work += channels.search(pattern, options.stepWorkMax - results.work)
+      results.work += channels.search(pattern, options.maxStepWork - results.work)
       if (pattern.searchFrom === undefined) continue
       results.emit({ type: 'deferred', subscribers: [subscriber] })
       return false
@@ -166,7 +166,7 @@ export class Subscribers {
   #find(request: Subscribe, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const found = this.builder.find(request, start, channels)
     if (found) return found
-    const max = this.context.options.lastChannelsMax
+    const max = this.context.options.maxLastChannels
     this.reject(request, { code: 'bad_request', reason: `last reads at most ${max} channels: use a narrower pattern` })
     return undefined
   }
@@ -378,7 +378,7 @@ export class Subscribers {
     if (principal === undefined) return true
     const spent = workByPrincipal.get(principal) ?? 0
     workByPrincipal.set(principal, spent + work + sendWork)
-    return spent <= this.context.options.stepWorkMax
+    return spent <= this.context.options.maxStepWork
   }
 
   /** Tells the shell to resubmit the subscribers that this step had no work budget for. They resume from `before`. */
@@ -411,9 +411,9 @@ export class Subscribers {
       let group = groups.get(key)
 
       const spent = principal === undefined ? 0 : (workByPrincipal.get(principal) ?? 0)
-      const isUserOverBudget = spent > options.stepWorkMax
+      const isUserOverBudget = spent > options.maxStepWork
       // Joining an existing group is cheap, so the step's work budget only limits the building of new deliveries.
-      const isStepOverBudget = !group && results.work > options.stepWorkMax
+      const isStepOverBudget = !group && results.work > options.maxStepWork
       if (mustResubscribe || isUserOverBudget || isStepOverBudget) {
         deferred.push(subscription)
         continue

@@ -25,12 +25,12 @@ export interface PageBudget {
   /** The time of the current step, and the work that the step has done so far. A search adds its own work to it. */
   readonly step: { readonly nowMs: number; work: number }
   /** The search for unread messages ends early once the current engine step has done this many units of work. */
-  readonly workMax: number
+  readonly maxWork: number
   /**
    * If the subscriber's patterns match more channels than this, the search scans the whole log instead of merging those
    * channels' message lists.
    */
-  readonly mergedMax: number
+  readonly maxMerged: number
   readonly lastValues: LastValues
 }
 
@@ -45,13 +45,13 @@ const smallRing = 4
  * a node unknown here. This is the maximum total number of those repeated entries, so a cursor with many of them gets
  * fewer messages per response.
  */
-const namedOriginsMax = 16_000
+const maxNamedOrigins = 16_000
 
 /**
  * For a subscriber with at least this many channels, the search for unread messages first tries to filter the node's
  * log, which can be cheaper than merging the message lists of all those channels.
  */
-export const denseChannelsMin = 8
+export const minDenseChannels = 8
 
 const nothing: readonly Entry[] = []
 
@@ -82,12 +82,12 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
   if (hasReadAll(reading)) return nothing
   // Each unknown origin in the cursor lengthens every message id, so return fewer messages if there are many.
   const { length } = reading.unknownOrigins
-  const page = length === 0 ? wanted : { ...wanted, limit: Math.min(wanted.limit, Math.ceil(namedOriginsMax / length)) }
+  const page = length === 0 ? wanted : { ...wanted, limit: Math.min(wanted.limit, Math.ceil(maxNamedOrigins / length)) }
 
-  const isMergeCheaper = countMatches(channels) <= Math.min(page.mergedMax, recordsAfter(reading))
+  const isMergeCheaper = countMatches(channels) <= Math.min(page.maxMerged, recordsAfter(reading))
   if (isMergeCheaper) {
     const all = channels.some(isPattern) ? listed(channels) : channels
-    const dense = all.length >= denseChannelsMin && readDense(all, reading, page)
+    const dense = all.length >= minDenseChannels && readDense(all, reading, page)
     if (dense) return dense
 
     // In a large channel, skip the messages that are older than the subscriber's first unread record on any channel.
@@ -120,13 +120,13 @@ export const newest = (
 ): readonly Entry[] => {
   const { step } = page
   // Skipping expired messages may take half of the work budget. The other half is left for collecting the messages.
-  const skipWorkMax = page.workMax / 2
+  const maxSkipWork = page.maxWork / 2
 
   // Walks backwards through a channel until it has passed `count` unexpired messages, and returns that index.
   const startOf = ({ ring }: Channel): number => {
     let index = ring.length
     let lacking = count
-    while (lacking > 0 && index > lacking && step.work < skipWorkMax) {
+    while (lacking > 0 && index > lacking && step.work < maxSkipWork) {
       index--
       const { expiresMs } = ring.at(index) ?? missing()
       const hasExpired = expiresMs <= step.nowMs
@@ -172,9 +172,9 @@ const startFresh = (
 }
 
 /** Charges one unit of work for skipping a record, and ends the search if the step's work budget is used up. */
-const chargeSkip = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
+const chargeSkip = (reading: ReadPosition, { step, maxWork }: PageBudget): void => {
   step.work++
-  if (step.work > workMax) reading.hasMore = true
+  if (step.work > maxWork) reading.hasMore = true
 }
 
 /**
@@ -369,11 +369,11 @@ function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonl
 function* scanLog(
   channels: readonly Channel[],
   reading: ReadPosition,
-  { step, workMax, lastValues }: PageBudget,
+  { step, maxWork, lastValues }: PageBudget,
 ): Generator<Entry> {
   const isSelected = selecting(channels.map(({ name }) => name))
   const tenant = channels[0]?.tenant
-  const untilWork = step.work + workMax
+  const untilWork = step.work + maxWork
   let previous: OrderPosition | undefined
   for (const [entry, orderPosition] of walk(reading, lastValues)) {
     if (step.work >= untilWork) {

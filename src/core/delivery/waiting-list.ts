@@ -7,12 +7,12 @@ const bucketMs = 20
  * The maximum number of polls that are timed out in one engine step. Thousands may expire together, and other requests
  * must be served in between.
  */
-const dueMax = 200
+const maxDue = 200
 /**
- * The maximum total number of channels across the polls that are timed out in one step (see `dueMax`), because each
+ * The maximum total number of channels across the polls that are timed out in one step (see `maxDue`), because each
  * poll has to be removed from each of its channels.
  */
-const dueChannelsMax = 10_000
+const maxDueChannels = 10_000
 
 /** The sentinel of a circular linked list, which holds the polls whose timeouts fall into the same 20 ms. */
 class TimeoutBucket extends TimeoutNode {
@@ -99,7 +99,7 @@ export class Timeouts {
         continue
       }
       for (const subscription of members(bucket)) {
-        if (subscribers.length === dueMax || channels >= dueChannelsMax) return subscribers
+        if (subscribers.length === maxDue || channels >= maxDueChannels) return subscribers
         channels += subscription.channels.length
         subscribers.push(subscription)
       }

@@ -550,7 +550,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 /** The interval between a node's announcements, as a multiple of `heartbeatMs`. */
 const heartbeatsPerAnnouncement = 4
 /** The maximum number of other nodes whose announcements are remembered. */
-const othersMax = 4096
+const maxOthers = 4096
 
 interface Other {
   announcement: Announcement
@@ -637,7 +637,7 @@ class KnownNodes {
 
     const tenants = new Map(announcement.tenants.map((tenant) => [tenant.name, tenant]))
     const isNew = !this.#others.has(announcement.id)
-    if (isNew && this.#others.size >= othersMax) return
+    if (isNew && this.#others.size >= maxOthers) return
     this.#others.set(announcement.id, { announcement, tenants, heardMs: nowMs })
     // Respond promptly to a new node's announcement. Presence member lists are published by the oldest node, and until
     // the new node hears from another, it would believe that it is the oldest.

@@ -608,8 +608,8 @@ export class JetStreamReader {
    * the JetStream stream did not yet contain it.
    */
   #measureAge({ seq, storedMs }: Delivery): number {
-    const ageMaxMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY
-    const ageMs = Math.max(0, Math.min(this.serverMs - storedMs, ageMaxMs))
+    const maxAgeMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY
+    const ageMs = Math.max(0, Math.min(this.serverMs - storedMs, maxAgeMs))
     this.#offsetMs = storedMs + ageMs - this.#nowMs
     return ageMs
   }

@@ -84,7 +84,7 @@ export class TenantLog {
       viewSince: () => 0,
       latestMs: () => Number.POSITIVE_INFINITY,
       graceMs: 0,
-      originsMax: context.options.cursorOriginsMax,
+      maxOrigins: context.options.maxCursorOrigins,
     })
     // Make a waiting subscriber poll again if its next messages were already evicted from memory. The new poll reads
     // them from the JetStream stream, so no gap is needed.
@@ -255,7 +255,7 @@ export class TenantLog {
 
     const { options } = this.context
     const channelsAndPatterns = this.store.channels.findAll(request)
-    if (countMatches(channelsAndPatterns) > options.lastChannelsMax) return false
+    if (countMatches(channelsAndPatterns) > options.maxLastChannels) return false
     const mergedFloor = start.mergedFloor(this.origin)
     if (recentMs !== undefined) {
       const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
@@ -309,7 +309,7 @@ export class TenantLog {
       const unexamined = i - firstIndex + 1
       if (unexamined < lacking) return true
       results.work++
-      if (results.work >= 2 * options.stepWorkMax) return true
+      if (results.work >= 2 * options.maxStepWork) return true
       const { expiresMs } = ring.at(i) ?? missing()
       if (expiresMs > results.nowMs) lacking--
     }

@@ -100,7 +100,7 @@ export const noRegion = -1
 const ownRegion = -2
 
 /** A payload above this size gets a buffer of its own, because it could leave too much of a region unused. */
-export const longMost = 2 ** 18
+export const maxLong = 2 ** 18
 
 const regionBytes = 2 ** 20
 /**
@@ -117,7 +117,7 @@ const slackRegions = 4
  * The maximum number of payloads that compaction examines and moves each time a payload is released. The limit keeps
  * pauses short.
  */
-const movesMost = 256
+const maxMoves = 256
 
 /**
  * A payload below this size is copied anew for each subscriber that reads it. A larger payload is copied once per
@@ -237,9 +237,9 @@ export class Arena {
     for (const { slab, index } of rows) {
       const length = slab.lengths[index] ?? missing()
       const bytes =
-        length > longMost ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
+        length > maxLong ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
       const at = slab.ats[index] ?? missing()
-      if (length <= longMost) this.bytes += length
+      if (length <= maxLong) this.bytes += length
       // Copy only when a new buffer begins. That one copy also writes all following payloads that fit into the buffer,
       // because they lie at consecutive offsets there.
       if (bytes !== previousBuffer) {
@@ -371,7 +371,7 @@ export class Arena {
     if (!this.#leaving) this.#chooseRegionToEmpty()
     const from = this.#leaving
     // Moving the last payload frees the region and resets `#leaving`, which ends this loop.
-    for (let n = 0; n < movesMost && from && from === this.#leaving; n++) {
+    for (let n = 0; n < maxMoves && from && from === this.#leaving; n++) {
       const cell = from.cells.at(this.#left) ?? -1
       this.#left++
       if (cell >= 0) this.#move(cell, from)

@@ -13,7 +13,7 @@ export const recordOverhead = 200
  * A message whose payload is longer than this many bytes is not joined with other messages into a block, because
  * copying the payload would cost more than joining saves.
  */
-export const joinedBytesMax = 2048
+export const maxJoinedBytes = 2048
 
 export const countOf = ({ columns }: Block): number => columns?.lengths.length ?? 1
 
@@ -55,7 +55,7 @@ export const joinContent = (blocks: readonly Block[]): Buffer => {
 }
 
 const isJoinable = ({ head, tail, lastValue }: NewMessage): boolean =>
-  head === '' && tail.length <= joinedBytesMax && !lastValue
+  head === '' && tail.length <= maxJoinedBytes && !lastValue
 
 /** True if two consecutive messages of one request differ only in their channel and payload. */
 const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
@@ -78,16 +78,16 @@ const toBlock = (messages: readonly NewMessage[]): Block => {
 
 /**
  * Groups the messages of one publish request into as few blocks as possible. A block holds consecutive messages that
- * differ only in channel and payload, and may exceed `bytesMax` only if it has a single message.
+ * differ only in channel and payload, and may exceed `maxBytes` only if it has a single message.
  */
-export const joinMessages = (messages: readonly NewMessage[], bytesMax: number): Block[] => {
+export const joinMessages = (messages: readonly NewMessage[], maxBytes: number): Block[] => {
   const blocks: Block[] = []
   let from = 0
   let bytes = 0
   messages.forEach((message, i) => {
     const next = messages[i + 1]
     bytes += sizeOf(message)
-    const joinsNext = next && areAlike(message, next) && bytes + sizeOf(next) <= bytesMax
+    const joinsNext = next && areAlike(message, next) && bytes + sizeOf(next) <= maxBytes
     if (joinsNext) return
     blocks.push(toBlock(messages.slice(from, i + 1)))
     from = i + 1

@@ -50,7 +50,7 @@ export const originMarks = { none: 0, gapReported: 1, gapPending: 2 } as const
 const version = '1.'
 const dotCode = 0x2e
 const idLength = 14
-const lengthMax = 6144
+const maxLength = 6144
 const none: readonly NodeId[] = []
 
 /**
@@ -285,25 +285,25 @@ export const identifyMessage = (id: string): string => {
  * Parses a cursor, and returns undefined if the text is not valid. If the cursor lists exactly the node ids in `known`,
  * the result reuses that array instead of a copy.
  */
-export const parseCursor = (text: string, originsMax: number, known: readonly NodeId[] = none): Cursor | undefined => {
-  if (!text.includes(reportedMark)) return parsePosition(text, originsMax, known)
-  const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, originsMax, known))
+export const parseCursor = (text: string, maxOrigins: number, known: readonly NodeId[] = none): Cursor | undefined => {
+  if (!text.includes(reportedMark)) return parsePosition(text, maxOrigins, known)
+  const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, maxOrigins, known))
   const lastOrigin = rest[0]?.origins[0]
   const floorsHash = rest[0]?.time
   // A third part is valid only if it carries something, and a fourth part never is.
-  const restMax = lastOrigin || floorsHash ? 1 : 0
-  if (!cursor || !reported || rest.length > restMax) return undefined
+  const maxRest = lastOrigin || floorsHash ? 1 : 0
+  if (!cursor || !reported || rest.length > maxRest) return undefined
   return { ...cursor, reported, ...(lastOrigin && { lastOrigin }), ...(floorsHash && { floorsHash }) }
 }
 
 /**
  * Parses one position of a cursor: `1.<time>`, then `.<id><seq>` for each origin, then the checksum. Returns undefined
- * if the text is invalid or has more than `originsMax` origins. If its origins are exactly those in `known`, the result
+ * if the text is invalid or has more than `maxOrigins` origins. If its origins are exactly those in `known`, the result
  * shares that array.
  */
-const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {
+const parsePosition = (text: string, maxOrigins: number, known: readonly NodeId[]): Cursor | undefined => {
   const end = text.length - checksumLength
-  if (text.length > lengthMax || !text.startsWith(version)) return undefined
+  if (text.length > maxLength || !text.startsWith(version)) return undefined
   const parser = new CursorParser(text)
   const time = parser.number()
   if (time === undefined) return undefined
@@ -325,7 +325,7 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
     const seq = parser.number()
     if (text.charCodeAt(at) !== dotCode || !origin || seq === undefined) return undefined
     const isAscending = previous < origin
-    if (!isAscending || count === originsMax) return undefined
+    if (!isAscending || count === maxOrigins) return undefined
 
     origins[count] = origin
     seqs[count] = seq

@@ -10,7 +10,7 @@ import { missing } from '../../shared/missing.js'
  * The maximum number of channel name prefixes for which one log remembers evictions. Above this limit, the two most
  * similar prefixes are merged.
  */
-export const prefixFloorsMax = 32
+export const maxPrefixFloors = 32
 
 /** Returns the string whose prefixes are used to group channels: the tenant, a null character, and the channel name. */
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
@@ -50,7 +50,7 @@ export class PrefixFloors {
     // Drop one floor that `evictedUpTo` has made redundant.
     const outdated = floors.findIndex((floor) => floor.seq <= evictedUpTo)
     if (outdated >= 0) this.#splice(outdated, 1)
-    if (floors.length <= prefixFloorsMax) return
+    if (floors.length <= maxPrefixFloors) return
 
     // Merge the two neighbours that have the longest common prefix.
     const second = floors.reduce((best, floor) => (floor.common >= best.common ? floor : best))

@@ -32,7 +32,7 @@ import {
 } from './record.js'
 
 /** The maximum number of empty slabs that are kept for reuse. */
-const spareMost = 4
+const maxSpareSlabs = 4
 const pointerBytes = 8
 /**
  * The memory of a row, without the optional columns:
@@ -244,7 +244,7 @@ export class RecordStore {
     slab.give(indexOf(cell))
     if (!slab.isEmpty) return
     this.#withSpace.splice(this.#withSpace.indexOf(slab), 1)
-    if (this.#spare.length < spareMost) {
+    if (this.#spare.length < maxSpareSlabs) {
       this.#spare.push(slab)
     } else {
       this.#slabs[slab.number] = undefined
@@ -608,15 +608,15 @@ export class Entry {
 
   /**
    * Returns this record together with the following records that can be processed with it as a run. Records are added
-   * while their total size stays within `bytesMax` and `accepts` returns true.
+   * while their total size stays within `maxBytes` and `accepts` returns true.
    */
-  runWhile(bytesMax: number, accepts: (next: Entry) => boolean = () => true): Run {
+  runWhile(maxBytes: number, accepts: (next: Entry) => boolean = () => true): Run {
     const run: [Entry, ...Entry[]] = [this]
     let last: Entry = this
     let bytes = this.size
     for (;;) {
       const next = this.origin.at(last.seq + 1)
-      if (!next || bytes + next.size > bytesMax || !next.continues(last) || !accepts(next)) return run
+      if (!next || bytes + next.size > maxBytes || !next.continues(last) || !accepts(next)) return run
       run.push(next)
       bytes += next.size
       last = next

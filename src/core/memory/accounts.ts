@@ -98,14 +98,14 @@ class Account implements Evictable {
   }
 
   /**
-   * Evicts this publisher's oldest message, and up to `bytesMax` bytes of its batch. Returns false if nothing is left.
+   * Evicts this publisher's oldest message, and up to `maxBytes` bytes of its batch. Returns false if nothing is left.
    */
-  evictOldest(bytesMax = 0): boolean {
+  evictOldest(maxBytes = 0): boolean {
     const { oldest } = this.messages
     // Only messages that are charged to a publisher's account can be evicted, and the newest messages are normally not
     // charged yet. Charge them now, because a publisher with many channels may have no older messages.
     if (!oldest) return this.accounts.chargeOldestRecent() > 0 || this.#evictUnderOtherRule()
-    this.accounts.store.evict(oldest, Math.min(bytesMax, this.shares.bytes.amount * runShare))
+    this.accounts.store.evict(oldest, Math.min(maxBytes, this.shares.bytes.amount * runShare))
     return true
   }
 
@@ -152,10 +152,10 @@ export class Accounts {
     private readonly usage: Usage,
     private readonly orderedLog: LamportOrderedLog,
     /**
-     * Callbacks that free memory. `evict` evicts a message, together with up to `bytesMax` bytes of the following
+     * Callbacks that free memory. `evict` evicts a message, together with up to `maxBytes` bytes of the following
      * messages in its batch. `drop` removes a channel that has no messages.
      */
-    readonly store: { evict(entry: Entry, bytesMax: number): void; drop(channel: Channel): void },
+    readonly store: { evict(entry: Entry, maxBytes: number): void; drop(channel: Channel): void },
   ) {}
 
   /**
@@ -179,14 +179,14 @@ export class Accounts {
   }
 
   /**
-   * Charges the oldest uncharged messages to their publisher, about `countMax` at most, unless only the store's newest
+   * Charges the oldest uncharged messages to their publisher, about `maxCount` at most, unless only the store's newest
    * messages (`recentShare`) are left. Returns the number of messages charged. If that is 0, the caller must remove
    * this store from `Eviction.uncharged`.
    */
-  chargeNext(countMax: number): number {
+  chargeNext(maxCount: number): number {
     const { bytes, heap } = this.#recent
     const excess = Math.max(bytes - this.bytes * recentShare, heap - this.#heap * recentShare)
-    const count = excess > 0 ? this.chargeOldestRecent(Math.min(excess, countMax * recordOverhead)) : 0
+    const count = excess > 0 ? this.chargeOldestRecent(Math.min(excess, maxCount * recordOverhead)) : 0
     this.#isListed = count > 0
     return count
   }
@@ -207,12 +207,12 @@ export class Accounts {
 
   /**
    * Charges the oldest message that is not yet in a publisher's memory account to its publisher, together with up to
-   * `bytesMax` bytes of the following messages in its batch. Only charged messages can be evicted to free memory.
+   * `maxBytes` bytes of the following messages in its batch. Only charged messages can be evicted to free memory.
    * Returns the number of messages charged.
    */
-  chargeOldestRecent(bytesMax = 0): number {
+  chargeOldestRecent(maxBytes = 0): number {
     const oldest = earliestOf(this.orderedLog.origins.map((origin) => origin.oldestRecent()))
-    const run = oldest?.runWhile(bytesMax, ({ isRecent }) => isRecent) ?? []
+    const run = oldest?.runWhile(maxBytes, ({ isRecent }) => isRecent) ?? []
     for (const entry of run) this.#countRecent(entry, -1, -heapOf(entry))
     this.#charge(run, 1)
     return run.length

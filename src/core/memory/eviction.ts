@@ -14,10 +14,10 @@ export interface Evictable {
   readonly publisher: string
   readonly shares: Retained
   /**
-   * Evicts the publisher's oldest message, and up to `bytesMax` bytes of the messages that follow it in the same batch.
+   * Evicts the publisher's oldest message, and up to `maxBytes` bytes of the messages that follow it in the same batch.
    * A call may only prepare that eviction. Returns false if there is nothing to evict.
    */
-  evictOldest(bytesMax?: number): boolean
+  evictOldest(maxBytes?: number): boolean
   /**
    * Removes the publisher's empty channels, oldest first, while `isNeeded` returns true. Returns false if the publisher
    * has no empty channels.
@@ -103,14 +103,14 @@ export class Eviction implements Retained {
    * The stores that may have messages which are not yet charged to their publishers. Those messages must be charged
    * before the heaviest publisher can be determined.
    */
-  readonly uncharged: { chargeNext(countMax: number): number }[] = []
+  readonly uncharged: { chargeNext(maxCount: number): number }[] = []
   /**
    * The total size and heap memory of all retained messages, in bytes, including recent messages that are not yet
    * charged to a publisher.
    */
   readonly total = { bytes: 0, heap: 0 }
   /** The current limit on `total.bytes`. */
-  bytesMax: number
+  maxBytes: number
   /** The work that the current step has spent on removals. One unit is the removal of one message from one channel. */
   work = 0
   /**
@@ -128,10 +128,10 @@ export class Eviction implements Retained {
 
   constructor(
     private readonly options: CoreOptions,
-    private readonly heapMax: number,
+    private readonly maxHeap: number,
     private readonly channelLimits: readonly ChannelLimit[],
   ) {
-    this.bytesMax = options.retentionBytes
+    this.maxBytes = options.retentionBytes
   }
 
   /**
@@ -139,8 +139,8 @@ export class Eviction implements Retained {
    * make the node refuse publishes.
    */
   limitTo(bytes: number): void {
-    const lowest = Math.min(this.bytesMax, this.total.bytes - this.options.unacknowledgedBytes * shrinkShare)
-    this.bytesMax = Math.max(bytes, lowest)
+    const lowest = Math.min(this.maxBytes, this.total.bytes - this.options.unacknowledgedBytes * shrinkShare)
+    this.maxBytes = Math.max(bytes, lowest)
     if (this.excess > 0) this.isBehind = true
   }
 
@@ -150,7 +150,7 @@ export class Eviction implements Retained {
    */
   get excess(): number {
     const { bytes, heap } = this.total
-    return Math.max(0, bytes - this.bytesMax, heap - this.heapMax)
+    return Math.max(0, bytes - this.maxBytes, heap - this.maxHeap)
   }
 
   /**
@@ -158,7 +158,7 @@ export class Eviction implements Retained {
    * wait for a later step.
    */
   mayContinue(): boolean {
-    if (this.work < this.options.stepWorkMax) return true
+    if (this.work < this.options.maxStepWork) return true
     this.isBehind = true
     return false
   }
@@ -170,12 +170,12 @@ export class Eviction implements Retained {
    * running out of memory. That can happen while a node replicates from a node with more memory.
    */
   fitMessages(): void {
-    const { total, bytesMax } = this
-    const hasSpareBytes = total.bytes < bytesMax * chargedFrom.bytes
-    const hasSpareHeap = total.heap < this.heapMax * chargedFrom.heap
+    const { total, maxBytes } = this
+    const hasSpareBytes = total.bytes < maxBytes * chargedFrom.bytes
+    const hasSpareHeap = total.heap < this.maxHeap * chargedFrom.heap
     if (hasSpareBytes && hasSpareHeap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
-      const { largest } = total.bytes > bytesMax ? this.bytes : this.heap
+      const { largest } = total.bytes > maxBytes ? this.bytes : this.heap
       if (!largest?.evictOldest(this.excess)) return
       this.#lastEvictedAccount = largest
     }
@@ -192,8 +192,8 @@ export class Eviction implements Retained {
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
       if (!this.#mayFit()) return false
-      const countMax = (this.options.stepWorkMax - this.work) / chargeWork
-      const count = this.uncharged.at(-1)?.chargeNext(countMax)
+      const maxCount = (this.options.maxStepWork - this.work) / chargeWork
+      const count = this.uncharged.at(-1)?.chargeNext(maxCount)
       if (count) this.work += count * chargeWork
       else this.uncharged.pop()
     }
@@ -282,10 +282,10 @@ export class Eviction implements Retained {
    * True if this tenant has nearly reached a limit on channels, and the channels charged to publishers (whose memory is
    * `channels`) use more than `fraction` of that limit.
    */
-  #isCrowded(tenant: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
+  #isCrowded(tenant: string, fraction: number, channels = this.channels, maxFree = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share
-      const isNearlyFull = limit.capacityFor(tenant) < whole * Math.min(free, freeMax)
+      const isNearlyFull = limit.capacityFor(tenant) < whole * Math.min(free, maxFree)
       return isNearlyFull && channels.amount / unitBytes > whole * fraction
     })
   }

@@ -10,7 +10,7 @@ import type { Results } from '../results.js'
 import type { DedupAccount, DedupQuota } from './dedup-quota.js'
 import type { Evictable, Eviction } from './eviction.js'
 
-/** An account below this fraction of `publisherMemoryMax` is not examined, which keeps the search short. */
+/** An account below this fraction of `maxPublisherMemory` is not examined, which keeps the search short. */
 export const examinedShare = 1 / 16
 
 /** The most dedup keys that are evicted before the user's keys are compared with its channels again. */
@@ -30,12 +30,12 @@ interface HeavyPublisherContext {
   readonly budgets: readonly DedupQuota[]
   /** The memory of one dedup key, in bytes. */
   readonly keyBytes: number
-  readonly publisherMemoryMax: number
+  readonly maxPublisherMemory: number
 }
 
 export class HeavyPublisher {
   /** The user who is giving memory back, and how many bytes it may keep. */
-  #shrinking: { readonly holder: Holder; readonly bytesMax: number } | undefined
+  #shrinking: { readonly holder: Holder; readonly maxBytes: number } | undefined
 
   constructor(private readonly context: HeavyPublisherContext) {}
 
@@ -58,16 +58,16 @@ export class HeavyPublisher {
   /** Begins to take this many bytes from the heaviest user. `shrink` does the work. */
   reclaim(bytes: number): void {
     const holder = bytes > 0 ? this.#findHeaviest() : undefined
-    this.#shrinking = holder && { holder, bytesMax: this.#bytesOf(holder) - bytes }
+    this.#shrinking = holder && { holder, maxBytes: this.#bytesOf(holder) - bytes }
     if (holder) this.context.eviction.isBehind = true
   }
 
   /** Removes the user's oldest channels or dedup keys, whichever take more, as far as the step's work budget allows. */
   shrink(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (!this.#shrinking) return
-    const { holder, bytesMax } = this.#shrinking
+    const { holder, maxBytes } = this.#shrinking
     const { eviction, keyBytes } = this.context
-    const excessBytes = (): number => this.#bytesOf(holder) - bytesMax
+    const excessBytes = (): number => this.#bytesOf(holder) - maxBytes
 
     while (excessBytes() > 0) {
       if (!eviction.mayContinue()) return
@@ -87,8 +87,8 @@ export class HeavyPublisher {
   }
 
   #findHeaviest(): Holder | undefined {
-    const { eviction, budgets, keyBytes, publisherMemoryMax } = this.context
-    const leastBytes = publisherMemoryMax * examinedShare
+    const { eviction, budgets, keyBytes, maxPublisherMemory } = this.context
+    const minBytes = maxPublisherMemory * examinedShare
     const holders = new Map<string, Holder>()
     const open = (tenant: string, user: string): Holder => {
       const name = `${tenant}\0${user}`
@@ -97,11 +97,11 @@ export class HeavyPublisher {
       return holder
     }
 
-    for (const account of eviction.channels.ownersAbove(leastBytes)) {
+    for (const account of eviction.channels.ownersAbove(minBytes)) {
       if (!isBackend(account.publisher)) open(account.tenant.name, account.publisher).channels.push(account)
     }
     for (const budget of budgets) {
-      for (const account of budget.accountsAbove(leastBytes / keyBytes)) {
+      for (const account of budget.accountsAbove(minBytes / keyBytes)) {
         if (!isBackend(account.user)) open(account.tenant, account.user).keys.push(account)
       }
     }

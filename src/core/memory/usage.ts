@@ -95,7 +95,7 @@ export class Usage {
   readonly maintenance = new UsageByPrincipal<Channel>()
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
-  readonly #userMemoryMax: number
+  readonly #maxUserMemory: number
   /** The column of `holdings` with the part of each user's `memory` that is for the channels that it has created. */
   readonly #createdColumn = this.holdings.addColumn()
 
@@ -103,19 +103,19 @@ export class Usage {
   constructor(options: CoreOptions) {
     const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
     const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>
-      new DedupQuota(kind, Math.min(options.keysMax, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
-    this.#userMemoryMax = options.userMemoryMax
+      new DedupQuota(kind, Math.min(options.maxKeys, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
+    this.#maxUserMemory = options.maxUserMemory
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
-    this.subscribers = new Quota(options.subscribersMax, options, this.holdings)
-    this.subscriptions = new Quota(options.subscriptionsMax, options, this.holdings)
+    this.subscribers = new Quota(options.maxSubscribers, options, this.holdings)
+    this.subscriptions = new Quota(options.maxSubscriptions, options, this.holdings)
     this.memory = new Quota(maxMemory * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
     this.channels = new Quota(options.maxChannels, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
     this.revocations = new Revocations(maxMemory, options.maxTenantShare)
-    const markersMax = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))
-    this.markers = new SharedLimit(markersMax, options.maxTenantShare / 100)
-    const messageHeapMax = Math.min(maxMemory * messageShare, options.messagesMax * costs.message)
-    this.eviction = new Eviction(options, messageHeapMax, [
+    const maxMarkers = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))
+    this.markers = new SharedLimit(maxMarkers, options.maxTenantShare / 100)
+    const maxMessageHeap = Math.min(maxMemory * messageShare, options.maxMessages * costs.message)
+    this.eviction = new Eviction(options, maxMessageHeap, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
     ])
@@ -123,7 +123,7 @@ export class Usage {
       eviction: this.eviction,
       budgets: Object.values(this.budgets),
       keyBytes: costs.key,
-      publisherMemoryMax: options.publisherMemoryMax,
+      maxPublisherMemory: options.maxPublisherMemory,
     })
   }
 
@@ -209,7 +209,7 @@ export class Usage {
 
   /** Returns a refusal if `bytes` more would take a user beyond the memory that is reserved for its subscriptions. */
   #checkUserMemory(principal: string | undefined, bytes: number): Refusal | undefined {
-    if (principal === undefined || this.#subscriberBytesOf(principal) + bytes <= this.#userMemoryMax) return undefined
+    if (principal === undefined || this.#subscriberBytesOf(principal) + bytes <= this.#maxUserMemory) return undefined
     return overUserQuota("this user's subscriptions take too much memory: use fewer channels, and give each user a sub")
   }
 

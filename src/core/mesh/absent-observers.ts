@@ -9,7 +9,7 @@ import type { AbsentObserver } from '../status.js'
 export const observerLagSetting = 16
 
 /** The most observers that a member remembers. Beyond that, it forgets the one that has been absent for longest. */
-export const rememberedObserversMax = 4096
+export const maxRememberedObservers = 4096
 
 interface Sighting {
   readonly observer: ObserverState
@@ -39,7 +39,7 @@ export class AbsentObservers {
       this.#sightings.set(key, { observer, followedMs: this.mesh.now.ms })
     }
     for (const key of this.#sightings.keys()) {
-      if (this.#sightings.size <= rememberedObserversMax) break
+      if (this.#sightings.size <= maxRememberedObservers) break
       this.#sightings.delete(key)
     }
   }

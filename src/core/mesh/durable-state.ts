@@ -187,7 +187,7 @@ export class DurableState implements SavedState {
       if (jumpMs > 0) copy.lastValue = { ...copy.lastValue, untilMs: copy.lastValue.untilMs + jumpMs }
       const aged = copy.ttlMs ? { ...copy, ttlMs: Math.max(0, copy.ttlMs - stoppedMs) } : copy
       bytes += own.appendCopy(aged)
-      if (bytes >= options.frameBytes) break
+      if (bytes >= options.maxPeerBatchBytes) break
     }
     if (!this.isRestoring) gossip.touch()
   }
@@ -220,7 +220,7 @@ export class DurableState implements SavedState {
       const time = mesh.lamport.at(mesh.now.ms) + seq
       slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time })
       bytes += value.size
-      if (seq < sliceValues && bytes < mesh.options.frameBytes) continue
+      if (seq < sliceValues && bytes < mesh.options.maxPeerBatchBytes) continue
       yield slice
       slice = []
       bytes = 0

@@ -101,7 +101,7 @@ export class OwnLog implements PublishLog {
     for (const entry of store.channels.lastValues.toCarry(dueLogs)) {
       bytes += this.appendCopy(copyOf(entry, store.orderedLog, now.ms))
       this.#carriedSeq = origin.received
-      if (bytes >= options.frameBytes) return
+      if (bytes >= options.maxPeerBatchBytes) return
     }
   }
 

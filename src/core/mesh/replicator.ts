@@ -39,9 +39,9 @@ interface ReplicationProgress {
 
 type SendBatch = (to: readonly NodeId[], batch: RecordBatch) => void
 
-const retryMostMs = 1000
+const maxRetryMs = 1000
 /** The maximum number of records in one frame. */
-const recordsMax = 2000
+const maxRecords = 2000
 
 /**
  * Sends this node's records to the other members, and batches them adaptively, like Nagle's algorithm. When idle, a
@@ -165,8 +165,8 @@ export class Replicator {
   /** Returns the records for one frame, starting at the sequence number `first`. */
   #collectFrame(first: number): StampedBlock[] {
     const records: StampedBlock[] = []
-    const end = first + recordsMax
-    let room = this.options.frameBytes
+    const end = first + maxRecords
+    let room = this.options.maxPeerBatchBytes
     let entry = this.origin.at(first)
     while (entry && entry.seq < end && (entry.size <= room || records.length === 0)) {
       const run = entry.runWhile(room, ({ seq }) => seq < end)
@@ -235,7 +235,7 @@ export class Replicator {
         member.resentMs = nowMs
       } else if (nowMs - member.resentMs >= member.retryMs) {
         member.resentMs = nowMs
-        member.retryMs = Math.min(retryMostMs, member.retryMs * 2)
+        member.retryMs = Math.min(maxRetryMs, member.retryMs * 2)
         const records = this.#collectFrame(member.confirmed + 1)
         send([member.peer], { type: 'batch', view: this.view.id, ackVector, first: member.confirmed + 1, records })
       }

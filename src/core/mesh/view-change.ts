@@ -53,8 +53,8 @@ const rankMs = 1500
  * The minimum age of a view before a new view is proposed for the sole purpose of discarding the logs of dead nodes.
  */
 const forgetMs = 10_000
-const excludeLeastMs = 1000
-const excludeMostMs = 30_000
+const minExcludeMs = 1000
+const maxExcludeMs = 30_000
 
 /**
  * What a node remembers about the last proposed view for which it held all required records, whether or not that view
@@ -425,7 +425,7 @@ export class ViewChange {
     if (!proposal?.concerns(id, from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
     // No competing proposal explains the rejection, so the member would probably reject the next proposal too.
-    if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
+    if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, minExcludeMs, maxExcludeMs)
     this.#abandon(retryAfterNackMs)
   }
 
@@ -548,8 +548,8 @@ export class ViewChange {
     const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, detector.suspectMs, isLivingMember)
     if (overdue.length > 0) {
       for (const id of overdue) {
-        const mostMs = serves && guests.includes(id) ? excludeMostMs : excludeLeastMs
-        detector.get(id)?.exclude(this.#nowMs, excludeLeastMs, mostMs)
+        const maxMs = serves && guests.includes(id) ? maxExcludeMs : minExcludeMs
+        detector.get(id)?.exclude(this.#nowMs, minExcludeMs, maxMs)
       }
       this.mesh.results.report('view_abandoned', { view: proposal.id.ballot, silent: overdue })
       this.#abandon(retryAfterTimeoutMs)
@@ -564,10 +564,10 @@ export class ViewChange {
     if (silent.length > 0) this.mesh.send(silent, proposal.sync ?? { type: 'propose', id, members: proposal.members })
   }
 
-  /** Drops this node's proposal. The next one waits for a random time between `leastMs` and twice as long. */
-  #abandon(leastMs: number): void {
+  /** Drops this node's proposal. The next one waits for a random time between `minMs` and twice as long. */
+  #abandon(minMs: number): void {
     this.#proposal = undefined
-    this.#retryMs = this.#nowMs + leastMs * (1 + this.mesh.random())
+    this.#retryMs = this.#nowMs + minMs * (1 + this.mesh.random())
   }
 
   /**
@@ -582,7 +582,7 @@ export class ViewChange {
       const peer = this.mesh.detector.get(id)
       if (!peer?.mayJoin(this.#nowMs) || !this.mesh.detector.isAlive(peer, this.#nowMs)) continue
       if (!sameView(peer.state.view, this.view.id)) continue
-      peer.exclude(this.#nowMs, excludeLeastMs, excludeMostMs)
+      peer.exclude(this.#nowMs, minExcludeMs, maxExcludeMs)
       this.mesh.results.report('member_stalled', { node: id })
     }
   }

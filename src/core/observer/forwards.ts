@@ -13,13 +13,13 @@ import { ForwardedPublisher } from '../results.js'
 import type { Outcome, Publish, Publisher } from '../step.js'
 
 /** Splits a large publish into parts that each fit into one frame. */
-const splitForward = (forward: Forward, frameBytes: number): Forward[] => {
+const splitForward = (forward: Forward, maxPeerBatchBytes: number): Forward[] => {
   const parts: Forward[] = []
   let messages: Forward['messages'][number][] = []
   let bytes = 0
   for (const message of forward.messages) {
     const size = sizeOf(message)
-    if (messages.length > 0 && bytes + size > frameBytes) {
+    if (messages.length > 0 && bytes + size > maxPeerBatchBytes) {
       parts.push({ ...forward, messages, more: true })
       messages = []
       bytes = 0
@@ -142,7 +142,7 @@ export class Forwards {
     }
     const forward = { ...pending.forward, ageMs: Math.max(0, results.nowMs - pending.sinceMs) }
     pending.sentTo = source.id
-    for (const part of splitForward(forward, options.frameBytes)) this.observer.sendToSource(part)
+    for (const part of splitForward(forward, options.maxPeerBatchBytes)) this.observer.sendToSource(part)
   }
 
   /** Sends the publishes that no node has accepted yet to the node that this observer has just started following. */
@@ -211,7 +211,7 @@ export class Forwards {
     const { orderedLog, tombstones, options } = this.observer
     const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)
     return ids.every((id) => {
-      const cursor = parseCursor(id, options.cursorOriginsMax, orderedLog.ids)
+      const cursor = parseCursor(id, options.maxCursorOrigins, orderedLog.ids)
       if (cursor === undefined) return true
       return cursor.origins.every((origin, i) => reached(origin) >= (cursor.seqs[i] ?? missing()))
     })

@@ -35,7 +35,7 @@ import { Forwards } from './forwards.js'
 /** After this observer stops following a node, it does not choose that node again for this long. */
 const avoidMs = 200
 /** The maximum number of members whose latest heartbeat counter an observer remembers. */
-const heartbeatCountersMax = 64
+const maxHeartbeatCounters = 64
 /**
  * The interval at which an observer reports its state to the node that it follows, and pings the other nodes that it
  * could follow. The followed node is pinged more often.
@@ -59,7 +59,7 @@ interface Candidate {
  * An observer buffers incoming commits until they total this many records, and then applies them together. A larger
  * batch would save little, and could exceed a channel's retention limit before its subscribers are woken.
  */
-export const collectedMax = 100
+export const maxCollected = 100
 
 const behind: Refusal = {
   code: 'not_ready',
@@ -410,14 +410,14 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.clear()
   }
 
-  /** Buffers a frame of commits from the source, and applies the buffer once it holds `collectedMax` records. */
+  /** Buffers a frame of commits from the source, and applies the buffer once it holds `maxCollected` records. */
   #collect(message: Committed): void {
     const collected = this.#collected
     for (const { records } of message.runs) {
       for (const block of records) collected.records += lastSeqOf(block) - block.seq + 1
     }
     collected.commits.push(message)
-    if (collected.records >= collectedMax) this.#commitCollected()
+    if (collected.records >= maxCollected) this.#commitCollected()
   }
 
   /** Applies the buffered commits, and then wakes the waiting subscribers and publishers once for all of them. */
@@ -613,7 +613,7 @@ class FollowedSource {
     this.#heartbeatCounters.delete(member)
     this.#heartbeatCounters.set(member, counter)
     const [oldest] = this.#heartbeatCounters.keys()
-    if (this.#heartbeatCounters.size > heartbeatCountersMax && oldest) this.#heartbeatCounters.delete(oldest)
+    if (this.#heartbeatCounters.size > maxHeartbeatCounters && oldest) this.#heartbeatCounters.delete(oldest)
     this.memberHeartbeat = memberHeartbeat
     this.#heardMs = nowMs
     return true

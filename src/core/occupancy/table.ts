@@ -8,7 +8,7 @@ import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard, se
 /** The names of a scope are hashed into this many buckets. A watcher is sent the whole bucket of a changed name. */
 export const bucketCount = 1024
 /** The maximum number of patterns for which a bucket caches a digest. */
-const digestsMax = 16
+const maxDigests = 16
 
 /** A node or worker that reports its occupancy. */
 interface Reporter {
@@ -21,7 +21,7 @@ interface Reporter {
    * A cap on the counts that this process reports. It is infinite while the process runs. Once the process has stopped
    * or is silent, the cap is a value of `absent`, so that its former clients are no longer counted.
    */
-  countMax: number
+  maxCount: number
   /** The unexpired leases of this process, by the name of their channel. */
   readonly leases: Map<string, { readonly tail: string; expiresMs: number; readonly listings: readonly Listing[] }>
 }
@@ -54,7 +54,7 @@ export class OccupancyTable {
   revision = 0
   readonly #reporters = new Map<string, Reporter>()
   readonly #scopes = new Map<Scope, Map<number, Bucket>>()
-  /** The revision at which a reporter's `countMax` last changed, which may have changed any bucket. */
+  /** The revision at which a reporter's `maxCount` last changed, which may have changed any bucket. */
   #generation = 0
 
   constructor(
@@ -106,7 +106,7 @@ export class OccupancyTable {
     const isHeartbeat = !tail.startsWith('[')
     if (isHeartbeat) {
       this.#applyHeartbeat(reporter, JSON.parse(tail), record.acceptedAtMs, previous !== undefined)
-      this.#updateCountMax(reporter, nowMs)
+      this.#updateMaxCount(reporter, nowMs)
     }
 
     // A renewal with the same content only extends the lease.
@@ -137,7 +137,7 @@ export class OccupancyTable {
       id,
       heartbeat: 'running',
       heartbeatMs: Number.NEGATIVE_INFINITY,
-      countMax: absent.inGrace,
+      maxCount: absent.inGrace,
       leases: new Map(),
     }
     this.#reporters.set(id, reporter)
@@ -187,7 +187,7 @@ export class OccupancyTable {
         this.#remove(listings)
       }
       if (reporter.leases.size === 0) this.#reporters.delete(id)
-      else this.#updateCountMax(reporter, nowMs)
+      else this.#updateMaxCount(reporter, nowMs)
     }
   }
 
@@ -195,10 +195,10 @@ export class OccupancyTable {
    * Stops counting the clients of a stopped or silent process, which would count twice once they have reconnected.
    * Silence is measured up to this process's own last heartbeat, because stalled replication delays all heartbeats.
    */
-  #updateCountMax(reporter: Reporter, nowMs: number): void {
-    const countMax = this.#findCountMax(reporter, nowMs)
-    if (countMax === reporter.countMax) return
-    reporter.countMax = countMax
+  #updateMaxCount(reporter: Reporter, nowMs: number): void {
+    const maxCount = this.#findMaxCount(reporter, nowMs)
+    if (maxCount === reporter.maxCount) return
+    reporter.maxCount = maxCount
     this.revision++
     this.#generation = this.revision
   }
@@ -207,7 +207,7 @@ export class OccupancyTable {
    * Returns the cap on a process's counts: Infinity while it runs, and a value of `absent` once it has stopped or is
    * silent.
    */
-  #findCountMax(reporter: Reporter, nowMs: number): number {
+  #findMaxCount(reporter: Reporter, nowMs: number): number {
     if (reporter.heartbeat === 'stopped') {
       const mayStillReconnect = nowMs - reporter.heartbeatMs < this.times.expected.returningMs
       return mayStillReconnect ? absent.returning : absent.inGrace
@@ -291,13 +291,13 @@ export class OccupancyTable {
     const sumOf = (names: string[], seed: number): number => names.reduce((sum, name) => sum + hash(name, seed), 0)
     // The two seeds make a name hash differently when it moves between the lists. The shift keeps the lowest bit clear.
     const digest = (sumOf(active, 1) + sumOf(pending, 2)) << 1
-    if (!bucket.digests || bucket.digests.size >= digestsMax) bucket.digests = new Map()
+    if (!bucket.digests || bucket.digests.size >= maxDigests) bucket.digests = new Map()
     bucket.digests.set(key, digest)
     return digest
   }
 }
 
-const believedCountOf = ({ count, reporter }: Listing): number => Math.min(count, reporter.countMax)
+const believedCountOf = ({ count, reporter }: Listing): number => Math.min(count, reporter.maxCount)
 
 const isActive = (listing: Listing): boolean => believedCountOf(listing) !== absent.inGrace
 

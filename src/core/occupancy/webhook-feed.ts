@@ -13,8 +13,8 @@ import type { OccupancyTracker } from './tracker.js'
  * - `intervalMs`: the pause after all changes have been sent. It saves requests, which cost money on serverless
  *   platforms.
  * - `workPerTurn`: the maximum number of buckets and names that one call of `next` examines.
- * - `firstRetryMs`, `retryMaxMs`: the pause after a failed request, which doubles with each failure.
- * - `retryAfterMaxMs`: the longest `Retry-After` that is heeded in full.
+ * - `firstRetryMs`, `maxRetryMs`: the pause after a failed request, which doubles with each failure.
+ * - `maxRetryAfterMs`: the longest `Retry-After` that is heeded in full.
  * - `versionLength`: the longest stored version that an endpoint may name, without the numbers that senders append.
  */
 export const webhookLimits = {
@@ -24,8 +24,8 @@ export const webhookLimits = {
   intervalMs: 1000,
   workPerTurn: 5000,
   firstRetryMs: 1000,
-  retryMaxMs: 30_000,
-  retryAfterMaxMs: 60_000,
+  maxRetryMs: 30_000,
+  maxRetryAfterMs: 60_000,
   versionLength: 256,
 }
 
@@ -135,7 +135,7 @@ export class WebhookFeed {
 
   /** Records the outcome of the last request. */
   settle({ status, retryAfterMs = 0, storedVersion = '' }: WebhookResponse, nowMs: number): void {
-    const { firstRetryMs, retryMaxMs, retryAfterMaxMs, smallerBytes, smallerForMs } = webhookLimits
+    const { firstRetryMs, maxRetryMs, maxRetryAfterMs, smallerBytes, smallerForMs } = webhookLimits
     const term = this.#term
     this.#isPosting = false
     this.refusedBatch = undefined
@@ -145,7 +145,7 @@ export class WebhookFeed {
       return
     }
 
-    this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryAfterMs, retryAfterMaxMs))
+    this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryAfterMs, maxRetryAfterMs))
     if (term?.batch && bodyRefusals.has(status)) {
       if (term.batch.count > 1) {
         // Try at most half the size. That is not a failure yet, so it needs no backoff.
@@ -161,7 +161,7 @@ export class WebhookFeed {
       this.#endTerm(nowMs)
       this.#noteStoredVersion(storedVersion)
     }
-    const backoffMs = Math.min(retryMaxMs, firstRetryMs * 2 ** this.failures)
+    const backoffMs = Math.min(maxRetryMs, firstRetryMs * 2 ** this.failures)
     this.failures++
     this.#dueMs = Math.max(this.#dueMs, nowMs + backoffMs)
   }
@@ -215,10 +215,10 @@ export class WebhookFeed {
    */
   #fillBatch(term: Term, nowMs: number): WebhookBatch | undefined {
     const { table } = this.tracker
-    const bytesMax = this.#computeBytesMax(term, nowMs)
+    const maxBytes = this.#computeMaxBytes(term, nowMs)
     let isComplete = false
     table.work = 0
-    while (term.bytes <= bytesMax) {
+    while (term.bytes <= maxBytes) {
       this.isBehind = table.work >= webhookLimits.workPerTurn
       table.work++
       if (this.isBehind) return undefined
@@ -238,11 +238,11 @@ export class WebhookFeed {
     }
 
     if (isComplete) this.#dueMs = nowMs + webhookLimits.intervalMs
-    return createBatch(term, bytesMax)
+    return createBatch(term, maxBytes)
   }
 
   /** Returns the maximum total size of the events in the next batch. A batch always has room for one event. */
-  #computeBytesMax(term: Term, nowMs: number): number {
+  #computeMaxBytes(term: Term, nowMs: number): number {
     // A term may outrank a later sender that has not seen it. So its `reset` goes alone, because a late `reset` changes
     // no user or channel. Once the endpoint has stored its version, every later sender must exceed the whole term.
     if (!term.isAccepted) return 0
@@ -252,12 +252,12 @@ export class WebhookFeed {
 }
 
 /** Returns a batch of the oldest unconfirmed events, or undefined if there are none. */
-const createBatch = ({ events, position }: Term, bytesMax: number): WebhookBatch | undefined => {
+const createBatch = ({ events, position }: Term, maxBytes: number): WebhookBatch | undefined => {
   const taken: PendingEvent[] = []
   let bytes = 0
   for (const event of events) {
     bytes += event.bytes
-    if (bytes > bytesMax && taken.length > 0) break
+    if (bytes > maxBytes && taken.length > 0) break
     taken.push(event)
   }
 

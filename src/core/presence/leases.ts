@@ -110,8 +110,8 @@ export class Leases {
    */
   mayBeOutdated(nowMs: number): boolean {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
-    const ageMaxMs = Math.min(presenceGraceMs, presenceTimeoutMs / 2)
-    return this.#requestAgeMs(nowMs) > ageMaxMs
+    const maxAgeMs = Math.min(presenceGraceMs, presenceTimeoutMs / 2)
+    return this.#requestAgeMs(nowMs) > maxAgeMs
   }
 
   /**

@@ -6,8 +6,8 @@ import { OwnPublisher } from '../results.js'
 import type { Publish } from '../step.js'
 
 /** The limits of one batch. JetStream stores a batch as one NATS message, whose size is limited. */
-const messagesMax = 500
-const bytesMax = 2 ** 18
+const maxMessages = 500
+const maxBytes = 2 ** 18
 
 /**
  * The write budget of one user at one process, in units of one presence lease.
@@ -16,10 +16,10 @@ const bytesMax = 2 ** 18
  * - `bytes`: a write costs one more unit for this many bytes.
  * - `perSweep`: the debt that is repaid in each sweep, four times a second.
  * - `burst`: the debt at which a user is over budget.
- * - `chargeMax`: the maximum cost of one change, so that a member of one huge room stays within the budget.
- * - `debtMax`: the maximum debt, which takes a minute to repay.
+ * - `maxCharge`: the maximum cost of one change, so that a member of one huge room stays within the budget.
+ * - `maxDebt`: the maximum debt, which takes a minute to repay.
  */
-export const writeBudget = { entries: 16, bytes: 4096, perSweep: 64, burst: 1000, chargeMax: 100, debtMax: 15_000 }
+export const writeBudget = { entries: 16, bytes: 4096, perSweep: 64, burst: 1000, maxCharge: 100, maxDebt: 15_000 }
 
 interface OwnBatch {
   readonly messages: NewMessage[]
@@ -59,8 +59,8 @@ export class OwnPublishes {
   charge(principal: string | undefined, entries = 0, bytes = 0): void {
     if (principal === undefined) return
     const cost = 1 + entries / writeBudget.entries + bytes / writeBudget.bytes
-    const debt = (this.#debts.get(principal) ?? 0) + Math.min(cost, writeBudget.chargeMax)
-    this.#debts.set(principal, Math.min(debt, writeBudget.debtMax))
+    const debt = (this.#debts.get(principal) ?? 0) + Math.min(cost, writeBudget.maxCharge)
+    this.#debts.set(principal, Math.min(debt, writeBudget.maxDebt))
   }
 
   /** Reduces all debts. It is called once in each sweep. */
@@ -78,7 +78,7 @@ export class OwnPublishes {
   add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)
     let batch = this.#open.get(message.tenant)
-    if (!batch || batch.messages.length >= messagesMax || batch.bytes + bytes > bytesMax) {
+    if (!batch || batch.messages.length >= maxMessages || batch.bytes + bytes > maxBytes) {
       batch = { messages: [], writers: [], bytes: 0 }
       this.#open.set(message.tenant, batch)
       this.#batches.push(batch)

@@ -21,14 +21,14 @@ const handoverMs = 400
 /**
  * The maximum number of leases and listed members that one step examines. The remaining rooms wait for the next step.
  */
-const checkedMax = 20_000
+const maxChecked = 20_000
 /** The fixed work of checking a room, as the number of leases that take equally long to examine. */
 const roomOverhead = 4
 /**
  * If the members in a list would take more bytes than this, the list contains only their count, because NATS refuses a
  * message above 1 MiB by default.
  */
-export const listBytesMax = 750_000
+export const maxListBytes = 750_000
 
 const never = Number.NEGATIVE_INFINITY
 
@@ -191,10 +191,10 @@ export class Rooms {
     this.#checkDueRooms(nowMs, out)
   }
 
-  /** Continues the pass over all rooms, and checks the rooms that are due, up to `checkedMax` records. */
+  /** Continues the pass over all rooms, and checks the rooms that are due, up to `maxChecked` records. */
   #checkDueRooms(nowMs: number, out: OwnPublishes): void {
     this.#round ??= this.#rooms.values()
-    let workLeft = checkedMax
+    let workLeft = maxChecked
     while (workLeft > 0) {
       const { done, value: room } = this.#round.next()
       if (done) {
@@ -214,7 +214,7 @@ export class Rooms {
       // Rate-limit the checks of a very large room, even if this check published no new member list. Every update of a
       // member's presence state triggers a check, so the whole room would otherwise be read on every pass over the
       // rooms.
-      if (room.records.size > checkedMax / 10) room.listedMs = nowMs
+      if (room.records.size > maxChecked / 10) room.listedMs = nowMs
     }
   }
 
@@ -351,8 +351,8 @@ const chooseMembers = ({ leases, ends }: Census, before: RoomList, isPresent: (i
   if (before.members) return { count, ids: [...leases.keys(), ...spared] }
   // The room's previously published member list gave only a count, so it is unknown which users with expired leases it
   // included. Such users may therefore keep the member count at its previous value, but must not raise it.
-  const countMax = Math.max(before.count, leases.size)
-  return { count: Math.min(count, countMax), ids: [...leases.keys()] }
+  const maxCount = Math.max(before.count, leases.size)
+  return { count: Math.min(count, maxCount), ids: [...leases.keys()] }
 }
 
 /** Returns the JSON array of these members with their states, or undefined if it is too large for a list. */
@@ -363,7 +363,7 @@ const formatMembers = (ids: readonly string[], { leases, states }: Census, befor
     return state?.text ? `${entry.slice(0, -1)},"state":${state.text},"state_version":${state.version}}` : entry
   }
   const members = ids.map(format).join()
-  return members.length <= listBytesMax ? `[${members}]` : undefined
+  return members.length <= maxListBytes ? `[${members}]` : undefined
 }
 
 /**

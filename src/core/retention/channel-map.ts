@@ -77,17 +77,17 @@ export abstract class ChannelMap {
   }
 
   /**
-   * Continues the search for the channels that a new pattern matches, with at most `workMax` units of work. Returns the
+   * Continues the search for the channels that a new pattern matches, with at most `maxWork` units of work. Returns the
    * work done.
    */
-  search(pattern: Pattern, workMax: number): number {
+  search(pattern: Pattern, maxWork: number): number {
     const { tenant, glob, searchFrom } = pattern
     if (searchFrom === undefined) return 0
     let work = 0
     for (const channel of this.#findTenant(tenant)?.names?.from(searchFrom) ?? []) {
       if (!channel.name.startsWith(glob.prefix)) break
       pattern.searchFrom = channel.name
-      if (work > 0 && work >= workMax) return work
+      if (work > 0 && work >= maxWork) return work
       // Matching a name costs one unit of work, plus one for every 32 characters.
       work += 1 + (channel.name.length >> 5)
       if (!glob.matches(channel.name) || pattern.channels.has(channel)) continue

@@ -64,8 +64,8 @@ export abstract class ChannelRegistry extends ChannelMap {
     this.accounts = new Accounts(usage, orderedLog, { evict: this.evict.bind(this), drop: this.#drop.bind(this) })
   }
 
-  /** Evicts a message, together with up to `bytesMax` bytes of the following messages in its batch. */
-  protected abstract evict(first: Entry, bytesMax?: number): void
+  /** Evicts a message, together with up to `maxBytes` bytes of the following messages in its batch. */
+  protected abstract evict(first: Entry, maxBytes?: number): void
 
   /**
    * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long

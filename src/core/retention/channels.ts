@@ -402,11 +402,11 @@ export class Channels extends ChannelRegistry {
   }
 
   /**
-   * Evicts a message from all its channels, together with as many following messages of its batch as `bytesMax` and the
+   * Evicts a message from all its channels, together with as many following messages of its batch as `maxBytes` and the
    * step's work budget allow. Exceptions are caught and logged: all nodes evict the same message at about the same
    * time, so an uncaught exception would crash the whole cluster.
    */
-  protected evict(first: Entry, bytesMax = 0): void {
+  protected evict(first: Entry, maxBytes = 0): void {
     const { eviction } = this.usage
     const taken: Entry[] = []
     const take = (entry: Entry): void => {
@@ -419,7 +419,7 @@ export class Channels extends ChannelRegistry {
 
     try {
       take(first)
-      first.runWhile(bytesMax, (next) => {
+      first.runWhile(maxBytes, (next) => {
         if (!isAlike(next) || !eviction.mayContinue()) return false
         take(next)
         return true

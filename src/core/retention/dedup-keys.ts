@@ -38,7 +38,7 @@ const graceMs = 10_000
  * used. A producer approaches this limit only if it skips sequence numbers, or never acknowledges the results of its
  * publishes.
  */
-export const dedupRecordsMax = 4096
+export const maxDedupRecords = 4096
 
 /** The result of finding a duplicate: the message that was stored first. */
 export interface Repeat {
@@ -54,7 +54,7 @@ export interface Repeat {
  * The maximum number of records that are examined to find the message id for a producer's sequence number. Normally the
  * first record is enough, and more are needed only after a network partition.
  */
-const searchedMax = 16
+const maxSearched = 16
 
 interface DedupContext {
   readonly orderedLog: LamportOrderedLog
@@ -139,7 +139,7 @@ export class DedupKeys {
     // Look for a later record of the same producer from which the original's id can be computed.
     const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
     const from = this.#search(cells, number)
-    for (const cell of cells.slice(from, from + searchedMax)) {
+    for (const cell of cells.slice(from, from + maxSearched)) {
       const later = this.#entry(cell)
       const distance = later.number - number
       if (distance > later.preceding) continue
@@ -202,7 +202,7 @@ export class DedupKeys {
       // full.
       account.dedupKeys.delete(dedupKey.key)
     }
-    if (cells.length > dedupRecordsMax) {
+    if (cells.length > maxDedupRecords) {
       const oldestOther = cells[0] === entry.cell ? 1 : 0
       this.#drop(cells, oldestOther)
     }

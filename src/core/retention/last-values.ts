@@ -25,10 +25,10 @@ import type { ChannelMap } from './channel-map.js'
 
 /**
  * - `share`: the fraction of the channel memory limit, and of the channel count limit, that last values may use.
- * - `leastBytes`: the minimum size that is charged for a payload, so that any value can be replaced by a deletion
+ * - `minBytes`: the minimum size that is charged for a payload, so that any value can be replaced by a deletion
  *   without needing more memory.
  */
-export const lastValueLimits = { share: 0.5, leastBytes: 512 }
+export const lastValueLimits = { share: 0.5, minBytes: 512 }
 
 const quotaFull: Refusal = {
   code: 'quota_exceeded',
@@ -72,8 +72,8 @@ export class LastValues {
     this.#channels = channels
     this.#purges = purges
     this.#hasRules = longestAgeMs(options.channelRetention, 'lastsMs') > 0
-    const bytesMax = Math.min(options.retentionBytes, options.lastValueBytesMax, channelBytes * lastValueLimits.share)
-    usage.lastValues ??= new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
+    const maxBytes = Math.min(options.retentionBytes, options.maxLastValueBytes, channelBytes * lastValueLimits.share)
+    usage.lastValues ??= new Quota(maxBytes, options, undefined, shareLimits.wideReserve)
     this.#quota = usage.lastValues
   }
 
@@ -332,7 +332,7 @@ type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
  * to a power of two, so that a value of about the same size can replace it even when the limit is reached.
  */
 export const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
-  const bytes = Math.max(lastValueLimits.leastBytes, contentBytes + attributes.length)
+  const bytes = Math.max(lastValueLimits.minBytes, contentBytes + attributes.length)
   return costs.channel + recordOverhead + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }
 

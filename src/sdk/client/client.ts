@@ -112,7 +112,7 @@ const historyConnectMs = 30_000
  * The most `history` calls that run at once. Each takes one of the connection's 1,000 subscriptions, so a burst of
  * calls would otherwise make the node refuse the application's own subscriptions.
  */
-const lookupsMax = 100
+const maxLookups = 100
 const callMs = 30_000
 /** How long a node may wait for the other nodes to confirm a revocation or purge before it responds. */
 const confirmationMs = 8000
@@ -137,7 +137,7 @@ const knownOptions = {
 const noPage = 'http://no-page.invalid'
 
 /** The longest delay that `setTimeout` supports, about 24 days. A longer delay would overflow. */
-const timerMaxMs = 2 ** 31 - 1
+const maxTimerMs = 2 ** 31 - 1
 
 /**
  * A client of one Carillon cluster. It publishes and subscribes through any node, and fails over between nodes
@@ -202,7 +202,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         }
       },
       trackStatus: () => this.#status.add(),
-      closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
+      closeMs: Math.min(maxTimerMs, options.attemptTimeoutMs),
     }
 
     given.signal?.addEventListener('abort', this.#abort)
@@ -345,7 +345,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     checkOptions('history', options, knownOptions.history)
     const interest = parseInterest(channels)
     let { connectTimeoutMs = historyConnectMs } = options
-    if (this.#runningLookups < lookupsMax) this.#runningLookups++
+    if (this.#runningLookups < maxLookups) this.#runningLookups++
     else connectTimeoutMs -= await this.#waitForLookup(options.signal)
 
     try {
@@ -633,7 +633,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#timerAt = Number.POSITIVE_INFINITY
       this.#tick()
     }
-    const delayMs = Math.min(timerMaxMs, Math.ceil(at - nowMs))
+    const delayMs = Math.min(maxTimerMs, Math.ceil(at - nowMs))
     this.#timer = setTimeout(onTimer, delayMs)
   }
 

@@ -152,9 +152,9 @@ export const createReply = (response: Response, text: string): HttpReply => ({
 })
 
 /** The maximum size of one server-sent event, in characters. */
-const eventMax = 2 ** 25
+const maxEvent = 2 ** 25
 /** The maximum size of a response body, in characters. The client stops reading a larger response. */
-export const responseMax = 4 * eventMax
+export const maxResponse = 4 * maxEvent
 
 /**
  * Parses an SSE response, and passes the data of the events in each chunk to `received`. Nodes end lines with LF only,
@@ -166,7 +166,7 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
     const events = (incompleteEvent + part).split('\n\n')
     incompleteEvent = events.pop() ?? ''
     received(events.map(readEventData).filter((data) => data !== ''))
-    return incompleteEvent.length < eventMax
+    return incompleteEvent.length < maxEvent
   })
 }
 
@@ -201,7 +201,7 @@ const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
       const isLaterPart = text !== ''
       if (ok && isLaterPart) tell({ type: 'progress', io })
       text += part
-      return text.length < responseMax
+      return text.length < maxResponse
     })
     isDone = true
     tell({ type: 'response', io, reply: createReply(response, text) })

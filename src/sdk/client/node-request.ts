@@ -4,7 +4,7 @@
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { HttpReply } from './core/failure.js'
-import { type FetchEffect, type Io, type Open, responseMax, type Tell } from './io.js'
+import { type FetchEffect, type Io, maxResponse, type Open, type Tell } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
 /** Version 1 of undici's Dispatcher API, which all supported releases of Node.js provide. */
@@ -117,7 +117,7 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io =
       chunks.push(chunk)
       if (chunks.length > 1 && status < 300) report({ type: 'progress', io })
       size += chunk.length
-      if (size >= responseMax) fail(new Error('the response is too large'))
+      if (size >= maxResponse) fail(new Error('the response is too large'))
       return true
     },
     onComplete: () => {

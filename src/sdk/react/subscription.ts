@@ -36,7 +36,7 @@ interface Callbacks extends Pick<SubscribeOptions, 'onStatus'> {
 const knownOptions = ['from', 'limit', 'latestBy', 'maxAgeMs', 'onStatus']
 
 /** The longest delay that `setTimeout` supports, about 24 days. */
-const timerMaxMs = 2 ** 31 - 1
+const maxTimerMs = 2 ** 31 - 1
 
 /**
  * Subscribes while the component is mounted, and returns the messages. `target` is a channel, a list of channels,
@@ -161,7 +161,7 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
 
       clearTimeout(this.#expiry)
       const delayMs = this.#list.expiresAt - nowMs
-      if (delayMs > timerMaxMs || signal.aborted) return
+      if (delayMs > maxTimerMs || signal.aborted) return
       this.#expiry = setTimeout(() => this.#renderSoon(signal), Math.ceil(delayMs))
     })
   }

@@ -118,7 +118,7 @@ export const noOffset = ''
  * The upper bound of the random number (tag) that identifies a batch. Tags are added up to compute log positions, so
  * the sum of two tags must be a safe integer.
  */
-const tagsMax = 2 ** 48 - 1
+const maxTags = 2 ** 48 - 1
 
 /**
  * Writes this server's entries to one channel, and reads the entries of all servers from that channel.
@@ -286,7 +286,7 @@ export class Log {
   #publish(first: number, text: string): Promise<unknown> {
     const { partSize } = logLimits
     const count = Math.ceil(text.length / partSize)
-    const head = { uid: this.uid, node: this.bus.name, first, tag: randomInt(tagsMax), at: Date.now(), count }
+    const head = { uid: this.uid, node: this.bus.name, first, tag: randomInt(maxTags), at: Date.now(), count }
     const publish = async (_: unknown, index: number): Promise<void> => {
       const part = { ...head, index, text: text.slice(index * partSize, (index + 1) * partSize) }
       const { id } = await this.bus.publish(this.options.channel, part)
@@ -427,7 +427,7 @@ export class Log {
     let sum = tag
     this.#latestBatches.set(uid, { tag, at })
     for (const [other, last] of this.#latestBatches) {
-      if (last.at >= at - logLimits.activeMs) sum = (sum + last.tag) % tagsMax
+      if (last.at >= at - logLimits.activeMs) sum = (sum + last.tag) % maxTags
       else if (last.at < at - 2 * logLimits.activeMs) this.#forget(other)
     }
     return sum.toString(36)

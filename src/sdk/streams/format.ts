@@ -28,7 +28,7 @@ export const cancelPrefix = 'cancel:'
  * The largest total length of a stream's chunks, in UTF-16 code units. An object counts with its JSON text. A writer
  * fails beyond this size, and a reader assembles no larger object.
  */
-export const streamSizeMax = 16 * 2 ** 20
+export const maxStreamSize = 16 * 2 ** 20
 
 const descriptions = {
   stream_aborted: 'was aborted by its writer',
@@ -184,7 +184,7 @@ export class Sequence {
     }
 
     this.#json = (this.#json ?? '') + text
-    if (this.#json.length > streamSizeMax) {
+    if (this.#json.length > maxStreamSize) {
       this.#finish('stream_too_large')
       return
     }

@@ -12,13 +12,13 @@ interface Piece {
  * An object with more opening brackets than this is sent as fragments. Nodes refuse a request that is nested more than
  * 64 levels deep, which would delay the other streams in that request. Counting brackets is a cheap upper bound.
  */
-const bracketsMax = 50
+const maxBrackets = 50
 
 const mayBeTooDeep = (json: string): boolean => {
   const openingBracket = /[[{]/g
   let count = 0
-  while (count <= bracketsMax && openingBracket.test(json)) count++
-  return count > bracketsMax
+  while (count <= maxBrackets && openingBracket.test(json)) count++
+  return count > maxBrackets
 }
 
 const isLeadSurrogate = (code: number): boolean => code >= 0xd800 && code < 0xdc00
@@ -65,12 +65,12 @@ export class PendingChunks {
   }
 
   /**
-   * Removes the oldest chunks up to a total length of `sizeMax`, and returns them as the elements of a JSON array. A
-   * chunk that is longer than `sizeMax` is split between characters.
+   * Removes the oldest chunks up to a total length of `maxSize`, and returns them as the elements of a JSON array. A
+   * chunk that is longer than `maxSize` is split between characters.
    */
-  take(sizeMax: number): string {
+  take(maxSize: number): string {
     const taken: string[] = []
-    let room = sizeMax
+    let room = maxSize
     for (const piece of [...this.#pieces]) {
       const { text } = piece
       const fits = text.length <= room

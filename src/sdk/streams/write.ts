@@ -1,7 +1,7 @@
 // The writing end of a resumable stream. It merges chunks into numbered messages, and publishes them without waiting
 // for confirmations. The client keeps them in order, and retries them at other nodes.
 import type { Bus } from '../client/public.js'
-import { type Chunk, cancelPrefix, findObstacle, StreamError, type StreamMessage, streamSizeMax } from './format.js'
+import { type Chunk, cancelPrefix, findObstacle, maxStreamSize, StreamError, type StreamMessage } from './format.js'
 import { PendingChunks } from './pending.js'
 import { type Writer, WriterGroup } from './writer-group.js'
 
@@ -26,14 +26,14 @@ export interface StreamWriter<Item extends Chunk = Chunk> extends WritableStream
 export const writerLimits = {
   /**
    * The most text in one message, in UTF-16 code units. A write waits while this much is unsent. At this size, the
-   * client's publish queue has room for 5,000 streams with `unconfirmedMax` full messages each.
+   * client's publish queue has room for 5,000 streams with `maxUnconfirmed` full messages each.
    */
   messageSize: 8192,
   /** The most messages of one stream that await their confirmation. Further chunks are merged meanwhile. */
-  unconfirmedMax: 2,
+  maxUnconfirmed: 2,
   /** A writer that has sent nothing for this long sends a message without chunks, to show that it is alive. */
   heartbeatMs: 5000,
-  mergeMaxMs: 1000,
+  maxMergeMs: 1000,
   /** The TTL of a cancellation, and so how long a writer that subscribes late can still find it. */
   cancellationMs: 60_000,
   /** How long a writer tries to look up its own channel, and so how long that lookup can delay `close`. */
@@ -102,7 +102,7 @@ class Sink implements Writer {
     const sizeBefore = this.#pending.size
     this.#pending.add(chunk)
     this.#size += this.#pending.size - sizeBefore
-    if (this.#size <= streamSizeMax) return
+    if (this.#size <= maxStreamSize) return
 
     this.#send('too_large')
     throw new StreamError('stream_too_large', this.channel)
@@ -139,7 +139,7 @@ class Sink implements Writer {
   }
 
   get #maySend(): boolean {
-    return this.#unconfirmed < writerLimits.unconfirmedMax
+    return this.#unconfirmed < writerLimits.maxUnconfirmed
   }
 
   async #sendFullMessages(): Promise<void> {
@@ -243,8 +243,8 @@ export const writeStream = <Item extends Chunk = Chunk>(
   { mergeMs = 100, cancellable = true }: WriteOptions = {},
 ): StreamWriter<Item> => {
   if (typeof channel !== 'string') throw new TypeError('channel must be a name')
-  const isMergeInRange = mergeMs >= 1 && mergeMs <= writerLimits.mergeMaxMs
-  if (!isMergeInRange) throw new TypeError(`mergeMs must be from 1 to ${writerLimits.mergeMaxMs}`)
+  const isMergeInRange = mergeMs >= 1 && mergeMs <= writerLimits.maxMergeMs
+  if (!isMergeInRange) throw new TypeError(`mergeMs must be from 1 to ${writerLimits.maxMergeMs}`)
 
   const group = WriterGroup.of(bus, mergeMs, cancellable)
   const sink = new Sink(bus, channel, group)

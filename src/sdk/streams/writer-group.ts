@@ -11,7 +11,7 @@ export interface Writer {
 }
 
 /** How many cancellations are remembered for streams that begin after their cancellation has arrived. */
-export const earlyCancellationsMax = 1000
+export const maxEarlyCancellations = 1000
 
 const groupsByClient = new WeakMap<Bus, Map<string, WriterGroup>>()
 
@@ -81,7 +81,7 @@ export class WriterGroup {
   /** Fails the stream on `channel`, and remembers the cancellation in case that stream has not begun yet. */
   #cancel(channel: string): void {
     this.#cancelled.add(channel)
-    if (this.#cancelled.size > earlyCancellationsMax) {
+    if (this.#cancelled.size > maxEarlyCancellations) {
       const [oldest = ''] = this.#cancelled
       this.#cancelled.delete(oldest)
     }

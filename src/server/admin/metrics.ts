@@ -218,7 +218,7 @@ export const families: readonly Family[] = [
     help: 'Always 1.' },
 ]
 
-const processMaxAgeMs = 5000
+const maxProcessAgeMs = 5000
 
 /**
  * How often the lag of the event loop is sampled. The default of 10 ms would take a third of an idle node's CPU time.
@@ -262,7 +262,7 @@ export class Metrics {
    */
   ofProcess(process: string): Promise<string> {
     const nowMs = performance.now()
-    if (nowMs < this.#processMs + processMaxAgeMs) return this.#processJson
+    if (nowMs < this.#processMs + maxProcessAgeMs) return this.#processJson
     this.#processMs = nowMs
     const registry = this.#ownProcess()
     registry.setDefaultLabels({ process })

@@ -30,7 +30,7 @@ import type { Surveys } from './inspect/surveys.js'
  * The longest time that a response waits for this node's clock to catch up with that of the token issuer. It covers the
  * default `--jwt-leeway`, and is shorter than the client libraries' timeout.
  */
-const skewWaitMaxMs = 12_000
+const maxSkewWaitMs = 12_000
 
 const fields = new Fields<{ user: string; ban: string; key: string }, undefined>({
   user: readUser,
@@ -188,7 +188,7 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked
     // too.
     const remainingMs = Math.max(0, atMs + 2 - Date.now())
-    await sleep(Math.min(remainingMs, skewWaitMaxMs))
+    await sleep(Math.min(remainingMs, maxSkewWaitMs))
     respondWithCoverage(request, coverage)
   }
 

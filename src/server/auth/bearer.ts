@@ -25,7 +25,7 @@ export const readBearer = ({
  * The maximum number of cookies in one request that are checked for a valid token. Each check verifies a signature, and
  * a malicious request could hold a thousand cookies.
  */
-const cookiesMax = 8
+const maxCookies = 8
 
 /**
  * Returns the unquoted values of the cookies with this name. A browser sends several if they were set for different
@@ -37,7 +37,7 @@ export const readCookies = ({ cookie = '' }: IncomingHttpHeaders, name: string):
   const named = pairs.filter((pair) => pair.startsWith(`${name}=`))
   const values = named.map((pair) => pair.slice(name.length + 1).trim())
   const distinct = new Set(values.map((value) => value.replace(/^"(.*)"$/, '$1')))
-  return [...distinct].filter((value) => value !== '').slice(0, cookiesMax)
+  return [...distinct].filter((value) => value !== '').slice(0, maxCookies)
 }
 
 /**

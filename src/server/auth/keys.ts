@@ -9,7 +9,7 @@ import { algorithmOf } from './jwt.js'
 import type { Key, KeySource, TokenHeader } from './secrets.js'
 
 export const asymmetric = ['RS256', 'ES256']
-const rsaBitsMin = 2048
+const minRsaBits = 2048
 
 export const secretKeys = (secrets: readonly string[]): KeySource => {
   const keys = secrets.map((secret) => Buffer.from(secret))
@@ -32,10 +32,10 @@ export const computeFingerprint = (key: Key): string => {
   return name
 }
 
-/** True for an RSA key of at least `rsaBitsMin` bits, and for an EC key on the curve P-256. */
+/** True for an RSA key of at least `minRsaBits` bits, and for an EC key on the curve P-256. */
 const isAccepted = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject): boolean => {
   const { modulusLength = 0, namedCurve } = asymmetricKeyDetails
-  return asymmetricKeyType === 'rsa' ? modulusLength >= rsaBitsMin : namedCurve === 'prime256v1'
+  return asymmetricKeyType === 'rsa' ? modulusLength >= minRsaBits : namedCurve === 'prime256v1'
 }
 
 const badFile = (file: string, why: string): NodeError => new NodeError('bad_option', `the key file ${file} ${why}`)
@@ -51,7 +51,7 @@ const pemKeys = (text: string, file: string): KeySource => {
     if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need only the public key')
     const key = createPublicKey(block)
     if (isAccepted(key)) return key
-    throw badFile(file, `holds a key that is neither RSA of ${rsaBitsMin} bits at least nor EC P-256`)
+    throw badFile(file, `holds a key that is neither RSA of ${minRsaBits} bits at least nor EC P-256`)
   })
   return {
     algorithms: [...new Set(keys.map(algorithmOf))],
@@ -136,7 +136,7 @@ export interface FetchedKeys {
   readonly atMs: number
 }
 
-const refreshMsMin = 1000
+const minRefreshMs = 1000
 /**
  * The minimum interval between attempts to fetch the JSON Web Key Set, as long as no attempt has succeeded. The
  * interval is short, because the node can verify no token without the keys.
@@ -227,7 +227,7 @@ export class RemoteKeys implements KeySource {
     const refresh = (): void => {
       if (this.known) void this.#refresh()
     }
-    this.#timer = setInterval(refresh, Math.max(this.options.cacheMs, refreshMsMin)).unref()
+    this.#timer = setInterval(refresh, Math.max(this.options.cacheMs, minRefreshMs)).unref()
     refresh()
   }
 

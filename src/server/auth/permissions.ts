@@ -13,7 +13,7 @@ import type { RevocableClaims } from './revoked-tokens.js'
  * The longest list of channel or tenant names in a token that is searched linearly. Only longer lists get a Set,
  * because a Set takes more memory than the rest of a typical token.
  */
-const shortListMax = 8
+const maxShortList = 8
 
 /** The names and wildcard patterns in one claim of a token, such as `subscribe`. */
 export class Patterns {
@@ -22,7 +22,7 @@ export class Patterns {
 
   constructor(readonly all: readonly string[]) {
     const wildcards = all.filter((pattern) => pattern.includes('*'))
-    this.#exact = all.length > shortListMax ? new Set(all) : undefined
+    this.#exact = all.length > maxShortList ? new Set(all) : undefined
     this.#globs = wildcards.length > 0 ? wildcards.map((pattern) => new Glob(pattern)) : undefined
   }
 

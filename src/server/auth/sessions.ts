@@ -34,7 +34,7 @@ export type Authenticate = (
  * The lowest possible cap on a long poll's waiting time. The wait is normally capped at `authCacheTtl`, the interval
  * for re-checking a login session. Without this minimum, `authCacheTtl: 0` would make clients poll in a tight loop.
  */
-const waitMinMs = 1000
+const minWaitMs = 1000
 
 class SessionPermissions extends Permissions {
   readonly untilMs: number
@@ -47,7 +47,7 @@ class SessionPermissions extends Permissions {
   /** Throws NodeError if a claim has the wrong type. */
   constructor(
     claims: RawClaims,
-    readonly waitMaxMs: number,
+    readonly maxWaitMs: number,
   ) {
     super(claims)
     checkUserSub(claims)
@@ -134,7 +134,7 @@ export class SessionAuthenticator implements Authenticator {
       const result = await Promise.race([this.authenticate(request), timeout])
       if (!result) return undefined
       const claims = copyClaims(result)
-      const session = new SessionPermissions(claims, Math.max(this.validMs, waitMinMs))
+      const session = new SessionPermissions(claims, Math.max(this.validMs, minWaitMs))
       const fromMs = clockMs(readTimeClaim(claims, 'nbf') ?? 0)
       const nowMs = performance.now()
       const isValidNow = fromMs <= nowMs && nowMs < session.untilMs

@@ -30,9 +30,9 @@ export const monitorDefaults = {
   checkMs: 1000,
   /**
    * The node logs a warning about uneven load if some node's subscriber count differs from its fair share by more than
-   * the fraction `skewMax`, for longer than `skewMs`. Automatic balancing normally evens out the load within that time.
+   * the fraction `maxSkew`, for longer than `skewMs`. Automatic balancing normally evens out the load within that time.
    */
-  skewMax: 0.2,
+  maxSkew: 0.2,
   skewMs: 60_000,
   /**
    * For this long after a configuration reload, a node does not report that its auth settings differ from those of
@@ -101,7 +101,7 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   retentionMs: toMs(options.retentionSeconds),
   retentionBytes: options.retentionBytes || coreDefaults.retentionBytes,
   jetStreamRetentionMs: toMs(options.jetstreamRetentionSeconds),
-  subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
+  maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections),
 })
 
 /**
@@ -130,7 +130,7 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   ...selectSameNames(options, httpDefaults),
   ...accessSettingsFor(options),
   jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
-  frameBytes: options.maxBatchBytes,
+  maxClientFrameBytes: options.maxBatchBytes,
   inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
   longPollTimeoutMs: toMs(options.longPollTimeout),
   presenceTimeoutMs: presenceTimeoutMsOf(options),

@@ -70,7 +70,7 @@ const cluster = {
     help: 'Address that other nodes connect to, if it differs from --peer-listen.' },
   join: { kind: 'addresses', default: [],
     help: 'Peer addresses of other nodes. A DNS name or a virtual IP can stand for several nodes.' },
-  quorum: { kind: 'count', default: core.quorum, min: 1, max: core.membersMax,
+  quorum: { kind: 'count', default: core.quorum, min: 1, max: core.maxMembers,
     help: 'Number of nodes, including this one, that must be reachable for this node to be ready. A majority, such as 2 of 3, prevents split brain in a network partition.' },
   observe: { kind: 'addresses', default: [],
     help: 'Run as an observer that follows the nodes at these peer addresses. An observer is a non-voting replica: it serves clients, but publishes do not wait for it.' },

@@ -199,11 +199,11 @@ const distance = (a: string, b: string): number => {
 }
 
 /** Longer input gets no "did you mean" suggestion, because the edit distance takes quadratic time. */
-const comparedMax = 64
+const maxCompared = 64
 
 /** Returns `; did you mean …?` with the closest name, or an empty string if none is similar. */
 export const didYouMean = (written: string, names: readonly string[]): string => {
-  if (written.length > comparedMax) return ''
+  if (written.length > maxCompared) return ''
   const distances = names.map((name) => distance(written.toLowerCase(), name.toLowerCase()))
   const least = Math.min(...distances)
   const isSimilar = least <= Math.max(1, written.length / 3)

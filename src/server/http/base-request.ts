@@ -68,7 +68,7 @@ const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
   error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
 
 /** The number of channels that the log of per-user events names for one gap. */
-const reportedChannelsMax = 3
+const maxReportedChannels = 3
 
 /** The channels and room memberships that a subscriber has been granted. */
 export type Authorized = Pick<Subscribe, 'channels' | 'memberships'>
@@ -103,8 +103,8 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Records in the log of per-user events that this client was sent a gap for these channels. */
   reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
-    const names = channels.slice(0, reportedChannelsMax).map(plainName).join(', ')
-    const others = channels.length > reportedChannelsMax ? ' or others' : ''
+    const names = channels.slice(0, maxReportedChannels).map(plainName).join(', ')
+    const others = channels.length > maxReportedChannels ? ' or others' : ''
     this.context.counters.events.add('gap', `${reason}: ${names}${others}`, this.concerned)
   }
 

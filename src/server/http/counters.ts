@@ -10,7 +10,7 @@ import { describeRefusal, type ErrorResponse } from './errors.js'
  * To log repeated errors only once, the node remembers up to this many pairs of client address and error. Errors of
  * further pairs are counted, but not logged.
  */
-const reportsMax = 1024
+const maxReports = 1024
 
 const count = <Name extends string>(counts: Map<Name, number>, name: Name): void => {
   counts.set(name, (counts.get(name) ?? 0) + 1)
@@ -128,7 +128,7 @@ export class Counters {
       logged.unreported++
       return
     }
-    if (!logged && this.#reported.size >= reportsMax) return
+    if (!logged && this.#reported.size >= maxReports) return
     this.#reported.set(error, { atMs: nowMs, unreported: 0 })
     this.report({ event: 'http_client_error', detail: { address, what, unreported: logged?.unreported ?? 0 } })
   }

@@ -10,7 +10,7 @@ import type { HttpRequest } from './request.js'
  * The maximum number of connections that are sent a changed list of nodes in one periodic check, ahead of their next
  * ping. Each client probes a node that is new to it, so notifying all clients together would flood that node.
  */
-export const earlyListsMax = 200
+export const maxEarlyLists = 200
 
 /** The interval at which the client libraries ask for pings by default. */
 const usualPingMs = 10_000
@@ -27,7 +27,7 @@ interface Listing {
   readonly withoutLoads: string
   /** The response for clients that may not learn the nodes' addresses. */
   readonly hidden: string
-  /** How many more connections may be sent this list ahead of their next ping. See `earlyListsMax`. */
+  /** How many more connections may be sent this list ahead of their next ping. See `maxEarlyLists`. */
   earlyListsLeft: number
 }
 
@@ -59,7 +59,7 @@ export class Directory {
       // one it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
-      earlyListsLeft: earlyListsMax,
+      earlyListsLeft: maxEarlyLists,
     }
     return this.#listing
   }

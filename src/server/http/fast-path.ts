@@ -19,7 +19,7 @@ const headEndBytes = Buffer.from(headEnd)
 const letterP = 0x50
 
 /** The longest head that the fast path handles. Common heads are shorter, and node:http parses longer ones. */
-export const textMax = 2048
+export const maxText = 2048
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+(?:\?cluster=[\d-]+)?) HTTP\/1\.1$/
 const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
 const hostPattern = /^[\w.:[\]-]+$/
@@ -79,7 +79,7 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
   const [, url = '', tenant = ''] = requestLine.exec(lines.shift() ?? '') ?? []
   if (url === '') return undefined
   if (url.length > options.maxUrlBytes || tenant.length > options.channelBytes) return undefined
-  if (lines.length > options.headersMax) return undefined
+  if (lines.length > options.maxHeaders) return undefined
 
   const headers = parseHeaders(lines, isFit)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
@@ -108,12 +108,12 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
  * exactly as common clients write them, which a proxy cannot interpret differently.
  */
 export class FastPath {
-  readonly #lengthMax: number
+  readonly #maxLength: number
   #generation = 0
 
   constructor(private readonly context: Context) {
     const { fastPath, maxHeaderBytes } = context.options
-    this.#lengthMax = fastPath ? Math.min(textMax, maxHeaderBytes - 1) + headEnd.length : 0
+    this.#maxLength = fastPath ? Math.min(maxText, maxHeaderBytes - 1) + headEnd.length : 0
   }
 
   /**
@@ -121,7 +121,7 @@ export class FastPath {
    * long.
    */
   #textAt(bytes: Buffer, at: number, size: number): string {
-    const end = bytes.subarray(at, Math.min(size, at + this.#lengthMax)).indexOf(headEndBytes)
+    const end = bytes.subarray(at, Math.min(size, at + this.#maxLength)).indexOf(headEndBytes)
     return end < 0 ? '' : bytes.toString('latin1', at, at + end + headEnd.length)
   }
 
@@ -142,12 +142,12 @@ export class FastPath {
    * yet.
    */
   upgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
-    const { maxUrlBytes, headersMax } = this.context.options
+    const { maxUrlBytes, maxHeaders } = this.context.options
     const text = this.#textAt(bytes, at, size)
     const lines = text.slice(0, -headEnd.length).split('\r\n')
     const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
     if (url === undefined) return undefined
-    if (url.length > maxUrlBytes || lines.length > headersMax) return undefined
+    if (url.length > maxUrlBytes || lines.length > maxHeaders) return undefined
 
     const headers = parseHeaders(lines, isFitForUpgrade)
     if (!headers?.host || !headers.connection || !headers.upgrade) return undefined

@@ -63,7 +63,7 @@ export const httpDefaults = {
    */
   channelsPerConnection: 10_000,
   /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
-  pollLimitMax: 1000,
+  maxPollLimit: 1000,
   /** The maximum length of a channel or tenant name, in bytes of UTF-8. A longer name gets status 400. */
   channelBytes: 256,
   /** The maximum length of an idempotency key, in bytes of UTF-8. A longer key gets status 400. */
@@ -78,7 +78,7 @@ export const httpDefaults = {
   /** The maximum total size in bytes of the request line and the headers. A larger request gets status 431. */
   maxHeaderBytes: 16 * 1024,
   /** The maximum number of header lines in a request. A request with more gets status 431. */
-  headersMax: 100,
+  maxHeaders: 100,
   /** The maximum length in bytes of a request's URL. A longer URL gets status 431. */
   maxUrlBytes: 8 * 1024,
   /**
@@ -119,7 +119,7 @@ export const httpDefaults = {
    * does not destroy their last response (see `lingerMs`). Any further connection is closed fully as soon as its last
    * bytes are sent.
    */
-  lingerMax: 256,
+  maxLinger: 256,
   /**
    * The body of a refused request is read and discarded up to this size, to keep the connection usable. With a larger
    * body, the connection is closed.
@@ -144,7 +144,7 @@ export const httpDefaults = {
    * How many connections above `maxConnections` or `maxConnectionsPerAddress` stay open until their request has
    * arrived, so that a full node still responds to health checks. If there are more, the oldest is closed.
    */
-  excessMax: 256,
+  maxExcess: 256,
   /**
    * The time in each event-loop turn for deferred work, such as new connections, pipelined requests and expired time
    * limits. See `WorkQueue`.
@@ -155,7 +155,7 @@ export const httpDefaults = {
    * The maximum number of publishes in flight on one WebSocket. Further publishes get the error `too_many_requests`.
    * Those of a Centrifugo client wait instead.
    */
-  pipelineMax: 256,
+  maxPipeline: 256,
   /**
    * The messages that one client may publish per second, or 0 for no limit. Beyond the rate, publishes get status 429.
    */
@@ -218,7 +218,7 @@ export const httpDefaults = {
    * The maximum size in bytes of a message from a WebSocket client, counting all of its fragments. A larger message
    * closes the socket with code 1009.
    */
-  frameBytes: 8 * 2 ** 20,
+  maxClientFrameBytes: 8 * 2 ** 20,
   /**
    * The maximum size in bytes of a message from a Centrifugo client that has not authenticated yet. After
    * authentication, the limit grows by `maxMessageBytes`. A larger message closes the socket with code 1009.
@@ -249,7 +249,7 @@ export const httpDefaults = {
    */
   resubscribeMs: 5000,
   /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
-  fragmentsMax: 4096,
+  maxFragments: 4096,
   /**
    * When an SSE connection ends, its client is told to reconnect after a random delay between this time and twice this
    * time.

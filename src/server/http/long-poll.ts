@@ -94,7 +94,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     const hasCursor = typeof from === 'object' && 'cursor' in from
     const isOfTryton = this.terms.lenientMs !== undefined
     if (!isOfTryton) return false
-    return !hasCursor || !parseCursor(from.cursor, coreDefaults.cursorOriginsMax)
+    return !hasCursor || !parseCursor(from.cursor, coreDefaults.maxCursorOrigins)
   }
 
   get subscriptions(): readonly Authorized[] {

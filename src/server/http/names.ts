@@ -14,11 +14,11 @@ const forbidden = /[\p{Cc}\p{Cs}]/u
 /** Matches ASCII names, whose length in bytes equals their length in characters. */
 const plain = /^[ -~]+$/
 
-/** True if the text has 1 to `bytesMax` bytes, and no control characters. */
-export const fits = (text: string, bytesMax: number): boolean => {
-  if (text === '' || text.length > bytesMax) return false
+/** True if the text has 1 to `maxBytes` bytes, and no control characters. */
+export const fits = (text: string, maxBytes: number): boolean => {
+  if (text === '' || text.length > maxBytes) return false
   if (plain.test(text)) return true
-  return Buffer.byteLength(text) <= bytesMax && !forbidden.test(text)
+  return Buffer.byteLength(text) <= maxBytes && !forbidden.test(text)
 }
 
 /** Maximum length of names, in bytes. */

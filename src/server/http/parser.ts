@@ -67,10 +67,10 @@ const isHostName = (text: string, index: number): boolean =>
 /** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
 export const findFault = (
   request: IncomingMessage,
-  { headersMax, maxUrlBytes }: HttpOptions,
+  { maxHeaders, maxUrlBytes }: HttpOptions,
 ): NodeError | undefined => {
   const { rawHeaders, headers, url = '', httpVersion } = request
-  if (rawHeaders.length / 2 > headersMax) return tooLarge(`at most ${headersMax} header lines`)
+  if (rawHeaders.length / 2 > maxHeaders) return tooLarge(`at most ${maxHeaders} header lines`)
   if (url.length > maxUrlBytes)
     return tooLarge(`the target is longer than ${maxUrlBytes} bytes (--max-url-bytes). ${manyChannelsAdvice}`)
   // Accept only `chunked`. With any other `Transfer-Encoding`, node:http and this node could disagree about where the
@@ -87,10 +87,10 @@ export const findFault = (
 export const notHttp = 'this is not HTTP/1.1'
 
 /** Translates a parse error of node:http into the error for the client. */
-const toNodeError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes, headersMax }: HttpOptions): NodeError => {
+const toNodeError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes, maxHeaders }: HttpOptions): NodeError => {
   if (code === 'HPE_HEADER_OVERFLOW') {
     const message = `the request line and the headers are longer than ${maxHeaderBytes} bytes (--max-header-bytes)`
-    return tooLarge(`${message} or ${headersMax} lines. ${manyChannelsAdvice}`)
+    return tooLarge(`${message} or ${maxHeaders} lines. ${manyChannelsAdvice}`)
   }
   if (code === 'HPE_CHUNK_EXTENSIONS_OVERFLOW') return new NodeError('too_large', 'the chunk extensions are too long')
   return new NodeError('bad_request', notHttp)
@@ -103,13 +103,13 @@ export const carriageReturn = 0x0d
  * The most bytes that node:http parses in one call. A body may consist of thousands of tiny chunks, which must not
  * block other clients.
  */
-const pieceMax = 4096
+const maxPiece = 4096
 
 /**
  * The maximum number of empty lines in a chunked request body. Each one costs a separate call of the parser, because
  * the request could end at any empty line, so the input is split there.
  */
-export const emptyLinesMax = 10_000
+export const maxEmptyLines = 10_000
 
 /**
  * Returns the length of the input up to and including its first empty line, which is where a head or a chunked body may
@@ -167,12 +167,12 @@ export class RequestParser extends Duplex {
    * consumed.
    */
   feed(bytes: Buffer, at: number, size: number): number {
-    const limit = Math.min(size, at + pieceMax)
+    const limit = Math.min(size, at + maxPiece)
     const end = at + pieceLength(bytes.subarray(at, limit))
     const endsAtEmptyLine = end < limit
     if (endsAtEmptyLine) {
       this.#emptyLines++
-      if (this.#emptyLines > emptyLinesMax)
+      if (this.#emptyLines > maxEmptyLines)
         this.fault = new NodeError('too_large', 'the body has too many empty lines: send it with Content-Length')
     }
     this.#fedBytes += end - at
@@ -190,7 +190,7 @@ export const createParserServer = (options: HttpOptions): Server => {
   })
   // Let node:http keep one header more than our limit. Node.js 20 silently drops headers beyond the maximum, so without
   // the extra one `findFault` could not detect a request with too many. Later releases report an overflow instead.
-  server.maxHeadersCount = options.headersMax + 1
+  server.maxHeadersCount = options.maxHeaders + 1
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser
     parser.request = request

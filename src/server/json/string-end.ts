@@ -24,7 +24,7 @@ const scratchBytes = 64 * 1024
 /**
  * A text shorter than this is searched in JavaScript, which is faster than copying the text into WebAssembly memory.
  */
-const copyMinBytes = 96
+const minCopyBytes = 96
 
 const signBit = 1 << 31
 
@@ -120,7 +120,7 @@ const copyToScratch = (bytes: Buffer, readerId: number, at: number, end: number)
  * time, and searches there. A short text is searched in JavaScript instead.
  */
 const findInCopy = (bytes: Buffer, start: number, end: number, readerId: number): number => {
-  if (end - start < copyMinBytes) return walk(bytes, start, end)
+  if (end - start < minCopyBytes) return walk(bytes, start, end)
   let nonAsciiBit = 0
   for (let at = start; at < end; at = copiedTo) {
     copyToScratch(bytes, readerId, at, end)

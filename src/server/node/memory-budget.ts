@@ -55,10 +55,10 @@ const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connecti
 const protectedRetention = { bytes: 256 * mib, share: 0.25 }
 
 /**
- * With TLS, users get up to `share` of the memory that the protected retention leaves. They get at least `leastShare`
+ * With TLS, users get up to `share` of the memory that the protected retention leaves. They get at least `minShare`
  * of the shared memory, however small the container is.
  */
-const tlsUsers = { share: 0.65, leastShare: 0.4 }
+const tlsUsers = { share: 0.65, minShare: 0.4 }
 
 /**
  * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
@@ -138,8 +138,8 @@ export class MemoryBudget {
     const fixedBytes = Object.values({ ...fixed.core, ...fixed.http }).reduce((sum, bytes) => sum + bytes)
     this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
 
-    const { users, messagesMax } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
-    const core = { ...given.core, ...fixed.core, ...this.#fitCore(), messagesMax }
+    const { users, maxMessages } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
+    const core = { ...given.core, ...fixed.core, ...this.#fitCore(), maxMessages }
     const requestMemoryBytes = Math.max(given.http.requestMemoryBytes, core.maxMemory / 4)
     const http = { ...given.http, ...fixed.http, ...this.#fitConnections(users), requestMemoryBytes }
     this.limits = { ...given, core, http }
@@ -151,13 +151,13 @@ export class MemoryBudget {
    * evicted only if the container would overflow, so only the connections' reserve counts as full there.
    */
   fitRetention(core: CoreMemory, port: PortMemory): RetentionBudget {
-    const { retentionBytes, userMemoryMax, publisherMemoryMax } = this.limits.core
+    const { retentionBytes, maxUserMemory, maxPublisherMemory } = this.limits.core
     // Record tables count at their peak, because malloc does not return their memory to the operating system.
     this.#peakTableBytes = Math.max(this.#peakTableBytes, core.tableBytes)
     const unchargedBytes = Math.max(0, this.#peakTableBytes + core.contentBytes - core.retainedBytes)
     const usedBytes = unchargedBytes + core.clientBytes + port.userBytes
 
-    const heavyUserBytes = Math.min(core.heavySubscriberBytes, userMemoryMax) + core.heavyPublisherBytes
+    const heavyUserBytes = Math.min(core.heavySubscriberBytes, maxUserMemory) + core.heavyPublisherBytes
     const freeSharedBytes = this.#sharedBytes - usedBytes + heavyUserBytes
     const freeBytes = this.#availableBytes - usedBytes - this.limits.http.connectionReserveBytes - port.transitBytes
     const fitting = Math.min(freeBytes, Math.max(freeSharedBytes, this.#protectedBytes))
@@ -165,7 +165,7 @@ export class MemoryBudget {
 
     // Beyond its fixed share, a heavy publisher may use only the shared memory that messages leave free.
     const spareBytes = Math.max(0, freeSharedBytes - core.retainedBytes)
-    const reclaimedBytes = Math.max(0, core.heavyPublisherBytes - publisherMemoryMax - spareBytes)
+    const reclaimedBytes = Math.max(0, core.heavyPublisherBytes - maxPublisherMemory - spareBytes)
     return { bytes, reclaimedBytes }
   }
 
@@ -190,7 +190,7 @@ export class MemoryBudget {
     const [messages, raiseMessages] = lowestOf([
       [core.retentionBytes / messageBytes, isAsGiven ? '--retention-bytes' : settings.memory],
       [(core.maxMemory * messageShare) / costs.message, ofMaxMemory],
-      [core.messagesMax, settings.memory],
+      [core.maxMessages, settings.memory],
     ])
 
     const usersBytes = users * this.#userBytes
@@ -211,8 +211,8 @@ export class MemoryBudget {
     const capacity: Report = { event: 'capacity', detail: this.capacity }
     const wanted =
       core.maxChannels * costs.channel +
-      core.subscribersMax * costs.subscriber +
-      core.subscriptionsMax * costs.subscription
+      core.maxSubscribers * costs.subscriber +
+      core.maxSubscriptions * costs.subscription
     if (wanted <= core.maxMemory && this.#lowered.length === 0) return [capacity]
 
     const detail = { memory_mib: toMib(core.maxMemory), limits_mib: toMib(wanted), lowered: this.#lowered }
@@ -228,8 +228,8 @@ export class MemoryBudget {
     return {
       core: {
         unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
-        userMemoryMax: Math.min(core.userMemoryMax, share('heavySubscriber')),
-        publisherMemoryMax: Math.min(core.publisherMemoryMax, share('heavyPublisher')),
+        maxUserMemory: Math.min(core.maxUserMemory, share('heavySubscriber')),
+        maxPublisherMemory: Math.min(core.maxPublisherMemory, share('heavyPublisher')),
       },
       http: {
         inboundBytes: this.#fit('inboundBytes', http.inboundBytes, share('inbound')),
@@ -239,14 +239,14 @@ export class MemoryBudget {
     }
   }
 
-  #fitCore(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'lastValueBytesMax'> {
+  #fitCore(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'maxLastValueBytes'> {
     const { core } = this.given
     const wantedBytes = this.options.retainsAll ? 0 : core.retentionBytes
     return {
       maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * heapShares.memory),
       retentionBytes: this.#fit('retentionBytes', wantedBytes, this.#sharedBytes),
       // Every node must hold all last values, so their limit does not grow with this node's container.
-      lastValueBytesMax: core.retentionBytes,
+      maxLastValueBytes: core.retentionBytes,
     }
   }
 
@@ -254,18 +254,18 @@ export class MemoryBudget {
    * Divides the memory that the protected retention leaves between users and record tables, because neither ever gives
    * its memory back to messages. That retention may consist of large messages, with holes between them.
    */
-  #fitUsersAndTables(connectionReserveBytes: number): { users: number; messagesMax: number } {
+  #fitUsersAndTables(connectionReserveBytes: number): { users: number; maxMessages: number } {
     const { core, http } = this.given
     const protectedBytes = Math.min(this.#protectedBytes, core.retentionBytes)
     const leftBytes = this.#availableBytes - connectionReserveBytes - protectedBytes * (1 + wasteShare)
 
     // Most of a TLS connection lies outside the heap, so the heap's limit does not cover it.
-    const forUsers = Math.max(leftBytes * tlsUsers.share, this.#sharedBytes * tlsUsers.leastShare)
+    const forUsers = Math.max(leftBytes * tlsUsers.share, this.#sharedBytes * tlsUsers.minShare)
     const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
 
     const forTables = leftBytes - Math.min(users, http.maxStreamingConnections) * this.#userBytes
     const messages = Math.max(forTables / typicalRowBytes, this.#protectedBytes / typical.messageBytes)
-    return { users, messagesMax: Math.min(core.messagesMax, Math.floor(messages)) }
+    return { users, maxMessages: Math.min(core.maxMessages, Math.floor(messages)) }
   }
 
   #fitConnections(users: number): Pick<HttpOptions, ConnectionLimit> {

@@ -249,7 +249,7 @@ export class Monitor {
     // and polls separately, and each kind may be off by the full tolerance.
     const hasPolls = loads.some(({ polls }) => polls > 0)
     this.skew = measureSkew(loads, balancerLimits.slack * (hasPolls ? 2 : 1))
-    if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
+    if (this.skew <= this.limits.maxSkew) this.#evenMs = nowMs
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')
     const isLasting = nowMs - this.#evenMs >= this.limits.skewMs
     this.lastingSkew = isLasting

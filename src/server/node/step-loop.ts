@@ -24,7 +24,7 @@ interface LoopContext {
 /**
  * The maximum number of long polls that are completed before other work gets a turn. This many take a few milliseconds.
  */
-const pagesMax = 500
+const maxPages = 500
 
 /**
  * The loop that drives the engine keeps three rules:
@@ -159,10 +159,10 @@ export class StepLoop {
     const respond = (batch: readonly object[]): void => {
       for (const subscriber of batch) this.#settle(subscriber, effect)
     }
-    respond(subscribers.slice(0, pagesMax))
-    if (subscribers.length <= pagesMax) return
+    respond(subscribers.slice(0, maxPages))
+    if (subscribers.length <= maxPages) return
 
-    const slices = sliceFairly(subscribers.slice(pagesMax), pagesMax, (subscriber) => subscriber.principal)
+    const slices = sliceFairly(subscribers.slice(maxPages), maxPages, (subscriber) => subscriber.principal)
     for (const { items, principal } of slices) this.context.defer(() => respond(items), principal)
   }
 

@@ -291,7 +291,7 @@ export class Workers implements Siblings {
 }
 
 /** With `--workers auto`, each process gets at least this much memory. Node.js itself takes up to half of it. */
-export const processBytesMin = 384 * 2 ** 20
+export const minProcessBytes = 384 * 2 ** 20
 
 /**
  * Returns the number of workers to start. `auto` means one process for each core, including the main process, as far as
@@ -299,7 +299,7 @@ export const processBytesMin = 384 * 2 ** 20
  */
 export const workerCount = (workers: Options['workers']): number => {
   if (workers !== 'auto') return workers
-  const fitting = Math.max(1, Math.floor(processMemory().totalBytes / processBytesMin))
+  const fitting = Math.max(1, Math.floor(processMemory().totalBytes / minProcessBytes))
   return Math.min(availableParallelism(), fitting) - 1
 }
 

@@ -155,7 +155,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
   /** Returns a promise if too many publishes are in flight. It resolves when another one may follow. */
   protected awaitPipeline(): Promise<void> | undefined {
-    if (this.#publishing < this.request.context.options.pipelineMax) return undefined
+    if (this.#publishing < this.request.context.options.maxPipeline) return undefined
     return new Promise((resolve) => {
       this.#whenPublished = resolve
     })
@@ -173,7 +173,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     identity = this.request.identity,
   ): void {
     const { context } = this.request
-    if (this.#publishing >= context.options.pipelineMax) {
+    if (this.#publishing >= context.options.maxPipeline) {
       const message = 'too many publishes are in flight on this WebSocket'
       throw new NodeError('too_many_requests', message, { limit: 'pipeline' })
     }

@@ -46,7 +46,7 @@ const readOwnId = (reader: JsonReader): string | undefined => {
  * socket's read buffer, so it is valid only until that buffer is reused. To keep the message longer, copy it with
  * `detachBlock`.
  */
-export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
+export const readMessage = (reader: JsonReader, maxBytes: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
   const { at: start } = reader
   let ownId: string | undefined
@@ -68,11 +68,11 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
     }
   } catch (error) {
     // A message that is too large may use up the body's limit on JSON values. Report the cause, and not that symptom.
-    if (reader.at - start <= bytesMax) throw error
+    if (reader.at - start <= maxBytes) throw error
   }
 
   const end = reader.at
-  if (end - start > bytesMax) throw new NodeError('too_large', `a message is at most ${bytesMax} bytes`)
+  if (end - start > maxBytes) throw new NodeError('too_large', `a message is at most ${maxBytes} bytes`)
 
   // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
   // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.
@@ -119,14 +119,14 @@ export const createDedupKeySource = ({ context, tenant, identity }: BaseRequest)
  * Idempotency keys and user ids up to these lengths are stored unchanged, and longer values are hashed. User ids have a
  * higher limit, because a readable user id is useful in log output.
  */
-const literalMax = { key: 16, user: 64 }
+const maxLiteral = { key: 16, user: 64 }
 
 /**
  * Shortens an idempotency key or user id for storage: a long value is replaced by its hash. The hash is prefixed with a
  * control character, which real values cannot contain, so that it never collides with an unhashed value.
  */
-const shorten = (name: string, lengthMax: number): string => {
-  const isShortAscii = name.length <= lengthMax && /^[ -~]+$/.test(name)
+const shorten = (name: string, maxLength: number): string => {
+  const isShortAscii = name.length <= maxLength && /^[ -~]+$/.test(name)
   if (isShortAscii) return detachString(name)
   const digest = hash('sha256', name, 'base64url').slice(0, 15)
   return detachString(`\u0001${digest}`)
@@ -153,8 +153,8 @@ export const createDedupKey = (
   // token without `sub`. Such a token's user name is derived from its permissions, so it can change on renewal, and a
   // retry would then be stored twice. Omitting the user is safe, because a producer id cannot be guessed.
   const isProducerWithoutSub = digest === undefined && user?.startsWith('no-sub:')
-  const scope = user === undefined || isProducerWithoutSub ? '' : shorten(user, literalMax.user)
-  return { user: scope, key: shorten(key, literalMax.key), digest, ackedBelow }
+  const scope = user === undefined || isProducerWithoutSub ? '' : shorten(user, maxLiteral.user)
+  return { user: scope, key: shorten(key, maxLiteral.key), digest, ackedBelow }
 }
 
 /**
@@ -195,15 +195,15 @@ const resolveChannel = ({ channel, channels }: PublishItem): string | undefined 
 }
 
 /** The longest time to live, one day, which is also the longest that a node retains a message. */
-const ttlMaxSeconds = 86_400
+const maxTtlSeconds = 86_400
 
 /** Reads a time to live in seconds. Returns undefined for `null`, and throws NodeError if the value is out of range. */
 const readTtl = (reader: JsonReader): number | undefined => {
   if (isNull(reader)) return undefined
   const seconds = readSeconds(reader, 'ttl')
-  return seconds > 0 && seconds <= ttlMaxSeconds
+  return seconds > 0 && seconds <= maxTtlSeconds
     ? seconds
-    : refuse(`ttl must be above 0 and at most ${ttlMaxSeconds} seconds`)
+    : refuse(`ttl must be above 0 and at most ${maxTtlSeconds} seconds`)
 }
 
 /**
@@ -278,7 +278,7 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
 export const publishedOne: PublishFormat = ({ ids, replicas, duplicates }) =>
   `{"message_id":"${ids[0]}","replicas":${replicas}${duplicates[0] ? ',"duplicate":true' : ''}}`
 
-const replicasMax = 1024
+const maxReplicas = 1024
 
 export const readMinReplicas = (reader: JsonReader): number =>
-  readInteger(reader, 'min_replicas', { min: 1, max: replicasMax })
+  readInteger(reader, 'min_replicas', { min: 1, max: maxReplicas })

@@ -129,9 +129,9 @@ export const authorize = (request: BaseRequest, interest: Interest): Authorized 
 /**
  * Limits a long poll's waiting time, so that the poll ends no later than when the client's token or session expires.
  */
-export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number => {
+export const waitWithin = (waitMs: number, { untilMs, maxWaitMs = waitMs }: Identity): number => {
   const validForMs = untilMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - performance.now())
-  return Math.min(waitMs, waitMaxMs, validForMs)
+  return Math.min(waitMs, maxWaitMs, validForMs)
 }
 
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */

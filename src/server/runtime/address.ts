@@ -7,14 +7,14 @@ export interface Address {
 }
 
 /** The length of the longest `host:port` text: a DNS name of the maximum length, brackets, a colon and a port. */
-const addressMax = 262
+const maxAddress = 262
 
 /** Parses `host:port` or `[::1]:port`. Returns undefined for any other text. */
 export const parseAddress = (text: string): Address | undefined => {
   const match = /^(?:\[([0-9a-f:.]+(?:%[\w.-]+)?)\]|([\w.-]+)):(\d{1,5})$/i.exec(text)
   const host = match?.[1] ?? match?.[2]
   const port = Number(match?.[3])
-  const isValid = host !== undefined && port <= 65_535 && text.length <= addressMax
+  const isValid = host !== undefined && port <= 65_535 && text.length <= maxAddress
   return isValid ? { host, port } : undefined
 }
 

@@ -58,12 +58,12 @@ export class FairQueue {
   readonly #waiting = new Set<QueuedTask>()
 
   /**
-   * Creates a queue that runs at most `runningMax` tasks at a time, and holds at most `tasksMax` running and waiting
+   * Creates a queue that runs at most `maxRunning` tasks at a time, and holds at most `maxTasks` running and waiting
    * tasks.
    */
-  constructor(runningMax: number, tasksMax: number) {
-    this.#running = new Slots(runningMax)
-    this.#all = new Slots(tasksMax)
+  constructor(maxRunning: number, maxTasks: number) {
+    this.#running = new Slots(maxRunning)
+    this.#all = new Slots(maxTasks)
   }
 
   /**

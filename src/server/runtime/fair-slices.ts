@@ -5,7 +5,7 @@
 // is paid for from that user's share of the queue.
 
 /** How many items of one principal count as the node's own work, in one call of `sliceFairly`. */
-export const freeItemsMax = 100
+export const maxFreeItems = 100
 
 export interface Slice<Item> {
   /** Who is charged for these items. Undefined if they are the node's own work. */
@@ -26,7 +26,7 @@ export const sliceFairly = <Item>(
     const count = (counts.get(principal) ?? 0) + 1
     counts.set(principal, count)
 
-    const payer = count > freeItemsMax ? principal : undefined
+    const payer = count > maxFreeItems ? principal : undefined
     const group = byPayer.get(payer)
     if (group) group.push(item)
     else byPayer.set(payer, [item])

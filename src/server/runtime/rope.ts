@@ -6,7 +6,7 @@ export type Output = string | Rope
 /**
  * Bodies up to this length are sent as strings, because Node.js copies a short string faster than it creates a buffer.
  */
-const stringMax = 16 * 1024
+const maxString = 16 * 1024
 /** A text of this length or more is kept as a separate part of the body, to avoid copying it. */
 const longText = 2048
 /**
@@ -64,7 +64,7 @@ export class RopeBuilder {
   end(): Output {
     if (!this.#parts) return this.#text
     const rope = new Rope([...this.#parts, this.#text])
-    return rope.length <= stringMax ? rope.toString() : rope
+    return rope.length <= maxString ? rope.toString() : rope
   }
 
   /** Stores the text collected so far as a part, followed by `longPart` as a part of its own if that is given. */

@@ -42,7 +42,7 @@ export const sheddingDefaults = {
    * A request that has waited this long in the queue is rejected (load shedding). The time is long enough for a short
    * burst to be served, but less than half of the client libraries' 5 s timeout.
    */
-  delayMaxMs: 2000,
+  maxDelayMs: 2000,
   /**
    * During overload, new requests from a principal are rejected on arrival if its oldest queued request has waited this
    * long. A queued request whose client has disconnected is also dropped after this time.
@@ -62,7 +62,7 @@ export const sheddingDefaults = {
    * limit would not do: traffic between nodes, or a pause under a container's CPU limit, would use it up after one
    * accept.
    */
-  skippedTurnsMax: 32,
+  maxSkippedTurns: 32,
   /**
    * The number of queued new subscribers at which, during a connection flood, the node stops giving priority to
    * accepting connections. It then accepts subscribers only as fast as it serves them. Publishers are not counted,
@@ -78,7 +78,7 @@ export const sheddingDefaults = {
   throttleMs: 100,
   halfLifeMs: 1000,
   /** The most connections of one throttled client that may wait for their turn. Further ones are shed immediately. */
-  throttledMax: 12_000,
+  maxThrottled: 12_000,
 }
 
 /** The queued tasks of one principal, and how much CPU time it has used beyond its fair share. */
@@ -105,10 +105,10 @@ const ownWeight = 3
  * The node's own work is overdue once it has waited for `afterMs`. A client reconnects if its ping is 3 s late, and
  * that costs as much as twenty pings, so a node that fell behind would never catch up. Overdue work therefore runs
  * ahead of the usual time slice, for `sliceMs` or as long as sockets and timers have taken, if that is longer.
- * `sliceMaxMs` ensures that the node still reads from its peers and responds to probes. It is below the engine's
+ * `maxSliceMs` ensures that the node still reads from its peers and responds to probes. It is below the engine's
  * `pauseMs`, so that a slice does not count as a pause of the process.
  */
-export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 900 }
+export const overdueLimits = { afterMs: 250, sliceMs: 100, maxSliceMs: 900 }
 
 /**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's
@@ -124,7 +124,7 @@ export const immediateMs = 1
  * Queued tasks normally get `turnMs` in each turn of the event loop. If socket and timer callbacks took longer than
  * that, the tasks get equally long so that they do not starve, but at most this multiple of `turnMs`.
  */
-const stretchMax = 20
+const maxStretch = 20
 
 /**
  * The names of the accounts that are charged for CPU time that belongs to no single user or IP address. `node` is for
@@ -305,7 +305,7 @@ export class WorkQueue {
 
   /** Queues the input of a throttled client. Such clients take turns with each other. */
   deferThrottled(work: Work, client: string, request?: Sheddable): void {
-    if (request && this.#throttled.lengthOf(client) >= this.options.shedding.throttledMax) request.shed()
+    if (request && this.#throttled.lengthOf(client) >= this.options.shedding.maxThrottled) request.shed()
     else this.defer(work, ownWork.throttled, request, client)
   }
 
@@ -407,7 +407,7 @@ export class WorkQueue {
    */
   #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
     if (!request) return false
-    if (!request.isAbandoned) return nowMs - queuedMs >= this.options.shedding.delayMaxMs
+    if (!request.isAbandoned) return nowMs - queuedMs >= this.options.shedding.maxDelayMs
     return this.#isOverloaded || nowMs - queuedMs >= this.options.shedding.targetMs
   }
 
@@ -470,7 +470,7 @@ export class WorkQueue {
     const own = this.#own
     let nowMs = this.now()
     const sliceMs = Math.max(overdueLimits.sliceMs, nowMs - this.#pausedMs)
-    const untilMs = nowMs + Math.min(sliceMs, overdueLimits.sliceMaxMs)
+    const untilMs = nowMs + Math.min(sliceMs, overdueLimits.maxSliceMs)
     while (nowMs < untilMs) {
       const oldest = own.tasks.first
       if (!oldest || nowMs - oldest.queuedMs < overdueLimits.afterMs) break
@@ -496,14 +496,14 @@ export class WorkQueue {
     // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
     // too light to be throttled would starve the queue. That time counts twice, because reading is only half of what
     // such clients cost.
-    const sliceMaxMs = stretchMax * turnMs + 2 * this.#inputMs
-    const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, sliceMaxMs)
+    const maxSliceMs = maxStretch * turnMs + 2 * this.#inputMs
+    const sliceMs = isServingFlood ? maxStretch * turnMs : Math.min(nowMs - this.#pausedMs, maxSliceMs)
 
     // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
     // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
     // long as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
-    const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < shedding.skippedTurnsMax
+    const maySkip = sharesTime ? sliceMs < maxStretch * turnMs : this.#skippedTurns < shedding.maxSkippedTurns
     const skips = hasAccepted && maySkip && !this.#mustServe
     this.#skippedTurns = skips ? this.#skippedTurns + 1 : 0
     this.#mustServe = false

@@ -14,7 +14,7 @@ export interface PendingWrite {
 const batchGapMs = 0.05
 
 /** A batch that reaches this size is written immediately, so that its first responses do not wait for the last. */
-const batchMax = 256
+const maxBatch = 256
 /**
  * The most bytes that are written before other work gets a turn, so that a message with many subscribers does not block
  * other requests.
@@ -45,7 +45,7 @@ export class WriteBatch {
     this.#writes.add(write)
     const { length } = this.#writes
     if (length === 1) setImmediate(this.#writePortion)
-    else if (length === batchMax) this.#write(portionBytes)
+    else if (length === maxBatch) this.#write(portionBytes)
   }
 
   /**

@@ -14,7 +14,7 @@ export const demoLimits = {
   /** The time between two words. A response then lasts long enough for a reload and a failover. */
   wordMs: 130,
   /** The most responses that are written at once. A further one ends the oldest. */
-  responsesMax: 10,
+  maxResponses: 10,
 }
 
 export const demoResponse = [
@@ -57,7 +57,7 @@ export class DemoBackend {
   /** Writes the response word by word to `response:demo:ID`. */
   async #respond(id: string): Promise<void> {
     const [oldest] = this.#responses
-    if (oldest && this.#responses.size >= demoLimits.responsesMax) {
+    if (oldest && this.#responses.size >= demoLimits.maxResponses) {
       oldest.abort()
       this.#responses.delete(oldest)
     }

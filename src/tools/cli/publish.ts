@@ -23,8 +23,8 @@ interface PublishFlags extends ServerFlags {
 /**
  * The number of input lines that are published before the command waits for their ids. The client library batches them.
  */
-const batchMax = 1000
-const lineMax = 64 * 2 ** 20
+const maxBatch = 1000
+const maxLine = 64 * 2 ** 20
 
 /** Yields the lines of the input as they arrive: typed lines one by one, and the lines of a file in large batches. */
 async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
@@ -34,7 +34,7 @@ async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly
     decoder ??= decoderFor(chunk, { fatal: true })
     const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
     rest = lines.pop() ?? ''
-    if (rest.length > lineMax) throw new CommandError(1, `a line is longer than ${lineMax} characters`)
+    if (rest.length > maxLine) throw new CommandError(1, `a line is longer than ${maxLine} characters`)
     yield lines
   }
   const last = rest + (decoder?.decode() ?? '')
@@ -104,7 +104,7 @@ class LinePublisher {
   }
 
   /**
-   * Publishes each non-empty input line. Waits for the results after `batchMax` lines, and after each chunk of input.
+   * Publishes each non-empty input line. Waits for the results after `maxBatch` lines, and after each chunk of input.
    * Throws at the first line that is not a JSON object.
    */
   async #publishAll(): Promise<void> {
@@ -122,7 +122,7 @@ class LinePublisher {
         const result = this.send(text, this.#stop.signal).catch((error: Error) => error)
         this.#pending.push({ line, after: this.#lastSent, result })
         this.#lastSent = line
-        if (this.#pending.length === batchMax) await this.#flush()
+        if (this.#pending.length === maxBatch) await this.#flush()
       }
       await this.#flush()
     }

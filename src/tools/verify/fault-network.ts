@@ -10,9 +10,9 @@ import { sleep } from './context.js'
 
 const host = '127.0.0.1'
 /** The maximum number of bytes of a request that the proxy reads to find the connecting node's name. */
-const headMax = 4096
+const maxHead = 4096
 /** The number of bytes that the proxy buffers in one direction before it stops reading from the sender. */
-const queueMax = 4 * 2 ** 20
+const maxQueue = 4 * 2 ** 20
 const openTries = 50
 const openAgainMs = 100
 
@@ -167,7 +167,7 @@ class Pipe {
     from.on('data', (bytes: Buffer) => {
       this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(direction) ?? 0) })
       this.#size += bytes.length
-      if (this.#size > queueMax) from.pause()
+      if (this.#size > maxQueue) from.pause()
       this.flush()
     })
     from.on('close', () => {
@@ -189,7 +189,7 @@ class Pipe {
       this.#size -= next.bytes.length
       this.to.write(next.bytes)
     }
-    if (this.from.isPaused() && this.#size <= queueMax) this.from.resume()
+    if (this.from.isPaused() && this.#size <= maxQueue) this.from.resume()
     const [next] = this.#queue
     if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
     // Close the destination once the source has closed and all data is forwarded. Check `writable` to do so only once:
@@ -267,7 +267,7 @@ class FaultProxy {
     incoming.on('error', () => {})
     const onData = (bytes: Buffer): void => {
       head += bytes.toString('latin1')
-      if (!head.includes('\r\n\r\n') && head.length < headMax) return
+      if (!head.includes('\r\n\r\n') && head.length < maxHead) return
       incoming.off('data', onData)
       incoming.pause()
       const from = this.nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''

@@ -64,8 +64,8 @@ export class RunClients {
     for (let i = 0; i < subscribers; i++) {
       const ownRandom = random.fork(`subscriber ${i}`)
       // The first subscriber reads all channels, the third reads only one, and each other reads a random subset.
-      const mostChannels = i === 2 ? 1 : names.length
-      const channels = i === 0 ? names : ownRandom.some(names, 1, mostChannels)
+      const maxChannels = i === 2 ? 1 : names.length
+      const channels = i === 0 ? names : ownRandom.some(names, 1, maxChannels)
       this.#startSubscriber(`s${i + 1}`, channels, ownRandom)
     }
 

@@ -17,7 +17,7 @@ const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 /** The number of members that are in the room at the same time. */
 const slots = 6
 const stayMs = { least: 1000, most: 6000 }
-const reloadMaxMs = 3000
+const maxReloadMs = 3000
 /**
  * When a member switches tabs and the old tab explicitly leaves the room, both tabs stay open for this long first. On a
  * busy machine, the new tab's join could otherwise arrive after the old tab's leave.
@@ -175,7 +175,7 @@ export class CheckedRoom {
       if (leaves) {
         this.#present.delete(member)
         memberNumber++
-      } else if (!nextTab) await sleep(random.between(0, reloadMaxMs), signal)
+      } else if (!nextTab) await sleep(random.between(0, maxReloadMs), signal)
       tab = nextTab ?? (await this.#openTab(`${slot}-${memberNumber}`, random))
     }
   }

@@ -58,7 +58,7 @@ export interface RunProgress {
 const clusterFormationMs = 60_000
 const progressMs = 250
 /** How many characters of a node's most recent output are kept, to explain a crash. */
-const outputMax = 2000
+const maxOutput = 2000
 
 const busPathOf = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
 
@@ -156,7 +156,7 @@ class Verification {
     let isCrashed = false
     return {
       onLine: (line) => {
-        output = `${output}${line}\n`.slice(-outputMax)
+        output = `${output}${line}\n`.slice(-maxOutput)
       },
       onCrash: (ending) => {
         // Ctrl-C also reaches the nodes, so an exit after an interrupt is not a crash.

@@ -14,7 +14,7 @@ import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 const calmMs = 20_000
 
 /** How many refused placements show that a new cluster will not recover by itself. */
-const refusalsMax = 50
+const maxRefusals = 50
 
 /**
  * Starts three servers, and waits until they can place a stream with three replicas. About 3 % of new NATS 2.10.27
@@ -30,7 +30,7 @@ export const startNatsCluster = async (t: Test) => {
       return await manager.streams.delete('probe')
     } catch (error) {
       await sleep(100)
-      if (!/no suitable peers/.test(`${error}`) || ++refusals % refusalsMax > 0) return false
+      if (!/no suitable peers/.test(`${error}`) || ++refusals % maxRefusals > 0) return false
       await Promise.all(servers.map((server) => server.end()))
       await Promise.all(servers.map((server) => server.start()))
       return false

@@ -23,9 +23,9 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   )
   // 27 clients and the crowd's watcher use streaming connections. The 13 long polls need not even out: with so few, a
   // round of balancing can fail by chance, and the balancer then backs off.
-  const streamsMin = 28 / 2 - balancerLimits.slack
+  const minStreams = 28 / 2 - balancerLimits.slack
   await until('the 28 streaming connections are even', () =>
-    members().every(({ subscribers = 0, polls = 0 }) => subscribers - polls >= streamsMin),
+    members().every(({ subscribers = 0, polls = 0 }) => subscribers - polls >= minStreams),
   )
   await crowd.publish()
   await until('everybody has the message once', () => crowd.wronged.length === 0)

@@ -1,4 +1,4 @@
-// A purge on a real NATS server. test/unit/core/jetstream/purge-scenarios.ts has the exact rules.
+// A purge on a real NATS server. test/scenarios/jetstream-purges.ts has the exact rules.
 import { test } from 'tap'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { eraseLimits } from '../../../src/core/jetstream/eraser.js'

@@ -8,14 +8,14 @@ import { fromRoot, readText } from '../../support/paths.js'
 
 const manifest: { exports: { [name: string]: object } } = JSON.parse(readText('package.json'))
 
-const sizeMax = 23_000
+const maxSize = 23_000
 
 test('the browser build is one small file without Node.js modules', async (t) => {
   const folder = fromRoot('dist/client')
   const text = readFileSync(join(folder, 'carillon.js'), 'utf8')
   const size = gzipSync(text).length
   t.comment(`${size} bytes gzipped`)
-  t.ok(size < sizeMax, `${size} bytes`)
+  t.ok(size < maxSize, `${size} bytes`)
   t.strictSame(ts.preProcessFile(text, true, true).importedFiles, [])
   t.notMatch(text, /\b(process|Buffer|require|global)\b[.([]/)
   const { href } = pathToFileURL(join(folder, 'carillon.js'))

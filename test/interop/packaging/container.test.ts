@@ -220,7 +220,7 @@ test('compose.yaml: three nodes with valid options that find each other and need
       secrets.map((each) => `/run/secrets/${each}`),
     )
     compare(t, Number.parseInt(stop_grace_period, 10), '>', options.drainTimeout)
-    compare(t, ulimits.nofile, '>', options.maxConnections + peerDefaults.linksMax)
+    compare(t, ulimits.nofile, '>', options.maxConnections + peerDefaults.maxLinks)
     const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_API_KEY_FILE: ___, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }

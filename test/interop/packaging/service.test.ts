@@ -38,7 +38,7 @@ test('the unit reloads by SIGHUP, and allows enough time to drain and enough ope
   t.equal(setting('RestartForceExitStatus'), 'SIGHUP', 'a reload before Node.js has started')
   t.equal(setting('RestartPreventExitStatus'), '2', 'wrong usage')
   compare(t, Number(setting('TimeoutStopSec')), '>', defaults.drainTimeout)
-  compare(t, Number(setting('LimitNOFILE')), '>', defaults.maxConnections + peerDefaults.linksMax)
+  compare(t, Number(setting('LimitNOFILE')), '>', defaults.maxConnections + peerDefaults.maxLinks)
   t.end()
 })
 

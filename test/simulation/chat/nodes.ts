@@ -21,7 +21,7 @@ import type { Clock, Process } from './clock.js'
 
 /** The client's defaults for the deadline of a publish, and for its longest delay between two attempts. */
 const publishTimeoutMs = 30_000
-const backoffMaxMs = 10_000
+const maxBackoffMs = 10_000
 
 type Selection = string | { readonly patterns: string }
 
@@ -60,7 +60,7 @@ export class Nodes {
   nextArrivalMs(): number {
     const latencyMs = this.prng.chance(0.03) ? this.prng.scaled(100, 1500) : this.prng.scaled(1, 40)
     if (this.clock.ms >= this.upMs) return this.clock.ms + latencyMs
-    return this.upMs + latencyMs + this.prng.between(0, Math.min(this.#outageMs, backoffMaxMs))
+    return this.upMs + latencyMs + this.prng.between(0, Math.min(this.#outageMs, maxBackoffMs))
   }
 
   purge(pattern: string): void {

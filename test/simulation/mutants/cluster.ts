@@ -129,7 +129,7 @@ export const clusterMutants: Mutants = {
   /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
     file: 'core/cluster/tombstones.ts',
-    edits: [['listedInCursors.length <= deadMax', 'true']],
+    edits: [['listedInCursors.length <= maxDead', 'true']],
     caughtBy: 'diesOften',
   },
   /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */

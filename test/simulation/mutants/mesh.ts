@@ -54,7 +54,7 @@ export const meshMutants: Mutants = {
   /** The number of remembered observers is limited. */
   absentBounded: {
     file: 'core/mesh/absent-observers.ts',
-    edits: [['this.#sightings.size <= rememberedObserversMax', 'true']],
+    edits: [['this.#sightings.size <= maxRememberedObservers', 'true']],
     caughtBy: 'absentObserversAreBounded',
   },
 

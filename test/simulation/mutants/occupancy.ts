@@ -86,13 +86,13 @@ export const occupancyMutants: Mutants = {
   /** `Retry-After` delays the next request. */
   webhookDelay: {
     file: 'core/occupancy/webhook-feed.ts',
-    edits: [['Math.min(retryAfterMs, retryAfterMaxMs)', '0']],
+    edits: [['Math.min(retryAfterMs, maxRetryAfterMs)', '0']],
     caughtBy: 'webhookRetryAfter',
   },
   /** `Retry-After` counts for at most a minute. */
   webhookDelayMax: {
     file: 'core/occupancy/webhook-feed.ts',
-    edits: [['Math.min(retryAfterMs, retryAfterMaxMs)', 'retryAfterMs']],
+    edits: [['Math.min(retryAfterMs, maxRetryAfterMs)', 'retryAfterMs']],
     caughtBy: 'webhookRetryAfter',
   },
 }

@@ -15,7 +15,7 @@ const search = async (capacity: number, first: number) => {
 test('the search ends just below the capacity, from above or below', async (t) => {
   for (const capacity of [40, 999, 2000, 17_345, 1_234_567]) {
     const { found, tried } = await search(capacity, 2000)
-    t.ok(found <= capacity && found * (searchLimits.factorMin + 0.01) >= capacity, `${found} for ${capacity}`)
+    t.ok(found <= capacity && found * (searchLimits.minFactor + 0.01) >= capacity, `${found} for ${capacity}`)
     t.ok(tried.length <= 20, `${tried.length} steps`)
   }
 })
@@ -30,8 +30,8 @@ test('a disturbance of up to five steps does not end the search too low', async 
 })
 
 test('the search gives up if no rate is good, and stops at the highest rate that can be asked for', async (t) => {
-  t.match(await search(0, 2000), { found: 0, tried: { length: searchLimits.descentsMax } })
-  t.match(await search(Number.POSITIVE_INFINITY, 2000), { found: searchLimits.rateMax })
+  t.match(await search(0, 2000), { found: 0, tried: { length: searchLimits.maxDescents } })
+  t.match(await search(Number.POSITIVE_INFINITY, 2000), { found: searchLimits.maxRate })
 })
 
 test('a backlog is latency that keeps rising, not latency that is high', (t) => {

@@ -23,7 +23,7 @@ const fill = (node: SingleNode): PollResult[] => {
   return held
 }
 
-const limits: Partial<CoreOptions>[] = [{ subscribersMax: 40 }, { subscriptionsMax: 40 }, { maxMemory: 200_000 }]
+const limits: Partial<CoreOptions>[] = [{ maxSubscribers: 40 }, { maxSubscriptions: 40 }, { maxMemory: 200_000 }]
 for (const options of limits)
   test(`at the limit ${Object.keys(options)}, the largest principal loses its oldest poll to a newcomer`, (t) => {
     const node = new SingleNode(options)
@@ -160,7 +160,7 @@ test('a node without capacity for channels still takes the leases and lists that
 })
 
 test('an eviction that does not fit into one step continues immediately, without waiting for the next sweep', (t) => {
-  const node = new SingleNode({ retentionBytes: 5000, stepWorkMax: 10 })
+  const node = new SingleNode({ retentionBytes: 5000, maxStepWork: 10 })
   node.pass(1)
   node.publish(Array.from({ length: 200 }, (_, n) => message(`${n}`, n)))
   let steps = 0

@@ -19,7 +19,7 @@ export class Findings {
    * finished windows had, and removes a channel that has enough.
    */
   readonly wanted: Map<string, number>
-  readonly bytesMax: number
+  readonly maxBytes: number
   bytes = 0
   readonly all = new Set<Found>()
   /**
@@ -35,7 +35,7 @@ export class Findings {
     private readonly lastCount: number,
   ) {
     this.wanted = new Map(request.channels.map((name) => [name, 0]))
-    this.bytesMax = request.bytes ?? tenant.context.options.deliveryBytes
+    this.maxBytes = request.bytes ?? tenant.context.options.deliveryBytes
   }
 
   get size(): number {
@@ -61,7 +61,7 @@ export class Findings {
   #hasSpaceFor({ message, channels }: Found): boolean {
     // A `last:N` read must see all candidates before it can cut its delivery. The first message always fits.
     if (this.lastCount > 0 || this.size === 0) return true
-    const isFull = this.size >= this.request.limit || this.bytes + bytesOf(message) > this.bytesMax
+    const isFull = this.size >= this.request.limit || this.bytes + bytesOf(message) > this.maxBytes
     const replacesOlder = (name: string): boolean => this.#countOf(name) === this.#newest.get(name)?.length
     return !isFull || channels.some(replacesOlder)
   }
@@ -96,7 +96,7 @@ export class Findings {
       const ageMs = context.results.nowMs - entry.acceptedAtMs
       const { message, offset, storedMs } = toSaved(entry, reader.serverMs - ageMs)
       this.all.add({ message, offset, storedMs, channels: [entry.channel] })
-      if (bytes > this.bytesMax) return
+      if (bytes > this.maxBytes) return
       bytes += entry.contentBytes
     }
   }
@@ -132,7 +132,7 @@ export class Findings {
     let bytes = 0
     for (const found of oldestFirst) {
       bytes += bytesOf(found.message)
-      const fits = page.length < this.request.limit && bytes <= this.bytesMax
+      const fits = page.length < this.request.limit && bytes <= this.maxBytes
       if (!fits && page.length > 0) break
       page.push(found)
     }

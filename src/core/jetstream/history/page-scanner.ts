@@ -11,7 +11,7 @@ import { SeenDedupKeys } from './seen-dedup-keys.js'
 /** Is called with the filter's verdict on each message, so that the read can report a gap for a skipped message. */
 export type SelectionListener = (selection: Selection, message: Owned, offset: number) => void
 
-/** A scan stops in the middle of a page when its step has done this many times `stepWorkMax` of work. */
+/** A scan stops in the middle of a page when its step has done this many times `maxStepWork` of work. */
 const workFactor = 10
 
 export class PageScanner {
@@ -66,7 +66,7 @@ export class PageScanner {
       }
       // Stop partway through the page if pattern matching has taken too much work. The rest of the page is fetched
       // again later, and other clients are served meanwhile.
-      if (results.work > workFactor * options.stepWorkMax) lastSeq = stored.seq
+      if (results.work > workFactor * options.maxStepWork) lastSeq = stored.seq
       if (stored.seq === lastSeq) break
     }
 

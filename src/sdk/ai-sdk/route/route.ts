@@ -10,7 +10,7 @@ import { findRunningTurn } from '../messages.js'
 import { type ChatState, chatChannel, claimLimits, type TurnResponse, turnChannel } from '../protocol.js'
 import { checkChatSize } from './chat-size.js'
 import { beginTurn, markLost, staleChat, toPrompt } from './history.js'
-import { chatIdMax, checkUser, isChatId } from './names.js'
+import { checkUser, isChatId, maxChatId } from './names.js'
 import { Notices } from './notices.js'
 import type { ChatContext, ChatRouteOptions, TurnContext } from './options.js'
 import { parseTurnRequest, requestLimits } from './parse-request.js'
@@ -85,7 +85,7 @@ class Route {
 
     const chatId = new URL(request.url).searchParams.get('id')
     if (isChatId(chatId)) return { user, chatId, request }
-    const rule = `1 to ${chatIdMax} letters, digits, dots, hyphens or underscores`
+    const rule = `1 to ${maxChatId} letters, digits, dots, hyphens or underscores`
     throw refusal('bad_request', `The id of a chat must have ${rule}.`)
   }
 

@@ -3,7 +3,7 @@
 
 import { parseJson } from '../../../shared/parse-json.js'
 import { type CarillonError, ClosedError } from './errors.js'
-import { computeAttemptMinMs, Failover } from './failover.js'
+import { computeMinAttemptMs, Failover } from './failover.js'
 import { type Failure, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
@@ -66,7 +66,7 @@ export class ApiCall {
 
     const maySend = !this.#isWrite || this.#takeTurn(earlierBans)
     if (!maySend || this.#exchange) return
-    const isAboutToTimeOut = this.#endMs - this.network.now.ms < computeAttemptMinMs(this.request.timeoutMs)
+    const isAboutToTimeOut = this.#endMs - this.network.now.ms < computeMinAttemptMs(this.request.timeoutMs)
     if (this.#isWrite && isAboutToTimeOut && !this.#inDoubt) return
     const attempt = this.#failover.next()
     if (attempt) this.#send(attempt)

@@ -40,7 +40,7 @@ export class Backlog {
 
   constructor(
     from: string,
-    private readonly eventsMax: number,
+    private readonly maxEvents: number,
   ) {
     this.cursor = from
     this.end = from
@@ -115,6 +115,6 @@ export class Backlog {
   /** How full the backlog is, by count or by size, whichever is higher. At 1, the subscription is paused. */
   get #fillLevel(): number {
     const count = this.#entries.length - this.#first
-    return Math.max(count / this.eventsMax, this.#size / backlogSizes.pause)
+    return Math.max(count / this.maxEvents, this.#size / backlogSizes.pause)
   }
 }

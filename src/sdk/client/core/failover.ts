@@ -5,22 +5,22 @@ import { type Attempt, type Network, retryBudget } from './network.js'
 import type { Tokens } from './tokens.js'
 
 /** If less time than this is left before a request's deadline, no further attempt is made. */
-const retryMinMs = 50
+const minRetryMs = 50
 
 /** The time that an attempt needs to get a response from a distant or busy node. */
-const attemptMinMs = 250
+const minAttemptMs = 250
 
 /**
  * Returns how much of a write's `timeoutMs` must be left to start a retry. If the deadline interrupted the retry,
  * a certain failure would become an unknown outcome. A short timeout still leaves time for a retry.
  */
-export const computeAttemptMinMs = (timeoutMs: number): number => Math.min(attemptMinMs, timeoutMs / 4)
+export const computeMinAttemptMs = (timeoutMs: number): number => Math.min(minAttemptMs, timeoutMs / 4)
 
 /**
  * How many access denials the client tolerates before it fails a request, for each kind of denial. Retrying makes sense
  * because a single node may be misconfigured. Behind a proxy, several retries may be needed to reach a different node.
  */
-export const refusalsMax = {
+export const maxRefusals = {
   /**
    * The number of denials that the client tolerates if its token is valid but lacks a permission, or if the node does
    * not accept the request's host name.
@@ -63,7 +63,7 @@ const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === tr
  * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
  *    discarded. A ban is final immediately.
  * 4. A denial of access is final when two nodes have denied access and no healthy node is left to try, or after
- *    `refusalsMax` denials.
+ *    `maxRefusals` denials.
  * 5. A server is not tried again before its `Retry-After` and a random delay have passed.
  * 6. After `overloaded` or a timeout, the next attempt waits until the client's retry budget allows it, even if the
  *    attempt goes to another node.
@@ -91,7 +91,7 @@ export class Failover {
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** True once a refused token has been replaced, since the last success. */
   #hasRenewed = false
-  /** How many times nodes have denied access since the last success. See `refusalsMax`. */
+  /** How many times nodes have denied access since the last success. See `maxRefusals`. */
   #refusals = 0
   /** The value of `Network.pageReturns` at the previous attempt, to detect that it has changed. */
   #pageReturns = 0
@@ -295,7 +295,7 @@ export class Failover {
     // Wait at most half of the time left until the request's deadline, so that the next attempt can still finish. If
     // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
-    const backoffEndMs = leftMs < retryMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
+    const backoffEndMs = leftMs < minRetryMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
 
     this.isOverloaded = code === 'overloaded' || isTimeout === true
     const budgetMs = this.isOverloaded ? network.reserveRetry() : 0
@@ -312,7 +312,7 @@ export class Failover {
 
     const clientKind = this.tokens.wasAccepted ? 'servedClient' : 'newClient'
     const kind = isAboutToken ? clientKind : 'permission'
-    if (this.#refusals >= refusalsMax[kind]) return false
+    if (this.#refusals >= maxRefusals[kind]) return false
 
     const denials = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status))
     const hasUntriedNode = pool.hasHealthy(now.ms, this.#tried)

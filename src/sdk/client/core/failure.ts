@@ -57,7 +57,7 @@ const isNodeCode = (code: unknown): code is string => typeof code === 'string' &
 export const tooFast = 'too_many_requests'
 
 /** The longest `Retry-After` delay that the client honors. Longer delays are reduced to this value. */
-const hintMaxMs = 3_600_000
+const maxHintMs = 3_600_000
 
 interface ErrorBody {
   readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown }>
@@ -72,7 +72,7 @@ interface ErrorBody {
 /** Returns how many milliseconds the server asks the client to wait, from `Retry-After` or else from the body. */
 const readRetryHint = (body: ErrorBody, header?: string | null): number => {
   const seconds = Number(header) || Number(body.retry_after) || 0
-  return Math.min(hintMaxMs, Math.max(0, seconds) * 1000)
+  return Math.min(maxHintMs, Math.max(0, seconds) * 1000)
 }
 
 /** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */

@@ -10,7 +10,7 @@ export const feedLimits = {
    */
   steadyMs: 1000,
   /** The largest factor by which timeouts are extended on a slow link. See `Network.timeoutMultiplier`. */
-  timeoutMultiplierMax: 16,
+  maxTimeoutMultiplier: 16,
   /** How long after the start of a check a WebSocket is replaced if it has stayed silent. */
   socketChecksMs: [1500],
   /**
@@ -94,7 +94,7 @@ export class FeedLiveness {
   }
 
   extendTimeouts(): void {
-    this.network.timeoutMultiplier = Math.min(feedLimits.timeoutMultiplierMax, 2 * this.network.timeoutMultiplier)
+    this.network.timeoutMultiplier = Math.min(feedLimits.maxTimeoutMultiplier, 2 * this.network.timeoutMultiplier)
   }
 
   /** Halves the timeouts, if they were extended for a slow link. */

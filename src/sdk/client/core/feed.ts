@@ -51,7 +51,7 @@ export class Feed {
    * The maximum number of new subscriptions (those that no node has accepted yet) in one request. When a node refuses a
    * whole request, this limit is halved repeatedly to isolate the subscription that caused the refusal.
    */
-  #unprovenMax = Number.POSITIVE_INFINITY
+  #maxUnproven = Number.POSITIVE_INFINITY
   #page: PageState = 'active'
 
   constructor(
@@ -227,7 +227,7 @@ export class Feed {
       if (connectByMs <= nowMs) {
         this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.timedOut(false))
       } else if (isReady) {
-        if (isProven || unproven < this.#unprovenMax) wanted.add(entry)
+        if (isProven || unproven < this.#maxUnproven) wanted.add(entry)
         if (!isProven) unproven++
       }
 
@@ -236,7 +236,7 @@ export class Feed {
         if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
       }
     }
-    if (unproven === 0) this.#unprovenMax = Number.POSITIVE_INFINITY
+    if (unproven === 0) this.#maxUnproven = Number.POSITIVE_INFINITY
     return wanted
   }
 
@@ -494,11 +494,11 @@ export class Feed {
     const isAboutRequest = [400, 413].includes(refusal.status)
     const suspects = isAboutRequest ? carried.filter(({ server }) => server === undefined) : []
     if (suspects.length > 1) {
-      this.#unprovenMax = Math.floor(suspects.length / 2)
+      this.#maxUnproven = Math.floor(suspects.length / 2)
       return
     }
 
-    this.#unprovenMax = Number.POSITIVE_INFINITY
+    this.#maxUnproven = Number.POSITIVE_INFINITY
     // Without a suspect, the refusal applies to all subscriptions.
     const refused = suspects.length === 1 ? suspects : [...this.#entries.values()]
     for (const entry of refused) this.#end(entry, refusal)

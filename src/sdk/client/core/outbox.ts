@@ -4,7 +4,7 @@
 
 import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
-import { computeAttemptMinMs, Failover } from './failover.js'
+import { computeMinAttemptMs, Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
@@ -237,7 +237,7 @@ export class Outbox {
    * The limit in bytes for which a node has last refused a large message, and the node's error. Until `untilMs`, a large
    * message beyond that limit fails with the same error, and is not sent.
    */
-  #tooLarge: { readonly bytesMax: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
+  #tooLarge: { readonly maxBytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
@@ -282,7 +282,7 @@ export class Outbox {
     }
 
     const tooLarge = this.#tooLarge
-    if (tooLarge && network.now.ms < tooLarge.untilMs && measureLargeMessage(publish) > tooLarge.bytesMax) {
+    if (tooLarge && network.now.ms < tooLarge.untilMs && measureLargeMessage(publish) > tooLarge.maxBytes) {
       network.notify(() => publish.reject(tooLarge.refusal))
       return
     }
@@ -491,8 +491,8 @@ export class Outbox {
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
     const { now, options } = this.network
-    const sizeMax = this.#batchSize
-    const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > sizeMax
+    const maxSize = this.#batchSize
+    const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > maxSize
     const isInTrouble = isBehind || this.#failover.isRetrying
     let size = 0
     let channelCount = 0
@@ -503,7 +503,7 @@ export class Outbox {
       if (index <= skip) continue
 
       const timeoutMs = item.publish.options.timeoutMs ?? options.publishTimeoutMs
-      const neededMs = isBehind ? Math.min(options.attemptTimeoutMs, timeoutMs / 2) : computeAttemptMinMs(timeoutMs)
+      const neededMs = isBehind ? Math.min(options.attemptTimeoutMs, timeoutMs / 2) : computeMinAttemptMs(timeoutMs)
       const isAboutToTimeOut = item.endMs - now.ms < neededMs
       if (isInTrouble && isAboutToTimeOut && !item.inDoubt) {
         // Stop here if the message that is about to be rejected already has a sequence number, and another request is
@@ -521,7 +521,7 @@ export class Outbox {
       channelCount += Array.isArray(channel) ? channel.length : 1
       if (first) {
         const exceedsLimit =
-          batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > sizeMax
+          batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > maxSize
         if (exceedsLimit || item.terms !== first.terms) break
         // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
         // too and get the batch refused again, so the older messages might never be stored.
@@ -639,9 +639,9 @@ export class Outbox {
   /** Rejects a refused message, unless a retry under a new producer id can help. */
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
-    const bytesMax = readByteLimit(refusal)
-    if (measureLargeMessage(item.publish) > bytesMax) {
-      this.#tooLarge = { bytesMax, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
+    const maxBytes = readByteLimit(refusal)
+    if (measureLargeMessage(item.publish) > maxBytes) {
+      this.#tooLarge = { maxBytes, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
     }
 
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
@@ -803,7 +803,7 @@ function refuseLossyValue(this: { readonly [name: string]: unknown }, name: stri
 }
 
 /** How many levels of nesting `isPlain` inspects. A deeper or circular value counts as not plain. */
-const plainDepthMax = 4
+const maxPlainDepth = 4
 
 /**
  * True if the value consists only of plain JSON types. Such a value is serialized without the validating replacer
@@ -819,7 +819,7 @@ const isPlain = (value: unknown, depth: number): boolean => {
 }
 
 /** How deeply a message may be nested. A node accepts 64 levels, of which the batch around the message takes three. */
-const depthMax = 61
+const maxDepth = 61
 
 const isDeeperThan = (value: unknown, levels: number): boolean => {
   if (typeof value !== 'object' || value === null) return false
@@ -829,9 +829,9 @@ const isDeeperThan = (value: unknown, levels: number): boolean => {
 /** Throws if a node would refuse this JSON text for its depth, which would cost its whole batch a round trip. */
 const checkDepth = (json: string): void => {
   // Most messages have too few brackets to be too deep, and need not be parsed.
-  const bracketCount = json.split(/[[{]/, depthMax + 2).length - 1
-  const isTooDeep = bracketCount > depthMax && isDeeperThan(parseJson(json), depthMax)
-  if (isTooDeep) throw new RefusedError('bad_json', `the message is nested deeper than ${depthMax} levels`, 0, '')
+  const bracketCount = json.split(/[[{]/, maxDepth + 2).length - 1
+  const isTooDeep = bracketCount > maxDepth && isDeeperThan(parseJson(json), maxDepth)
+  if (isTooDeep) throw new RefusedError('bad_json', `the message is nested deeper than ${maxDepth} levels`, 0, '')
 }
 
 /**
@@ -841,7 +841,7 @@ const checkDepth = (json: string): void => {
 export const encodeMessage = (message: unknown): string => {
   let json: string | undefined
   try {
-    if (isPlain(message, plainDepthMax)) json = JSON.stringify(message)
+    if (isPlain(message, maxPlainDepth)) json = JSON.stringify(message)
     else {
       json = JSON.stringify(message, refuseLossyValue)
       if (json) checkDepth(json)

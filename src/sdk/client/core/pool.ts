@@ -40,7 +40,7 @@ const isAvailable = ({ ready, state = '' }: ReportedMember): boolean =>
 export const poolSettings = {
   /** How long the client avoids a failed node while other nodes are available. The time doubles with each failure. */
   avoid: { firstMs: 1000, maxMs: 30_000 },
-  nodesMax: 256,
+  maxNodes: 256,
 }
 
 interface PoolNode {
@@ -291,7 +291,7 @@ export class Pool {
 
   /** Adds a node. Returns undefined for a discovered node if the pool is full. */
   #add(url: string, given: boolean): PoolNode | undefined {
-    if (!given && this.#nodes.size >= poolSettings.nodesMax) return undefined
+    if (!given && this.#nodes.size >= poolSettings.maxNodes) return undefined
     const node: PoolNode = {
       url,
       given,

@@ -10,12 +10,12 @@ import type { Network } from './network.js'
  * The earliest that a token is renewed, as the time before its expiry. A token is normally renewed when a quarter of
  * its lifetime is left; this limit keeps long-lived tokens from being renewed too early.
  */
-const marginMaxMs = 30_000
+const maxMarginMs = 30_000
 /**
  * The minimum interval between calls of the token function, in case the function keeps returning a token that is about
  * to expire.
  */
-const refreshMinMs = 500
+const minRefreshMs = 500
 
 const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
 
@@ -195,11 +195,11 @@ export class Tokens {
 
     const isNew = this.#token !== undefined && token !== this.#token
     const lifetimeMs = computeLifetimeMs(token, wall, isNew)
-    const marginMs = Math.min(marginMaxMs, lifetimeMs / 4)
+    const marginMs = Math.min(maxMarginMs, lifetimeMs / 4)
     this.#token = token
     this.#givenBy = call
     this.#expiresMs = ms + lifetimeMs
-    this.#refreshMs = ms + Math.max(refreshMinMs, lifetimeMs - marginMs)
+    this.#refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
 
     this.settled = Math.max(this.settled, call)
     this.#isRefused = this.calls < this.#promised

@@ -17,7 +17,7 @@ const tenant = query.get('tenant') ?? 'main'
 const channel = query.get('channel') ?? 'demo'
 const token = storedToken()
 
-const linesMax = 200
+const maxLines = 200
 
 /**
  * How long a person is shown as typing after one signal. While the person types, the signal is repeated after half of
@@ -186,10 +186,10 @@ class Person {
     this.#add(el('li', { class: 'note' }, text))
   }
 
-  /** Appends a line to the chat, drops the oldest lines beyond `linesMax`, and scrolls to the end. */
+  /** Appends a line to the chat, drops the oldest lines beyond `maxLines`, and scrolls to the end. */
   #add(item: HTMLElement): void {
     this.#messages.append(item)
-    while (this.#messages.children.length > linesMax) this.#messages.firstElementChild?.remove()
+    while (this.#messages.children.length > maxLines) this.#messages.firstElementChild?.remove()
     this.#messages.scrollTop = this.#messages.scrollHeight
   }
 }

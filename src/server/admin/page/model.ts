@@ -5,7 +5,7 @@ import type { NodeReport, Poller } from './poller.js'
 import type { Point } from './rates.js'
 
 /** Node names are abbreviated only if at least one of them has this many characters. */
-const longMin = 17
+const minLong = 17
 
 /** Splits a name into words and separators. */
 const splitWords = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[-._:/ ]+/g) ?? [name]
@@ -24,7 +24,7 @@ const countCommonWords = (all: readonly (readonly string[])[]): number => {
  * a number, the word before the number is kept, as in `node-1`.
  */
 export const shortenLabels = (names: readonly string[]): readonly string[] => {
-  if (names.length < 2 || names.every((name) => name.length < longMin)) return names
+  if (names.length < 2 || names.every((name) => name.length < minLong)) return names
   const words = names.map(splitWords)
   let begin = countCommonWords(words)
   // Step back over a separator and the word before it.
@@ -76,7 +76,7 @@ export interface Model {
 }
 
 /** If the cluster has more nodes than this, the status page's diagram shows only the broken links between nodes. */
-const meshMax = 12
+const maxMesh = 12
 
 const hasEnded = ({ state }: Pick<MemberStatus, 'state'>): boolean => state === 'down' || state === 'left'
 
@@ -95,7 +95,7 @@ const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean
       if (hasEnded(a) || hasEnded(b)) return []
       const state = linkState(a, b)
       const to = from + 1 + i
-      if (state !== 'broken' && members.length > meshMax) return []
+      if (state !== 'broken' && members.length > maxMesh) return []
       const isFlowing = state === 'up' && a.in_view && b.in_view
       const forth = isFlowing && Boolean(publishes[from])
       const back = isFlowing && Boolean(publishes[to])

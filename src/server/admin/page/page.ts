@@ -11,8 +11,8 @@ import { Tail } from './tail.js'
 import { TokenBox } from './token.js'
 import { enableUserSearch } from './users.js'
 
-/** The time span of the charts. It grows in steps of `stepSeconds` while the page is open, up to `mostSeconds`. */
-const span = { stepSeconds: 20, mostSeconds: 180 }
+/** The time span of the charts. It grows in steps of `stepSeconds` while the page is open, up to `maxSeconds`. */
+const span = { stepSeconds: 20, maxSeconds: 180 }
 const sampleMs = 1000
 const channelsMs = 2000
 
@@ -134,8 +134,8 @@ let samples: readonly (Totals & { readonly at: number })[] = []
 const sample = (): void => {
   const now = performance.now() / 1000
   const totals = sumTotals(poller.isDisconnected ? [] : createModel(poller).nodes)
-  samples = [...samples.filter(({ at }) => now - at <= span.mostSeconds), { ...totals, at: now }]
-  const seconds = Math.min(span.mostSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
+  samples = [...samples.filter(({ at }) => now - at <= span.maxSeconds), { ...totals, at: now }]
+  const seconds = Math.min(span.maxSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
   const dotsOf = (key: keyof Totals) => samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
   const figures = charts.map((chart) => drawChart(chart, dotsOf(chart.key), seconds))
   elementById('charts').replaceChildren(...figures)

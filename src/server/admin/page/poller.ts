@@ -69,7 +69,7 @@ const staleMs = 4000
 /** Rates are computed only over at least this interval, because shorter intervals give noisy values. */
 const rateMs = 500
 /** The maximum number of nodes that are polled in addition to the node that served the page. */
-const othersMax = 15
+const maxOthers = 15
 
 /**
  * The reason that the page shows when a request to a node has failed. Either the node is down, or the browser is not
@@ -301,7 +301,7 @@ export class Poller {
     const others = nodes.filter(({ name }) => name !== report?.status.name).map(({ url }) => url)
     const [homeUrl = ''] = this.#sources.keys()
     this.isProxied = others.length > 0 && !nodes.some(({ url }) => addressOf(url) === addressOf(homeUrl))
-    const wantedUrls = new Set([own, ...others.slice(0, this.isProxied ? 0 : othersMax)])
+    const wantedUrls = new Set([own, ...others.slice(0, this.isProxied ? 0 : maxOthers)])
     for (const url of this.#sources.keys()) if (!wantedUrls.has(url) && url !== homeUrl) this.#sources.delete(url)
     for (const url of wantedUrls) if (!this.#sources.has(url)) this.#add(url)
   }

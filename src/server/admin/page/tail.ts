@@ -7,9 +7,9 @@ import type { Poller } from './poller.js'
 import type { TokenBox } from './token.js'
 
 /** The maximum number of messages that the list shows. */
-const linesMax = 200
+const maxLines = 200
 /** The maximum number of characters that are shown of each message. */
-const lettersMax = 2000
+const maxLetters = 2000
 /** The interval at which the status page redraws its list of live messages. */
 const showMs = 150
 
@@ -20,7 +20,7 @@ export interface Followed {
 }
 
 const cut = (text: string): string =>
-  text.length <= lettersMax ? text : `${text.slice(0, lettersMax)} … (${bytes(text.length)} in total)`
+  text.length <= maxLetters ? text : `${text.slice(0, maxLetters)} … (${bytes(text.length)} in total)`
 
 /**
  * Removes the message id from a message's JSON before it is displayed, because the id is long and of no use to the
@@ -103,14 +103,14 @@ export class Tail {
   #add(event: BusEvent, withChannel: boolean): void {
     if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
     this.#waiting.push(event)
-    if (this.#waiting.length > linesMax) this.#waiting.shift()
+    if (this.#waiting.length > maxLines) this.#waiting.shift()
   }
 
-  /** Puts the queued events at the top of the list, and drops the oldest lines beyond `linesMax`. */
+  /** Puts the queued events at the top of the list, and drops the oldest lines beyond `maxLines`. */
   #show(withChannel: boolean): void {
     const lines = this.#waiting.splice(0).map((event) => renderLine(event, withChannel))
     this.#list.prepend(...lines.reverse())
-    while (this.#list.children.length > linesMax) this.#list.lastElementChild?.remove()
+    while (this.#list.children.length > maxLines) this.#list.lastElementChild?.remove()
   }
 
   #showStatus(status: SubscriptionStatus): void {

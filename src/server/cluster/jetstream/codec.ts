@@ -2,7 +2,7 @@
 import {
   type Announcement,
   type JetStreamBatch,
-  messagesMax,
+  maxMessages,
   type OpenTenant,
   type SavedValue,
 } from '../../../core/jetstream-messages.js'
@@ -18,7 +18,7 @@ import { messageList, tenantName } from '../wire/records.js'
  */
 const version = 1
 
-const batch = struct<JetStreamBatch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
+const batch = struct<JetStreamBatch>({ token: text(64, 1), seen: count, messages: messageList(maxMessages) })
 
 const savedValue = struct<Omit<SavedValue, 'message'> & Pick<JetStreamBatch, 'messages'>>({
   stream: nodeId,

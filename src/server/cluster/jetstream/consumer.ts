@@ -17,13 +17,13 @@ export interface Delivered extends Omit<Delivery, 'batch'> {
  * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer NATS servers add tokens at both
  * ends.
  */
-const wordsMin = 9
+const minWords = 9
 const wordsOfNewServers = 12
 
 /** Extracts a message's metadata from its reply subject. Returns undefined if JetStream did not write the subject. */
 export const parseReplySubject = (reply: string | undefined): Delivered | undefined => {
   const words = reply?.split('.') ?? []
-  if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < wordsMin) return undefined
+  if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < minWords) return undefined
   // The four numbers are the last tokens, except that newer servers append one more token.
   const end = words.length >= wordsOfNewServers ? words.length - 1 : words.length
   const [seq = 0, delivery = 0, time = 0, pending = 0] = words.slice(end - 4, end).map(Number)

@@ -45,7 +45,7 @@ const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
  * The maximum length of an encoded name. NATS uses the JetStream stream name as a directory name, which is limited to
  * 255 bytes.
  */
-const encodedMax = 160
+const maxEncoded = 160
 
 /**
  * Encodes a name for use in a subject or JetStream stream name. A plain name stays as it is. Any other name becomes `_`
@@ -54,7 +54,7 @@ const encodedMax = 160
 const encodeToken = (name: string): string => {
   if (plain.test(name)) return name
   const text = Buffer.from(name).toString('base64url')
-  return text.length <= encodedMax ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
+  return text.length <= maxEncoded ? `_${text}` : `__${createHash('sha256').update(name).digest('base64url')}`
 }
 
 export const formatStreamName = (prefix: string, tenant: string): string => `${prefix}_${encodeToken(tenant)}`
@@ -322,11 +322,11 @@ export const store = async (
   const refused = (reason: string) => ({ ...failed(reason), code: 'too_large' }) as const
 
   const data = encodeBatch(batch)
-  const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
-  if (data.length > bytesMax) {
+  const maxBytes = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
+  if (data.length > maxBytes) {
     const sizes = batch.messages.map((message) => encodeBatch({ ...batch, messages: [message] }).length)
-    const oversized = sizes.flatMap((size, index) => (size > bytesMax ? index : []))
-    const reason = `NATS accepts ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`
+    const oversized = sizes.flatMap((size, index) => (size > maxBytes ? index : []))
+    const reason = `NATS accepts ${maxBytes} bytes at a time (max_payload of NATS), and this is ${data.length}`
     return { ...refused(reason), oversized }
   }
 

@@ -251,7 +251,7 @@ export class Dialer {
    */
   #add(address: string, seed: boolean, ip?: string): DialTarget | undefined {
     const key = keyOf(address, ip)
-    const isFull = this.#targets.size >= this.dependencies.options.addressesMax
+    const isFull = this.#targets.size >= this.dependencies.options.maxAddresses
     if (this.#closed || isFull) return undefined
     if (this.#targets.has(key) || !canDial(address)) return undefined
 
@@ -394,7 +394,7 @@ const canDial = (address: string): boolean => parseAddress(address) !== undefine
 export const delayMs = (attempts: number, options: PeerOptions, random: number): number => {
   if (attempts === 0) return options.redialMs * random
   if (attempts === 1) return options.redialAgainMs * (0.75 + random / 2)
-  const full = Math.min(options.dialMaxMs, options.dialMinMs * 2 ** Math.min(attempts - 2, 30))
+  const full = Math.min(options.maxDialMs, options.minDialMs * 2 ** Math.min(attempts - 2, 30))
   return full * (0.5 + random / 2)
 }
 

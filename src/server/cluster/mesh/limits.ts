@@ -16,26 +16,26 @@ export const peerDefaults = {
    * The maximum number of unauthenticated connections. At the limit, the node picks the remote address with the most
    * such connections, and closes that address's oldest connection with status 503 or close code 1013.
    */
-  unauthenticatedMax: 64,
+  maxUnauthenticated: 64,
   /**
    * The maximum size of one frame, in bytes. A larger frame closes the link with code 1009. A frame must hold the
    * largest message that any node may accept (16 MiB), after 512 KiB of other messages. The rest is a margin for each
    * message's tenant, publisher, sender and position. The core does not count those bytes, and they can make a short
    * message more than ten times as large.
    */
-  frameBytes: 24 * 2 ** 20,
+  maxPeerFrameBytes: 24 * 2 ** 20,
   /**
    * The maximum number of WebSocket fragments in one frame. A frame with more fragments closes the link with code 1008.
    */
-  fragmentsMax: 64,
+  maxFragments: 64,
   /**
    * The maximum size of a link's send queue, in bytes. If the queue grows larger, the link is closed with code 1013.
    */
   queueBytes: 64 * 2 ** 20,
   /** The maximum number of links that a node accepts. Further peers are refused with close code 1013. */
-  linksMax: 512,
+  maxLinks: 512,
   /** The maximum number of addresses that a node dials, including the `--join` addresses. */
-  addressesMax: 1024,
+  maxAddresses: 1024,
   /**
    * The maximum delay before the first attempt to restore a lost link. It is shorter than any process restart. So if
    * the peer has crashed, its port still refuses the connection, which reveals the crash immediately.
@@ -43,13 +43,13 @@ export const peerDefaults = {
   redialMs: 10,
   /** The delay before the second attempt to restore a lost link. */
   redialAgainMs: 80,
-  /** The delay before the third attempt to restore a link. It doubles with each further attempt, up to `dialMaxMs`. */
-  dialMinMs: 150,
+  /** The delay before the third attempt to restore a link. It doubles with each further attempt, up to `maxDialMs`. */
+  minDialMs: 150,
   /**
    * The maximum delay between two connection attempts. It is well below the core's `bootstrapMs`, so that a cluster
    * finds a restarted node before that node concludes that it is alone.
    */
-  dialMaxMs: 1000,
+  maxDialMs: 1000,
   /** The interval between DNS lookups of the host names in `--join`. */
   resolveMs: 5000,
   /**
@@ -87,7 +87,7 @@ export type PeerOptions = Readonly<typeof peerDefaults>
  */
 export const socketOptions = (options: PeerOptions) => ({
   perMessageDeflate: false,
-  maxPayload: options.frameBytes,
-  maxFragments: options.fragmentsMax,
+  maxPayload: options.maxPeerFrameBytes,
+  maxFragments: options.maxFragments,
   closeTimeout: options.closeMs,
 })

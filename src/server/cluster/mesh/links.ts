@@ -165,7 +165,7 @@ export class Links {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
     if (links.length === 0) return
     const bytes = encode(message)
-    if (bytes.length <= this.dependencies.options.frameBytes) {
+    if (bytes.length <= this.dependencies.options.maxPeerFrameBytes) {
       for (const link of links) this.#count(link.send(bytes))
     } else {
       // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
@@ -297,7 +297,7 @@ export class Links {
     const { self, options } = this.dependencies
     if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
     if (this.#blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
-    if (this.#links.size >= options.linksMax && !this.#links.has(peer))
+    if (this.#links.size >= options.maxLinks && !this.#links.has(peer))
       return new PeerError(closeCodes.tryLater, 'too many links')
     return undefined
   }
@@ -444,7 +444,7 @@ export class Links {
   }
 }
 
-const entriesMax = 1024
+const maxEntries = 1024
 
 /**
  * Logs refused connections, but each combination of address and reason only once per interval, so that unauthenticated
@@ -468,7 +468,7 @@ export class RefusalLog {
     const last = this.#reported.get(key)
     if (last !== undefined && now - last < this.everyMs) return
     // Clear the map when it is full, to bound its memory. Some refusals are then logged more than once per interval.
-    if (this.#reported.size >= entriesMax) this.#reported.clear()
+    if (this.#reported.size >= maxEntries) this.#reported.clear()
     this.#reported.set(key, now)
     // Silence is no warning, because each rollout in Kubernetes leaves addresses behind at which nothing responds.
     const event = isAnswer(code) ? 'peer_rejected' : 'peer_unreachable'

@@ -142,7 +142,7 @@ export class PeerListener {
 
   /** Tracks a connection during its TLS handshake. Such connections have the same limit as unauthenticated peers. */
   #awaitTls(raw: Socket): void {
-    const isFull = this.#beforeTls.size >= this.#options.unauthenticatedMax
+    const isFull = this.#beforeTls.size >= this.#options.maxUnauthenticated
     const oldest = isFull ? oldestOfBusiest(this.#beforeTls.values()) : undefined
     if (oldest) {
       this.#beforeTls.delete(oldest.ends)
@@ -162,7 +162,7 @@ export class PeerListener {
     const sinceMs = this.#beforeTls.get(describeEndpoints(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(describeEndpoints(raw))
     raw.setNoDelay(true)
-    if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeSpace()
+    if (this.#unauthenticated.size >= this.#options.maxUnauthenticated) this.#makeSpace()
 
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)
     const from = raw.remoteAddress ?? ''

@@ -43,9 +43,9 @@ import {
   flag,
   list,
   logEnds,
+  maxOrigins,
   nodeId,
   oneOf,
-  originsMax,
   struct,
   text,
   where,
@@ -64,11 +64,11 @@ import {
 import { scan } from './scan.js'
 
 /** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
-const nodesMax = 4096
-const floorsMax = 65_536
-const runsMax = 65_536
-const messagesMax = 65_536
-const settingsMax = 64
+const maxNodes = 4096
+const maxFloors = 65_536
+const maxRuns = 65_536
+const maxMessages = 65_536
+const maxSettings = 64
 const idBytes = 6144
 
 /** The messages that are sent as MessagePack. */
@@ -77,8 +77,8 @@ type PackedMessage = Exclude<LinkMessage, RecordBatch>
 const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
 const deadEnd = { id: nodeId, seq: count, after: logEnds }
-const deadEnds = list(struct<DeadEnd>(deadEnd), originsMax)
-const retired = list(struct<Retirement>({ ...deadEnd, lastTime: count, time: count }), originsMax)
+const deadEnds = list(struct<DeadEnd>(deadEnd), maxOrigins)
+const retired = list(struct<Retirement>({ ...deadEnd, lastTime: count, time: count }), maxOrigins)
 const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
 const member = struct<KnownMember>(knownMember)
 
@@ -93,16 +93,16 @@ export const nodeInfo = struct<NodeInfo>({
   published_per_second: count,
   delivered_per_second: count,
   catch_up: text(256),
-  settings: list(count, settingsMax),
-  removed: list(nodeId, nodesMax),
+  settings: list(count, maxSettings),
+  removed: list(nodeId, maxNodes),
 })
 
 const observers = list(
   struct<ObserverState>({ id: nodeId, name: text(512), url: text(2048), ready: flag, info: nodeInfo }),
-  nodesMax,
+  maxNodes,
 )
 
-const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), silentMs: count }), nodesMax)
+const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), silentMs: count }), maxNodes)
 const roster = struct<Roster>({ founder: nodeId, nodes: rosterNodes, hasLoss: flag })
 
 /** A run of committed records. It is encoded as its origin, its first sequence number, and the records. */
@@ -121,9 +121,9 @@ type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
 
 const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'errors'>>({
-  ids: list(text(idBytes), messagesMax),
+  ids: list(text(idBytes), maxMessages),
   replicas: count,
-  duplicates: list(flag, messagesMax),
+  duplicates: list(flag, maxMessages),
 })
 const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'errors'>>({
   code: oneOf(...refusalCodes),
@@ -133,7 +133,7 @@ const refused = struct<Omit<Required<RefusedOutcome>, 'ok' | 'errors'>>({
 })
 const errors = list(
   struct<MessageError>({ index: count, code: oneOf<Code[]>(...refusalCodes), message: text(1024) }),
-  messagesMax,
+  maxMessages,
 )
 
 /**
@@ -154,10 +154,10 @@ const outcome: Field<Outcome> = {
   },
 }
 
-const ids = list(nodeId, nodesMax)
+const ids = list(nodeId, maxNodes)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
-const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
+const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), maxOrigins)
 
 const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(idBytes) })
 /**
@@ -237,7 +237,7 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
 
   const ackVector: number[] = []
-  for (let left = reader.integer(nodesMax); left > 0; left--) ackVector.push(reader.integer())
+  for (let left = reader.integer(maxNodes); left > 0; left--) ackVector.push(reader.integer())
 
   const first = reader.integer()
   const blocks: Buffer[] = []
@@ -256,7 +256,7 @@ const range = struct<Omit<PagePart, 'records'>>({
   to: count,
   time: count,
   lost: count,
-  floors: list(floor, floorsMax),
+  floors: list(floor, maxFloors),
 })
 
 /** The part of a page for one origin: its range, and its records, which must not go beyond the end of that range. */
@@ -294,7 +294,7 @@ const shape = <Type extends PackedMessage['type']>(fields: FieldCodecs<Of<Type>>
 
 /** For each type of message, its tag on the wire and the codec of its fields. */
 const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
-  heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
+  heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, maxNodes) })],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
   state: [
@@ -305,7 +305,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         view: viewId,
         hasSteppedOut: flag,
         have: logEnds,
-        committed: list(count, originsMax),
+        committed: list(count, maxOrigins),
         time: count,
         ready: flag,
         expired: logEnds,
@@ -328,10 +328,10 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         id: viewId,
         members: ids,
         target: logEnds,
-        holders: list(nodeId, originsMax),
-        decided: list(count, originsMax),
-        deciders: list(nodeId, originsMax),
-        views: list(viewId, nodesMax),
+        holders: list(nodeId, maxOrigins),
+        decided: list(count, maxOrigins),
+        deciders: list(nodeId, maxOrigins),
+        views: list(viewId, maxNodes),
         time: count,
         ready: flag,
         forget: logEnds,
@@ -359,7 +359,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       previous: count,
       remaining: count,
       isComplete: flag,
-      parts: list(pagePart, originsMax),
+      parts: list(pagePart, maxOrigins),
     }),
   ],
   leave: [11, shape<'leave'>({ promised: viewId })],
@@ -372,7 +372,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         transfer: count,
         memberHeartbeat,
         committed: logEnds,
-        lost: list(count, originsMax),
+        lost: list(count, maxOrigins),
         time: count,
         forgotten: logEnds,
         horizon: count,
@@ -380,14 +380,14 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         deadEnds,
         retired,
         clocks,
-        members: list(member, nodesMax),
+        members: list(member, maxNodes),
         behindMs: wholeMs,
       }),
       'as many items in each list',
       ({ committed, lost }) => committed.length === lost.length,
     ),
   ],
-  committed: [16, shape<'committed'>({ memberHeartbeat, before: logEnds, runs: list(run, runsMax) })],
+  committed: [16, shape<'committed'>({ memberHeartbeat, before: logEnds, runs: list(run, maxRuns) })],
   unfollowed: [17, shape<'unfollowed'>({ ready: flag })],
   forward: [
     18,
@@ -397,7 +397,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       ageMs: wholeMs,
       ack,
       minReplicas: count,
-      messages: messageList(messagesMax),
+      messages: messageList(maxMessages),
       more: flag,
     }),
   ],

@@ -126,7 +126,7 @@ export const clock = where(wholeMs, 'a time', (ms) => ms <= maxClockMs)
  * The maximum number of origins that one peer message may list. An origin is a node that has accepted messages and
  * numbered them in its own log.
  */
-export const originsMax = 65_536
+export const maxOrigins = 65_536
 
 /** The codec for a list of pairs, each with a node's id and the last sequence number of that node's log. */
-export const logEnds = list(pair(nodeId, count), originsMax)
+export const logEnds = list(pair(nodeId, count), maxOrigins)

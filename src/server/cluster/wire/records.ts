@@ -28,7 +28,7 @@ import { BinaryReader, BinaryWriter } from './binary.js'
 import { array, ascends, bytes, type Field, nodeId, text } from './fields.js'
 import { badFrame } from './peer-error.js'
 
-const recordsMax = 65_536
+const maxRecords = 65_536
 /**
  * The maximum length of a tenant or channel name, in bytes. It is one byte more than clients may use, because the
  * internal tenants for room presence add a prefix to the name.
@@ -40,7 +40,7 @@ const nameBytes = 257
  * this limit.
  */
 const channelBytes = 1000 * nameBytes
-const originsMax = 4096
+const maxOrigins = 4096
 const attributesBytes = 4096
 /**
  * The expected size, in bytes, of the encoded metadata for one block. It determines the initial size of the write
@@ -298,7 +298,7 @@ class RowReader extends BinaryReader {
     const channels = [channel]
     const lengths = [0]
     let remainingBytes = tail.length
-    for (let count = this.integer(recordsMax); count > 0; count--) {
+    for (let count = this.integer(maxRecords); count > 0; count--) {
       const length = this.integer(remainingBytes)
       lengths.push(length)
       channels.push(this.#channel())
@@ -341,7 +341,7 @@ class RowReader extends BinaryReader {
   #position(): PositionSource {
     const bits = this.integer(positionHasOrigins | positionHasTime)
     if (bits & positionHasOrigins) {
-      const length = this.integer(originsMax)
+      const length = this.integer(maxOrigins)
       this.#origins = Array.from({ length }, () => nodeId.parse(this.text(64)))
       if (!ascends(this.#origins)) throw badFrame('origins out of order')
     }
@@ -409,7 +409,7 @@ export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
     at += before.head.length + before.tail.length
     count += countOf(before)
     records.push(before)
-    if (count > recordsMax) throw badFrame('too many records')
+    if (count > maxRecords) throw badFrame('too many records')
   }
   if (at < content.length) throw badFrame('content without a record')
   return records

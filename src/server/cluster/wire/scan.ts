@@ -4,12 +4,12 @@ import { isUtf8 } from 'node:buffer'
 import { badFrame } from './peer-error.js'
 
 /** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has six levels. */
-const depthMax = 8
+const maxDepth = 8
 /**
  * The maximum number of values in one frame. A value may take only one byte on the wire, but takes at least eight bytes
  * in memory.
  */
-const itemsMax = 2 ** 19
+const maxItems = 2 ** 19
 
 /** The MessagePack type markers that the peer protocol uses. Maps, extensions and 64-bit integers are refused. */
 const marker = {
@@ -55,7 +55,7 @@ class Scan {
     const byte = this.bytes[this.#at++]
     if (byte === undefined) throw badFrame('cut off')
     this.#items++
-    if (this.#items > itemsMax) throw badFrame('too many values')
+    if (this.#items > maxItems) throw badFrame('too many values')
 
     const isSmallInteger = byte < 0x80 || byte >= marker.negative
     if (isSmallInteger) return
@@ -94,7 +94,7 @@ class Scan {
   }
 
   #array(count: number, depth: number): void {
-    if (depth > depthMax) throw badFrame('too deep')
+    if (depth > maxDepth) throw badFrame('too deep')
     if (count > this.bytes.length - this.#at) throw badFrame('cut off')
     for (let i = 0; i < count; i++) this.#value(depth + 1)
   }

@@ -69,7 +69,7 @@ export interface Identity {
    * The longest time that this client's long poll may wait. Its login session is checked only when a poll begins, so
    * this limits the time between checks.
    */
-  readonly waitMaxMs?: number
+  readonly maxWaitMs?: number
   /**
    * A fingerprint of the client's claims, which is compared to detect that they have changed. Only clients with a login
    * session have one, because a session's claims may change at any time.

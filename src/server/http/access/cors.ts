@@ -98,7 +98,7 @@ const allowedHeaders = (wanted = ''): string => {
 }
 
 /** The maximum number of refused origins that are logged, so that an attacker cannot flood the log. */
-const reportedMax = 100
+const maxReported = 100
 
 /**
  * How long the origins of the cluster's own status pages are cached before they are derived from the list of nodes
@@ -203,7 +203,7 @@ export class Cors {
    * problem, because CORS errors appear only in the user's browser.
    */
   #report(origin: string, requestHeaders: IncomingHttpHeaders): void {
-    if (this.#reported.size >= reportedMax || this.#reported.has(origin)) return
+    if (this.#reported.size >= maxReported || this.#reported.has(origin)) return
     if (isSameOrigin(origin, requestHeaders, true)) return
     this.#reported.add(origin)
     const advice =

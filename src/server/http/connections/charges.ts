@@ -70,7 +70,7 @@ export const unmeasuredMs = { read: 0.01, connection: 0.1, tlsConnection: 1 }
 export const companionConnections = 16
 
 /** The most that one read is charged. A longer time is due to garbage collection or a pause, and not to the client. */
-export const readMaxMs = 10
+export const maxReadMs = 10
 
 /**
  * Returns the name of the account for the clients at this address that have no valid token. The prefix separates it
@@ -204,7 +204,7 @@ export class Charges {
     if (bytes >= bulkBytes) this.report('bulk_read')
     if (this.#isFree) return
 
-    const ms = Math.min(performance.now() - startMs, readMaxMs) + unmeasuredMs.read
+    const ms = Math.min(performance.now() - startMs, maxReadMs) + unmeasuredMs.read
     this.shared.workQueue.charge(this.account, ms)
     if (this.isAnonymous) this.#owedMs += ms
   }
@@ -217,7 +217,7 @@ export class Charges {
     const readMs = this.#readStartMs === undefined ? 0 : performance.now() - this.#readStartMs
     this.#readStartMs = undefined
     this.report('request_received')
-    return this.shared.workQueue.tryNow(this.principal, work, Math.min(readMs, readMaxMs))
+    return this.shared.workQueue.tryNow(this.principal, work, Math.min(readMs, maxReadMs))
   }
 
   /** Records what the connection's latest input has led to. */

@@ -53,7 +53,7 @@ export interface ConnectionHandler {
  * While its handler is busy, a connection keeps reading until it has buffered this many bytes. Without reading, the
  * node would not notice that the client has disconnected.
  */
-const heldMax = 4096
+const maxHeld = 4096
 
 /**
  * How long a connection stays open after the last event of an SSE response, so that a proxy has time to forward that
@@ -139,7 +139,7 @@ export class Connection implements Sheddable {
     })
     // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
     const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
-    if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.#pauseSocket()
+    if (this.#heldBytes >= maxHeld || keepsSendingWhileThrottled) this.#pauseSocket()
     this.#countInput()
   }
 
@@ -259,7 +259,7 @@ export class Connection implements Sheddable {
     this.#held = undefined
     if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
     if (this.ended) return
-    if (this.#heldBytes < heldMax) this.socket.resume()
+    if (this.#heldBytes < maxHeld) this.socket.resume()
     this.#countInput()
     if (!this.#isInputEnded) return
     if (!this.hasInput || this.protocol.isBusy) this.protocol.inputEnded()
@@ -358,11 +358,11 @@ export class Connection implements Sheddable {
 
   /**
    * Charges the client for `bytes` of heap memory, which a large request head or an incomplete WebSocket message takes.
-   * An anonymous client is also charged for its buffered input beyond `heldMax`. Returns false if the total would
+   * An anonymous client is also charged for its buffered input beyond `maxHeld`. Returns false if the total would
    * exceed the client's quota.
    */
   holdHeap(bytes: number): boolean {
-    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - heldMax) : 0
+    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - maxHeld) : 0
     const fits = this.charges.hold(bytes + bufferedBytes)
     if (fits) this.#heapBytes = bytes
     return fits
@@ -556,7 +556,7 @@ export class Connections {
     const excess = this.#excess
     excess.add(socket)
     socket.once('close', () => excess.delete(socket))
-    if (excess.size <= this.options.excessMax) return
+    if (excess.size <= this.options.maxExcess) return
 
     const [oldest = socket] = excess
     oldest.destroy()
@@ -593,7 +593,7 @@ export class Connections {
     })
     socket.resume()
     socket.end(plain(last), 'latin1')
-    if (this.#lingering.size < this.options.lingerMax) this.#lingering.add(socket)
+    if (this.#lingering.size < this.options.maxLinger) this.#lingering.add(socket)
     else socket.destroySoon()
   }
 

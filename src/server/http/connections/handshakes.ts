@@ -28,11 +28,11 @@ type Waiting = Pick<Pending, 'socket' | 'address' | 'allocation'> & { readonly q
 
 /**
  * The pace of TLS handshakes. For every `everyMs` milliseconds that the node spends on other work, it may start one
- * handshake, but at most `turnMax` in one iteration of the event loop. On a slow CPU, twice the measured time of a
+ * handshake, but at most `maxTurn` in one iteration of the event loop. On a slow CPU, twice the measured time of a
  * handshake replaces `everyMs`. So handshakes get about half of a busy node's CPU time, including their second round
  * trip.
  */
-export const handshakePace = { everyMs: 2, turnMax: 8 }
+export const handshakePace = { everyMs: 2, maxTurn: 8 }
 
 const ignore = (): void => {}
 
@@ -167,10 +167,10 @@ export class Handshakes {
   readonly #next = (): void => {
     const nowMs = performance.now()
     const { options, workQueue } = this.context
-    const { targetMs, delayMaxMs } = options.shedding
+    const { targetMs, maxDelayMs } = options.shedding
     const everyMs = Math.max(handshakePace.everyMs, 2 * this.#costMs)
     const allowedByPace = Math.floor((nowMs - this.#scheduledMs) / everyMs)
-    const count = Math.min(handshakePace.turnMax, Math.max(1, allowedByPace))
+    const count = Math.min(handshakePace.maxTurn, Math.max(1, allowedByPace))
 
     let started = 0
     // Start no handshake while the port is busy accepting connections. Otherwise the backlog would build up in the
@@ -178,7 +178,7 @@ export class Handshakes {
     while (started < count && this.#waiting.length > 0 && !workQueue.isAccepting) {
       const { queuedMs, address } = this.#waiting.first ?? missing()
       const waitedMs = nowMs - queuedMs
-      const isLifo = waitedMs >= targetMs && waitedMs < delayMaxMs
+      const isLifo = waitedMs >= targetMs && waitedMs < maxDelayMs
       const isThrottled = workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))
       const waiting = this.#waiting.take(isLifo) ?? missing()
       if (this.#start(waiting, isThrottled)) {
@@ -201,7 +201,7 @@ export class Handshakes {
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
   #start({ socket, address, allocation, queuedMs }: Waiting, isThrottled: boolean): boolean {
     if (socket.destroyed) return false
-    const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
+    const isInTime = performance.now() - queuedMs < this.context.options.shedding.maxDelayMs
     if (isInTime) {
       this.memory.resize(allocation, connectionCosts.anonymousTls, 0)
       return this.#server.emit('connection', socket)

@@ -28,7 +28,7 @@ const notReady = createErrorResponse('not_ready', 'the node is not ready: reconn
  * The number of connections and subscriptions that are checked or ended before other work gets a turn. Thousands of
  * tokens may expire in the same second, and one connection may carry a thousand subscriptions.
  */
-const checkedMax = 32
+const maxChecked = 32
 
 /**
  * The fraction of the heartbeat interval by which a heartbeat may be sent early, so that it shares a packet with a
@@ -236,7 +236,7 @@ export class PushRegistry {
 
   /**
    * The periodic check. It ends the connections and subscriptions whose clients read too slowly, and finds those that
-   * need a ping, a heartbeat or a check of their access. Those are queued in slices of `checkedMax`. None is served
+   * need a ping, a heartbeat or a check of their access. Those are queued in slices of `maxChecked`. None is served
    * immediately, because after a pause the node must first read the pongs that have arrived meanwhile.
    */
   check(ms: number): void {
@@ -260,13 +260,13 @@ export class PushRegistry {
     }
     // Early pings go last, and the most urgent of them first.
     dueSoon.sort((a, b) => (a.watch?.dueMs ?? 0) - (b.watch?.dueMs ?? 0))
-    const earlyMax = Math.max(checkedMax, Math.floor(pingLead.share * this.#connections.size))
-    for (const connection of dueSoon.slice(0, earlyMax)) due.add(connection)
+    const maxEarly = Math.max(maxChecked, Math.floor(pingLead.share * this.#connections.size))
+    for (const connection of dueSoon.slice(0, maxEarly)) due.add(connection)
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
     const unqueued = all.filter((checked) => !this.#isQueued(checked))
-    const slices = sliceFairly(unqueued, checkedMax, (checked) => this.#findPrincipal(checked))
+    const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked))
     for (const { items, principal } of slices) this.#defer(items, () => this.#attend(items), principal)
 
     for (const subscription of this.#postponed) this.resumeSoon(subscription)

@@ -323,7 +323,7 @@ export class PushSubscription implements ResultHandler {
       channels: this.channels,
       memberships: this.memberships,
       from: this.#cursor === undefined ? this.#from : { cursor: this.#cursor },
-      limit: options.pollLimitMax,
+      limit: options.maxPollLimit,
       bytes: options.pageBytes,
       waitMs: options.heartbeatIntervalMs,
       isPush: true,

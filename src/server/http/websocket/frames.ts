@@ -24,21 +24,21 @@ const wholePong = 0x8a
 const finalBit = 0x80
 const controlBit = 0x08
 
-/** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `shortMax`. */
+/** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `maxShort`. */
 const maskBit = 0x80
-const shortMax = 125
-/** In place of a length, these values say that the length follows in 2 bytes (up to `mediumMax`) or in 8 bytes. */
+const maxShort = 125
+/** In place of a length, these values say that the length follows in 2 bytes (up to `maxMedium`) or in 8 bytes. */
 const mediumMark = 126
 const longMark = 127
-const mediumMax = 0xffff
+const maxMedium = 0xffff
 
 /**
  * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
  */
 export const encodeFrameHead = (bytes: number, isBinary = false): string => {
   const firstByte = isBinary ? wholeBinary : wholeText
-  if (bytes <= shortMax) return String.fromCharCode(firstByte, bytes)
-  if (bytes <= mediumMax) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
+  if (bytes <= maxShort) return String.fromCharCode(firstByte, bytes)
+  if (bytes <= maxMedium) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
   // A long header has two bytes, followed by the length in eight bytes.
   const head = Buffer.alloc(10)
   head.set([firstByte, longMark])
@@ -77,7 +77,7 @@ export interface FrameListener {
   readonly pushConnection: PushConnection
   /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
   readonly deadlineMs?: number | undefined
-  /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
+  /** The current size limit of a message in bytes, if it is below the port's `maxClientFrameBytes`. */
   readonly maxBytes?: number
   /** If defined, reading a longer WebSocket message stops after this many bytes, until `preview` allows the rest. */
   readonly previewBytes?: number | undefined
@@ -225,9 +225,9 @@ export class FrameReader implements ConnectionHandler {
     const maskStart = isMedium ? 4 : 2
     const payloadStart = maskStart + maskBytes
     const length = isMedium && input.length >= payloadStart ? input.readUInt16BE(2) : secondByte - maskBit
-    const { maxBytes = this.request.context.options.frameBytes, previewBytes = maxBytes } = this.listener
-    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, previewBytes)
-    if (length < 0 || length > lengthMax) return undefined
+    const { maxBytes = this.request.context.options.maxClientFrameBytes, previewBytes = maxBytes } = this.listener
+    const maxLength = Math.min(isMedium ? maxMedium : maxShort, previewBytes)
+    if (length < 0 || length > maxLength) return undefined
     if (payloadStart + length > input.length) return undefined
 
     const data = Buffer.allocUnsafe(length)

@@ -14,13 +14,13 @@ const closeMs = 2000
  * Creates the object with which the `ws` library parses frames. Compression is turned off, because it would cost memory
  * for each client and time for each message.
  */
-export const createFrameParser = ({ frameBytes, fragmentsMax }: HttpOptions): WebSocketServer => {
+export const createFrameParser = ({ maxClientFrameBytes, maxFragments }: HttpOptions): WebSocketServer => {
   const options: ServerOptions & { readonly closeTimeout: number } = {
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
-    maxPayload: frameBytes,
-    maxFragments: fragmentsMax,
+    maxPayload: maxClientFrameBytes,
+    maxFragments: maxFragments,
     closeTimeout: closeMs,
   }
   return new WebSocketServer(options)

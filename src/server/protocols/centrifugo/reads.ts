@@ -28,7 +28,7 @@ export const runReads = async <Result>(
 const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promise<Delivery | undefined> => {
   const { from, needsBarrier = false } = read
   const { tenant, memoryPrincipal: principal, context } = owner.request
-  const { pollLimitMax: limit, pageBytes: bytes } = context.options
+  const { maxPollLimit: limit, pageBytes: bytes } = context.options
   return new Promise((resolve, reject) => {
     const settle = (effect: Effect): void => {
       if (effect.type === 'page') resolve(effect.delivery)

@@ -25,8 +25,11 @@ export const centrifugoRoute = (pushRegistry: PushRegistry, retention: Retention
     return await binary
   }
 
-  const { frameBytes, reconnectBytes } = pushRegistry.options
-  const parser = createFrameParser({ ...pushRegistry.options, frameBytes: Math.max(frameBytes, reconnectBytes) })
+  const { maxClientFrameBytes, reconnectBytes } = pushRegistry.options
+  const parser = createFrameParser({
+    ...pushRegistry.options,
+    maxClientFrameBytes: Math.max(maxClientFrameBytes, reconnectBytes),
+  })
   const context: CentrifugoContext = {
     ...createSocketContext(pushRegistry, 'centrifugo'),
     parser,

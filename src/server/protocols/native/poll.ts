@@ -15,8 +15,8 @@ export const pollFields = new Fields({
   channels: readChannels,
   cursor: readFrom,
   subscriptions: readSubscriptions,
-  limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) =>
-    readInteger(reader, 'limit', { min: 1, max: pollLimitMax }),
+  limit: (reader: JsonReader, { maxPollLimit }: HttpOptions) =>
+    readInteger(reader, 'limit', { min: 1, max: maxPollLimit }),
   timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
   // `compact` is a field of the body and not of the URL's query, because the fast path does not parse such queries.
   compact: (reader: JsonReader) => readInteger(reader, 'compact', { min: 0, max: 1 }),
@@ -69,16 +69,16 @@ class CompactPollOfMany extends PollOfMany {
 /** Handles the long poll at `POST /{tenant}/bus/poll`, for one list of channels or for many subscriptions. */
 export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
-  const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
+  const { pollLimit, maxPollLimit, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
   const fields = pollFields.readBody(body, context.options)
-  const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout, compact } = fields
+  const { cursor, subscriptions, limit = Math.min(pollLimit, maxPollLimit), timeout, compact } = fields
 
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
   // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
   // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
-  const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
-  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
+  const maxWaitMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
+  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), maxWaitMs), identity)
 
   if (subscriptions) {
     const hasSingleSubscription = fields.channels || fields.patterns || fields.member !== undefined || cursor

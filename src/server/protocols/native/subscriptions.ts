@@ -62,7 +62,7 @@ export interface Framing {
  * that the client gave its subscription, so every distinct number needs its own variant. Most clients use the same few
  * numbers.
  */
-const cachedMax = 64
+const maxCached = 64
 
 /**
  * Encodes deliveries as the frames of one transport. The frames of the latest delivery are cached, because the same
@@ -151,7 +151,7 @@ export class Frames {
     addAnswer(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
     const body = this.framing.wrap(builder.end())
     // A gap frame has the subscriber's own cursor, so it cannot be shared.
-    if (!delivery.gap && this.#cached.length < cachedMax) this.#cached.push({ subscription, previousId, body })
+    if (!delivery.gap && this.#cached.length < maxCached) this.#cached.push({ subscription, previousId, body })
     return body
   }
 }

@@ -28,14 +28,14 @@ const unsupportedData = 1003
 /** Returns the close code of an error. An error without its own is permanent, so the client is told not to retry. */
 const closeCodeOf = (code: Code): number => errorRowOf(code).close ?? errorTable.bad_request.close
 
-const idMax = 256
+const maxId = 256
 
 /** The id that a client gives a request. The node's response carries the same id. */
 type RequestId = string | number
 
 const readRequestId = (reader: JsonReader): RequestId => {
   const id = readStringOrInteger(reader, 'id')
-  return typeof id === 'number' || id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
+  return typeof id === 'number' || id.length <= maxId ? id : refuse(`an id is at most ${maxId} characters`)
 }
 
 const types = ['subscribe', 'unsubscribe', 'publish', 'authenticate'] as const

@@ -24,13 +24,13 @@ export interface TrytondOptions {
 
 /** How long the node caches the result that a session is invalid. */
 const invalidMs = 5000
-const entriesMax = 10_000
-const reportedProxiesMax = 16
+const maxEntries = 10_000
+const maxReportedProxies = 16
 /**
  * The maximum number of session checks that are running or queued. One database or one client may use at most half of
  * this limit.
  */
-const checksMax = 16_384
+const maxChecks = 16_384
 
 /**
  * How long session checks must go without a failure before a success for any database ends a logged outage of trytond
@@ -44,7 +44,7 @@ export class TrytondAuthenticator implements Authenticator {
   readonly #trytond: Trytond
   readonly #sessions: SessionCheck
   readonly #queue: FairQueue
-  readonly #verdicts = new LRUCache<string, SessionVerdict>({ max: entriesMax })
+  readonly #verdicts = new LRUCache<string, SessionVerdict>({ max: maxEntries })
   /**
    * The session checks in progress, by cache key, so that concurrent requests with the same session share one check.
    */
@@ -64,7 +64,7 @@ export class TrytondAuthenticator implements Authenticator {
     this.validMs = options.authCacheTtl * 1000
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
-    this.#queue = new FairQueue(options.maxSessionChecks, checksMax)
+    this.#queue = new FairQueue(options.maxSessionChecks, maxChecks)
     this.#outage = new OutageReporter(report)
   }
 
@@ -148,7 +148,7 @@ export class TrytondAuthenticator implements Authenticator {
     // The header was believed if the client's address was taken from it, or equals what it says anyway.
     const isBelieved = clientAddress !== bareAddress(address) || forwardedAddress === clientAddress
     if (isBelieved) return
-    if (this.#reportedProxies.has(address) || this.#reportedProxies.size >= reportedProxiesMax) return
+    if (this.#reportedProxies.has(address) || this.#reportedProxies.size >= maxReportedProxies) return
 
     this.#reportedProxies.add(address)
     const advice = 'if this is your proxy, name it with --trust-proxy, or trytond may refuse its clients'

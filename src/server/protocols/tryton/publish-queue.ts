@@ -11,7 +11,7 @@ export const publishQueueDefaults = {
    * The maximum number of messages that are queued while the cluster accepts no publishes. Beyond this limit, the
    * oldest messages are dropped.
    */
-  waitingMax: 100_000,
+  maxWaiting: 100_000,
   /**
    * A message that has waited this long is dropped, to avoid a duplicate: another node may already have published it,
    * and its idempotency key may have expired since.
@@ -65,7 +65,7 @@ export class PublishQueue implements ResultHandler {
   add(message: Owned): void {
     if (this.#closed) return
     this.#waiting.push({ message, atMs: this.dependencies.now() })
-    if (this.#waiting.length > this.dependencies.options.waitingMax) this.#drop(this.#inProgress, 1, 'too many wait')
+    if (this.#waiting.length > this.dependencies.options.maxWaiting) this.#drop(this.#inProgress, 1, 'too many wait')
     this.#publish()
   }
 

@@ -18,7 +18,7 @@ export interface Credentials {
   readonly carrier: 'header' | 'cookie'
 }
 
-const tokenMax = 2048
+const maxToken = 2048
 const cookieName = 'tryton_session'
 
 /** A response of trytond, or of a proxy in front of it. */
@@ -62,7 +62,7 @@ const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
   .replace(/=+$/, '')}`
 
 /** The maximum number of bytes that the node reads from a response of trytond. The rest is ignored. */
-const answerMax = 64 * 1024
+const maxAnswer = 64 * 1024
 
 interface TrytondRequest {
   readonly path: string
@@ -155,7 +155,7 @@ export class Trytond {
         response.setEncoding('utf8')
         response.on('error', fail)
         response.on('data', (chunk: string) => {
-          if (text.length < answerMax) text += chunk
+          if (text.length < maxAnswer) text += chunk
         })
         response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
       })
@@ -183,7 +183,7 @@ const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$
 /** Parses the header `Authorization: Session BASE64`. Returns undefined if it has any other form. */
 const fromHeader = (authorization: string): Credentials | undefined => {
   const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
-  if (token === undefined || token.length > tokenMax || !base64.test(token)) return undefined
+  if (token === undefined || token.length > maxToken || !base64.test(token)) return undefined
   return parse(Buffer.from(token, 'base64').toString(), 'header')
 }
 
@@ -223,7 +223,7 @@ const quoted = (text: string): string => {
  */
 export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
   const value = cookie === undefined ? undefined : readCookie(cookie)
-  if (value !== undefined) return value.length > tokenMax ? undefined : parse(unquoted(value), 'cookie')
+  if (value !== undefined) return value.length > maxToken ? undefined : parse(unquoted(value), 'cookie')
   return authorization === undefined ? undefined : fromHeader(authorization)
 }
 

@@ -238,7 +238,7 @@ class OrderGraph {
  * The maximum number of entries accepted when parsing a recorded cursor. A cursor has one entry per node process that
  * has accepted messages, so each start of a node adds one.
  */
-const originsMax = 1000
+const maxOrigins = 1000
 
 /**
  * The event log of a test run, indexed by message and by subscriber. If two publishers use the same message name, the
@@ -281,7 +281,7 @@ export class HistoryIndex {
     for (const { message: name, id } of subscribers.flatMap(sequenceOf)) {
       const message = this.messages.get(name)
       if (!message || times.has(name) || this.mayHaveTwoIds(message)) continue
-      const time = parseCursor(id, originsMax)?.time
+      const time = parseCursor(id, maxOrigins)?.time
       times.set(name, time)
       if (time !== undefined && !this.periods.isConnected(message.sentAt, message.settledAt)) partitionedTimes.add(time)
     }
@@ -296,8 +296,8 @@ export class HistoryIndex {
    * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
    */
   covers(id: string, other: string): boolean {
-    const mine = parseCursor(id, originsMax)
-    const theirs = parseCursor(other, originsMax)
+    const mine = parseCursor(id, maxOrigins)
+    const theirs = parseCursor(other, maxOrigins)
     if (!mine || !theirs || mine.time !== theirs.time) return id === other
     return theirs.origins.every((origin, i) => {
       const mySeq = mine.seqs[mine.origins.indexOf(origin)] ?? 0

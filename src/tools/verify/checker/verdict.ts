@@ -103,7 +103,7 @@ export interface Verdict {
   readonly waits: readonly Wait[]
 }
 
-const examplesMax = 3
+const maxExamples = 3
 
 const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   losses,
@@ -123,7 +123,7 @@ const rules: readonly ((index: HistoryIndex) => Finding)[] = [
 /** Creates the result row for one kind of violation: its count, and the earliest examples with their evidence. */
 const createRow = (index: HistoryIndex, kind: ViolationKind, violations: readonly Violation[]): Row => {
   const ofKind = violations.filter((each) => each.kind === kind).toSorted((a, b) => a.at - b.at)
-  const examples = ofKind.slice(0, examplesMax).map((violation) => ({
+  const examples = ofKind.slice(0, maxExamples).map((violation) => ({
     what: violation.what,
     evidence: collectEvidence(index, violation),
   }))

@@ -48,7 +48,7 @@ export interface Finding {
   readonly checked: number
 }
 
-const linesMax = 12
+const maxLines = 12
 
 /** Describes the result of a publish attempt, such as `acknowledged at 1.250 s (3 replicas, id …)`. */
 const describeOutcome = ({ result }: PublishAttempt): string => {
@@ -82,7 +82,7 @@ export const collectEvidence = (index: HistoryIndex, violation: Violation): read
   )
   const received = names.flatMap((name) => {
     const deliveries = subscribers.flatMap((subscriber) => subscriber.of.get(name) ?? [])
-    return deliveries.slice(0, linesMax / 2).map((delivery) => ({ at: delivery.at, text: deliveryText(delivery) }))
+    return deliveries.slice(0, maxLines / 2).map((delivery) => ({ at: delivery.at, text: deliveryText(delivery) }))
   })
 
   const from = Math.min(violation.at, ...publishes.map(({ at }) => at))
@@ -91,7 +91,7 @@ export const collectEvidence = (index: HistoryIndex, violation: Violation): read
     text: `${formatSeconds(begin.at)}  ${begin.fault} ${begin.node}${begin.how ? ` (${begin.how})` : ''}, until ${formatSeconds(to)}`,
   }))
 
-  return [...publishes.slice(0, linesMax / 2), ...received, ...faults.slice(-linesMax / 2)]
+  return [...publishes.slice(0, maxLines / 2), ...received, ...faults.slice(-maxLines / 2)]
     .toSorted((a, b) => a.at - b.at)
     .map(({ text }) => text)
 }

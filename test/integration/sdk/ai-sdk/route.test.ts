@@ -6,7 +6,7 @@ import { createChatRoute, notifyChatChanged, turnStatusOf } from '../../../../sr
 import { turnOf, turnPartType } from '../../../../src/sdk/ai-sdk/messages.js'
 import type { TurnResponse } from '../../../../src/sdk/ai-sdk/protocol.js'
 import { chatLimits } from '../../../../src/sdk/ai-sdk/route/chat-size.js'
-import { chatIdMax } from '../../../../src/sdk/ai-sdk/route/names.js'
+import { maxChatId } from '../../../../src/sdk/ai-sdk/route/names.js'
 import { requestLimits } from '../../../../src/sdk/ai-sdk/route/parse-request.js'
 import { userLimits } from '../../../../src/sdk/ai-sdk/route/route.js'
 import { type Bus, connect } from '../../../../src/sdk/client/index.js'
@@ -25,7 +25,7 @@ test('a bad request is refused, and neither saves nor publishes anything', async
   for (const method of ['GET', 'POST', 'DELETE'] as const) {
     t.equal((await request(method, '', 'id=c')).status, 401)
     for (const user of ['ann:c', '*']) await t.rejects(request(method, user, 'id=c'), /without : and \*/)
-    for (const id of ['', 'c:d', 'c'.repeat(chatIdMax + 1)])
+    for (const id of ['', 'c:d', 'c'.repeat(maxChatId + 1)])
       t.equal((await request(method, 'ann', `id=${id}`)).status, 400)
   }
 

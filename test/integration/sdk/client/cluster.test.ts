@@ -2,7 +2,7 @@
 import { type Test, test } from 'tap'
 import { signToken } from '../../../../src/index.js'
 import { type Client, type ConnectOptions, connect } from '../../../../src/sdk/client/index.js'
-import { Directory, DirectoryWatch, earlyListsMax } from '../../../../src/server/http/directory.js'
+import { Directory, DirectoryWatch, maxEarlyLists } from '../../../../src/server/http/directory.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { freePort, host } from '../../../support/free-port.js'
@@ -148,10 +148,10 @@ test('the list is built once for all push connections, and a limited number get 
   let lists = 0
   const options = { ...httpDefaults, pushCheckMs: 60_000 }
   const directory = new Directory(() => ({ ...status, ready: builds++ === 0 }), options)
-  const watches = Array.from({ length: earlyListsMax + 1 }, () => new DirectoryWatch(directory, 1e9, () => lists++))
+  const watches = Array.from({ length: maxEarlyLists + 1 }, () => new DirectoryWatch(directory, 1e9, () => lists++))
   const laterMs = performance.now() + options.pushCheckMs
   for (const watch of watches) if (watch.check(laterMs)) watch.attend(laterMs)
-  t.equal(lists - watches.length, earlyListsMax)
+  t.equal(lists - watches.length, maxEarlyLists)
   t.equal(builds, 2)
 })
 

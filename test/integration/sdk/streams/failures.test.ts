@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { connect } from '../../../../src/sdk/client/index.js'
-import { streamSizeMax } from '../../../../src/sdk/streams/format.js'
+import { maxStreamSize } from '../../../../src/sdk/streams/format.js'
 import { type Chunk, readStream, writeStream } from '../../../../src/sdk/streams/index.js'
 import { readerLimits } from '../../../../src/sdk/streams/read.js'
 import { Reading } from '../../../support/streams.js'
@@ -35,7 +35,7 @@ test('an image of 5 MB and a deeply nested object arrive', async (t) => {
 
 test('a stream that grows too large fails its writer and its readers with that cause', async (t) => {
   const { write, read } = await setUp(t)
-  await t.rejects(write('a', 'text', { data: 'x'.repeat(streamSizeMax - 12) }), { code: 'stream_too_large' })
+  await t.rejects(write('a', 'text', { data: 'x'.repeat(maxStreamSize - 12) }), { code: 'stream_too_large' })
   t.strictSame(await read('a').ended, ['text', 'stream_too_large'])
 })
 

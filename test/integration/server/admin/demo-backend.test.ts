@@ -21,7 +21,7 @@ test('a response beyond the limit ends the oldest one', async (t) => {
   const backend = new DemoBackend({ members: [], urls: [url] })
   const bus = connect({ ...unhurried, servers: [url] })
   t.teardown(() => Promise.all([backend.close(), bus.close()]))
-  for (let id = 0; id <= demoLimits.responsesMax; id++) backend.take({ action: 'respond', name: `${id}` })
+  for (let id = 0; id <= demoLimits.maxResponses; id++) backend.take({ action: 'respond', name: `${id}` })
   await t.rejects(readStream(bus, 'response:demo:0').getReader().read(), { code: 'stream_aborted' })
   t.match(await readStream(bus, 'response:demo:1').getReader().read(), { value: /^Nothing/ })
 })

@@ -10,7 +10,7 @@ import { jsonOf } from '../../../support/raw-connection.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 
-const sizeMax = 34 * 1024
+const maxSize = 34 * 1024
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
@@ -47,7 +47,7 @@ test('the status page is small, compressed and cacheable', async (t) => {
   t.match(packed.head, /content-encoding: gzip/i)
   t.equal(gunzipSync(packed.bytes).toString(), plain.body)
   t.comment(`the page: ${Buffer.byteLength(plain.body)} bytes, ${packed.bytes.length} gzipped`)
-  compare(t, packed.bytes.length, '<', sizeMax)
+  compare(t, packed.bytes.length, '<', maxSize)
   for (const encoding of ['identity', 'gzip;q=0', 'br', 'gzip; q=0.0'])
     t.equal((await server.ask('GET', '/', undefined, [`Accept-Encoding: ${encoding}`])).body, plain.body, encoding)
   const etag = plain.headers.get('etag') ?? ''

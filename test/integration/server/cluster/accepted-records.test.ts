@@ -27,7 +27,7 @@ import { nameOf, traceparent } from '../../../unit/server/cluster/long-fields.js
 
 const jwtSecret = 'k'.repeat(32)
 const channelRetention = ['v:*=newest:99999d', 'one:*=1']
-const { frameBytes } = limitsFor(resolveOptions({})).peer
+const { maxPeerFrameBytes } = limitsFor(resolveOptions({})).peer
 
 /** What a node has passed to its core: the messages of each publish, and the polls that join rooms. */
 interface Accepted {
@@ -147,7 +147,7 @@ const overLinks = (frames: readonly PeerMessage[], ...types: PeerMessage['type']
     )
   for (const frame of frames.filter(({ type }) => types.includes(type))) {
     const bytes = encode(frame)
-    must(bytes.length <= frameBytes, 'a frame is too large', bytes.length)
+    must(bytes.length <= maxPeerFrameBytes, 'a frame is too large', bytes.length)
     const read = decode(bytes)
     if (read instanceof PeerError) throw read
     deepStrictEqual(plain(read), plain(frame))

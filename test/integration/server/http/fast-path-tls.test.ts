@@ -38,7 +38,7 @@ test('node:http parses what the fast path does not know', async (t) => {
 })
 
 test('a TLS connection counts before its handshake, and a client beyond the limit is told so', async (t) => {
-  const server = await TestServer.set(t, { maxConnections: 2, lingerMax: 1 })
+  const server = await TestServer.set(t, { maxConnections: 2, maxLinger: 1 })
   const silent = [1, 2].map(() => connect(server.port, '127.0.0.1'))
   t.teardown(() => {
     for (const socket of silent) socket.destroy()
@@ -71,7 +71,7 @@ test('requests that wait for deferred work are served after the client has close
 })
 
 test('node:http gets pipelined requests in several turns, and responds to all', async (t) => {
-  const server = await TestServer.set(t, { turnMs: 0, pipelineMax: 2000 })
+  const server = await TestServer.set(t, { turnMs: 0, maxPipeline: 2000 })
   const connection = await server.open()
   const handled = (): number => server.server.counters().http_requests ?? 0
   connection.write(livez.repeat(1000))

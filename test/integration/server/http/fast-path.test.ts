@@ -1,6 +1,6 @@
 // The fast path responds exactly like node:http, and leaves to it whatever it does not fully understand.
 import { test } from 'tap'
-import { textMax } from '../../../../src/server/http/fast-path.js'
+import { maxText } from '../../../../src/server/http/fast-path.js'
 import type { RawConnection } from '../../../support/raw-connection.js'
 import { fc } from '../../../support/seed.js'
 import { TestServer } from '../../../support/test-server.js'
@@ -88,7 +88,7 @@ test('a repeated poll does not hide the requests that are pipelined behind it', 
   const poll = (room: number): string =>
     post('/main/bus/poll', `{"channels":["a"],"timeout":0${' '.repeat(room)}}`, 'User-Agent: a poll')
   // The number of bytes that the server looks at on a publishing connection.
-  const maxHeadLength = textMax + '\r\n\r\n'.length
+  const maxHeadLength = maxText + '\r\n\r\n'.length
   const last = poll(1000 + maxHeadLength - poll(1000).length)
   t.equal(last.length, maxHeadLength)
   const connection = await server.open()

@@ -22,7 +22,7 @@ const probe = (t: Test, port: number, localAddress: string, forwardedFor = '10.0
 test('an address that floods the health port is throttled, and probes from other addresses succeed', async (t) => {
   const port = await freePort()
   // Balances do not decay, and no input of a throttled client may wait, so that throttling closes its connections.
-  const shedding = { ...testDefaults.loadShedding.http.shedding, throttleMs: 25, halfLifeMs: 1e9, throttledMax: 0 }
+  const shedding = { ...testDefaults.loadShedding.http.shedding, throttleMs: 25, halfLifeMs: 1e9, maxThrottled: 0 }
   const node = await startNode(t, { healthListen: `127.0.0.1:${port}`, proxyHops: 1, limits: { http: { shedding } } })
   const { workQueue } = node.http.server.context
   const throttled = t.capture(workQueue, 'deferThrottled', workQueue.deferThrottled)

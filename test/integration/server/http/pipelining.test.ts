@@ -1,7 +1,7 @@
 // Pipelined requests are handled in order, and take bounded memory.
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
-import { emptyLinesMax } from '../../../../src/server/http/parser.js'
+import { maxEmptyLines } from '../../../../src/server/http/parser.js'
 import { compare } from '../../../support/compare.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { codeOf, jsonOf, RawConnection } from '../../../support/raw-connection.js'
@@ -167,8 +167,8 @@ test('a stopping server closes a connection as soon as it becomes idle', async (
 test('a body in chunks has a limit of empty lines', async (t) => {
   const server = await TestServer.set(t)
   for (const [count, status] of [
-    [emptyLinesMax - 10, 200],
-    [emptyLinesMax + 10, 413],
+    [maxEmptyLines - 10, 200],
+    [maxEmptyLines + 10, 413],
   ] as const) {
     const body = `${'\n'.repeat(count)}${message}`
     const head = chunked.slice(0, chunked.indexOf('\r\n\r\n'))

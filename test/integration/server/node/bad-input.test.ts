@@ -118,7 +118,7 @@ const attackCursors = async (t: Test, node: NodeRuntime): Promise<void> => {
     t.equal(await status(flipped), 400, `${node.name}: a cursor changed at ${i}`)
   }
   t.match(await poll(node, { channels: ['good'], cursor, timeout: 0 }), { gap: true }, 'of another cluster')
-  const many = Array.from({ length: coreDefaults.cursorOriginsMax + 1 }, (_, i) => idOf(i))
+  const many = Array.from({ length: coreDefaults.maxCursorOrigins + 1 }, (_, i) => idOf(i))
   t.equal(await status(formatPosition({ time: 1, origins: many, seqs: many.map(() => 1) })), 400, 'too many origins')
 }
 

@@ -131,5 +131,5 @@ export const authenticatedFrames: readonly (readonly [name: string, frame: Uint8
   ['overlong UTF-8', Buffer.from('91a2c0af', 'hex'), closeCodes.badFrame],
   ['trailing bytes', Buffer.concat([encode(heartbeat), Buffer.from('00', 'hex')]), closeCodes.badFrame],
   ['half of a message', encode(heartbeat).subarray(0, -1), closeCodes.badFrame],
-  ['a frame too large', Buffer.alloc(peerDefaults.frameBytes + 1), 1009],
+  ['a frame too large', Buffer.alloc(peerDefaults.maxPeerFrameBytes + 1), 1009],
 ]

@@ -64,7 +64,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'subscribers',
-    options: { limits: { core: { subscribersMax: 1 } } },
+    options: { limits: { core: { maxSubscribers: 1 } } },
     reach: async (t, node, count) => {
       await post(t, node, 'poll', forEver)
       await until('it waits', async () => (await count('subscribers')) === 1)

@@ -12,7 +12,7 @@ import { SimulatedNetwork } from '../../../support/simulated-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
 /** A charge must be at least the measured memory, and at most this many times as much. */
-const marginMax = 1.6
+const maxMargin = 1.6
 const count = 30_000
 /** Keeps all nodes alive, so that none is collected during a measurement. */
 const measured: unknown[] = []
@@ -50,7 +50,7 @@ const measureAlone = (
 const check = (t: Test, name: string, bytes: number, charge: number): void => {
   t.comment(`${name}: ${bytes} of ${charge} bytes`)
   compare(t, charge, '>=', bytes, `${name} is charged enough`)
-  compare(t, charge, '<=', bytes * marginMax, `${name} is not charged too much`)
+  compare(t, charge, '<=', bytes * maxMargin, `${name} is not charged too much`)
 }
 
 test('a message, if three nodes publish in turn', (t) => {

@@ -229,8 +229,8 @@ test('the view does not change while nodes rotate their secret', async (t) => {
 
 test('the limits in the options of a node apply to requests', async (t) => {
   const limits = {
-    http: { messagesPerRequest: 2, channelsPerRequest: 2, pollLimitMax: 3 },
-    core: { subscribersMax: 1 },
+    http: { messagesPerRequest: 2, channelsPerRequest: 2, maxPollLimit: 3 },
+    core: { maxSubscribers: 1 },
   }
   const node = await startNode(t, {
     maxMessageBytes: 1024,
@@ -258,7 +258,7 @@ test('the limits in the options of a node apply to requests', async (t) => {
 })
 
 test('a poll without a limit gets no more than the largest limit', async (t) => {
-  const node = await startNode(t, { limits: { http: { pollLimitMax: 2 } } })
+  const node = await startNode(t, { limits: { http: { maxPollLimit: 2 } } })
   for (const n of [1, 2, 3]) await publish(node, 'a', { n })
   t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 2)
 })

@@ -112,7 +112,7 @@ test('an unsent response keeps nothing else in memory', (t) => {
 })
 
 test('readers of one step share one copy of a long message', (t) => {
-  const node = new SingleNode({ stepWorkMax: Number.POSITIVE_INFINITY })
+  const node = new SingleNode({ maxStepWork: Number.POSITIVE_INFINITY })
   for (let n = 0; n < count; n++) node.poll('now', ['all'], { waitMs: 1000, limit: n + 1 })
   const before = heapUsed()
   node.publish(message('all', space))

@@ -79,7 +79,7 @@ for (const isFollowed of [true, false])
     compare(t, gauge('memory_bytes'), '<', 0.85 * 2 ** 22)
   })
 
-for (const limit of ['subscribersMax', 'subscriptionsMax'])
+for (const limit of ['maxSubscribers', 'maxSubscriptions'])
   test(`${limit}: the heaviest user is evicted first, and cannot reclaim the capacity`, async (t) => {
     const { hoard, gauge } = await start(t, { limits: { core: { [limit]: 20 } } })
     const eve = await hoard(await tokenOf('eve'), names('a', 1))
@@ -90,7 +90,7 @@ for (const limit of ['subscribersMax', 'subscriptionsMax'])
   })
 
 test('equal users of a full node do not evict each other', async (t) => {
-  const { hoard } = await start(t, { maxTenantShare: 100, limits: { core: { subscribersMax: 9 } } })
+  const { hoard } = await start(t, { maxTenantShare: 100, limits: { core: { maxSubscribers: 9 } } })
   const taken: number[] = []
   for (const i of range(5)) taken.push((await hoard(await tokenOf(`user${i}`), names('a', 1), 3)).taken)
   t.strictSame(taken, [3, 3, 3, 0, 0])
@@ -127,7 +127,7 @@ test('unfinished bodies are evicted for the body of another user', async (t) => 
 
 test('the library continues a subscription that was evicted, and misses nothing', async (t) => {
   const run = async (transport: 'ws' | 'sse' | 'poll'): Promise<void> => {
-    const { node, post, socket, gauge } = await start(t, { limits: { core: { subscriptionsMax: 5 } } })
+    const { node, post, socket, gauge } = await start(t, { limits: { core: { maxSubscriptions: 5 } } })
     const bus = connect({
       ...unhurried,
       servers: [node.url],

@@ -19,7 +19,7 @@ import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 import { makeSecret, quickOccupancy, startEndpoint } from '../../../support/webhooks.js'
 
-Object.assign(webhookLimits, { firstRetryMs: 20, retryMaxMs: 20, intervalMs: 20 })
+Object.assign(webhookLimits, { firstRetryMs: 20, maxRetryMs: 20, intervalMs: 20 })
 Object.assign(postLimits, { timeoutMs: 123_456, connectionMs: 200 })
 
 const subscribe = (t: Test, { url }: NodeRuntime, channel: string): Promise<void> => {

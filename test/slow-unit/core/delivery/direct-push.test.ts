@@ -2,7 +2,7 @@
 
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { directMax } from '../../../../src/core/delivery/direct-push.js'
+import { maxDirect } from '../../../../src/core/delivery/direct-push.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import type { Delivery, Subscriber } from '../../../../src/core/step.js'
 import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
@@ -40,8 +40,8 @@ test('one user with a thousand subscriptions is deferred, and the user after her
 })
 
 test('beyond each limit of the direct push, the work of the step is counted', (t) => {
-  const deferredWith = ({ subscribers, channels, messages }: typeof directMax): number => {
-    const node = new SingleNode({ stepWorkMax: 1 })
+  const deferredWith = ({ subscribers, channels, messages }: typeof maxDirect): number => {
+    const node = new SingleNode({ maxStepWork: 1 })
     for (const user of ['a', 'b'])
       for (const _ of upTo(subscribers))
         follow(
@@ -51,8 +51,8 @@ test('beyond each limit of the direct push, the work of the step is counted', (t
     node.publish(upTo(messages).flatMap((i) => [message('a0', i), message('b0', i)]))
     return countDeferred(node)
   }
-  t.equal(deferredWith(directMax), 0)
-  for (const [name, max] of Object.entries(directMax)) t.not(deferredWith({ ...directMax, [name]: max + 1 }), 0, name)
+  t.equal(deferredWith(maxDirect), 0)
+  for (const [name, max] of Object.entries(maxDirect)) t.not(deferredWith({ ...maxDirect, [name]: max + 1 }), 0, name)
   t.end()
 })
 
@@ -118,8 +118,8 @@ test('a subscriber gets the same answers as one that has too many channels for t
   const channelRetention = ['state=newest', 'value=newest:30d']
   const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
   const property = fc.property(wanted, batches, ({ channels, kind, limit }, all) => {
-    const [direct, general] = [[], upTo(directMax.channels).map(String)].map((unused) => {
-      const node = new SingleNode({ retentionCount: 3, pushBatchMax: 2, deliveryBytes: 300, channelRetention })
+    const [direct, general] = [[], upTo(maxDirect.channels).map(String)].map((unused) => {
+      const node = new SingleNode({ retentionCount: 3, maxPushBatch: 2, deliveryBytes: 300, channelRetention })
       const { subscriber } = node.poll('now', [...channels, ...unused], { ...kind, limit })
       for (const batch of all)
         node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))

@@ -2,7 +2,7 @@
 
 import { test } from 'tap'
 import { patternName } from '../../../../src/core/channels/names.js'
-import { hashedChannelsMax } from '../../../../src/core/delivery/gaps.js'
+import { maxHashedChannels } from '../../../../src/core/delivery/gaps.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { fc } from '../../../support/seed.js'
 import { message, SingleNode } from '../../../support/single-node.js'
@@ -77,7 +77,7 @@ test('a pattern with too many channels to hash gets a gap', (t) => {
   const node = prepare({ retentionBytes: 2 ** 28 })
   const channels = selections['a pattern']
   const { cursor } = node.poll({ last: 3 }, channels, { limit: 1 })
-  node.publish(Array.from({ length: hashedChannelsMax - 2 }, (_, i) => message(`c:${i}`, 0)))
+  node.publish(Array.from({ length: maxHashedChannels - 2 }, (_, i) => message(`c:${i}`, 0)))
   t.equal(node.poll({ cursor }, channels).delivery?.gap, undefined)
   node.publish(message('c:more', 0))
   t.equal(node.poll({ cursor }, channels).delivery?.gap?.reason, 'evicted')

@@ -96,7 +96,7 @@ test('waiting subscribers that a burst overtakes continue from the stream, and s
 })
 
 test('a stream that is deferred keeps its subscription while it reads old messages', (t) => {
-  const { node } = begin({ retentionCount: 2, subscribersMax: 1 })
+  const { node } = begin({ retentionCount: 2, maxSubscribers: 1 })
   const terms = { waitMs: 60_000, isPush: true } as const
   const stream = node.poll('now', ['a'], terms)
   const { subscription } = stream
@@ -642,7 +642,7 @@ test('an unfinished search for the last messages is continued by a node whose ri
 })
 
 test('last reads the stream if a pattern matches more channels than the rings may be searched for', (t) => {
-  const { node, send } = begin({ retentionCount: 1, lastChannelsMax: 2 })
+  const { node, send } = begin({ retentionCount: 1, maxLastChannels: 2 })
   for (const [n, channel] of ['a', 'a', 'b', 'c'].entries()) send(message(channel, n))
   t.strictSame(readAll(node, { last: 1 }, ['a', patternName('*')]), [1, 2, 3])
   t.end()

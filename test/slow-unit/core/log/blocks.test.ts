@@ -2,13 +2,13 @@
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
 import { joinNames } from '../../../../src/core/channels/names.js'
-import { denseChannelsMin } from '../../../../src/core/delivery/unread.js'
+import { minDenseChannels } from '../../../../src/core/delivery/unread.js'
 import {
   blocksAfter,
   countOf,
   hasOwnBuffer,
-  joinedBytesMax,
   joinMessages,
+  maxJoinedBytes,
   sizeOf,
   splitAll,
 } from '../../../../src/core/log/block.js'
@@ -23,7 +23,7 @@ import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
 import { toPlain } from '../../../unit/server/cluster/wire/messages.js'
 
-const channels = Array.from({ length: denseChannelsMin + 1 }, (_, i) => `c${i}`)
+const channels = Array.from({ length: minDenseChannels + 1 }, (_, i) => `c${i}`)
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i)
 const batch = (length: number, more?: MessageFields) =>
   range(length).map((n) => message(`c${n % channels.length}`, n, more))
@@ -35,7 +35,7 @@ const oddities: readonly MessageFields[] = [
   { attributes: ',"sender":"ann"' },
   { publisher: 'ann' },
   { head: '{"a":1,"message_id":', tail: '}' },
-  { tail: `"text":"${'x'.repeat(joinedBytesMax)}"}` },
+  { tail: `"text":"${'x'.repeat(maxJoinedBytes)}"}` },
   { channel: joinNames(['c0', 'other']) },
   { channel: 'other' },
   { channel: 'value' },
@@ -69,9 +69,9 @@ const readAll = (node: SimulatedNode, names: readonly string[]) => {
 }
 
 /** Returns all that publishers and subscribers see at two members, an observer and a node that joins afterwards. */
-const play = ({ requests, odd, retentionCount }: Script, frameBytes: number) => {
+const play = ({ requests, odd, retentionCount }: Script, maxPeerBatchBytes: number) => {
   const net = new SimulatedNetwork()
-  const options = { frameBytes, retentionCount, channelRetention: ['value=newest:1d'] }
+  const options = { maxPeerBatchBytes, retentionCount, channelRetention: ['value=newest:1d'] }
   const members = net.start(['a', 'b'], options)
   const nodes = [...members, net.observe('o', members, options)]
   net.pass(200)
@@ -104,7 +104,7 @@ const play = ({ requests, odd, retentionCount }: Script, frameBytes: number) => 
 test('a cluster gives the same outcomes, ids, messages and gaps whatever the size of its blocks', (t) => {
   const isSame = (script: Script): void => {
     const singly = play(script, 1)
-    for (const frameBytes of [5000, 2 ** 19]) deepStrictEqual(play(script, frameBytes), singly)
+    for (const maxPeerBatchBytes of [5000, 2 ** 19]) deepStrictEqual(play(script, maxPeerBatchBytes), singly)
   }
   fc.assert(fc.property(scripts, isSame), { numRuns: 25, endOnFailure: true })
   t.pass()
@@ -112,7 +112,7 @@ test('a cluster gives the same outcomes, ids, messages and gaps whatever the siz
 })
 
 test('only messages that differ in nothing but channel and payload are joined', (t) => {
-  const counts = (messages: readonly NewMessage[], bytesMax = 2 ** 19) => joinMessages(messages, bytesMax).map(countOf)
+  const counts = (messages: readonly NewMessage[], maxBytes = 2 ** 19) => joinMessages(messages, maxBytes).map(countOf)
   const dedupKey = { user: '', key: 'p' }
   for (const odd of [
     ...oddities.filter(({ channel }) => !channel),
@@ -122,7 +122,7 @@ test('only messages that differ in nothing but channel and payload are joined', 
     t.strictSame(counts([...batch(2), message('a', 1, odd), ...batch(3)]), [2, 1, 3], Object.keys(odd).join())
   t.strictSame(counts([0, 1, 3, 4].map((number) => message('a', 1, { dedupKey, number }))), [2, 2])
   t.strictSame(counts(batch(2, { dedupKey: { ...dedupKey, digest: 1 } })), [1, 1])
-  t.strictSame(counts(batch(2, { tail: 'x'.repeat(joinedBytesMax) })), [2])
+  t.strictSame(counts(batch(2, { tail: 'x'.repeat(maxJoinedBytes) })), [2])
   t.strictSame(counts(batch(5), 2 * sizeOf(message('c0', 0))), [2, 2, 1])
   t.end()
 })
@@ -206,11 +206,11 @@ test('a full node evicts no more of a run than it must, and shares the loss betw
 })
 
 test('a run expires in bounded steps, and leaves its last value behind', (t) => {
-  const node = new SingleNode({ retentionMs: 1000, stepWorkMax: 50, channelRetention: ['value=newest:1d'] })
+  const node = new SingleNode({ retentionMs: 1000, maxStepWork: 50, channelRetention: ['value=newest:1d'] })
   node.publish([...batch(300), message('value', 'stays'), ...batch(300)])
   node.pass(2000)
   t.equal(node.gauge('retained_messages'), 0)
-  compare(t, node.mostWork, '<=', 50)
+  compare(t, node.maxWork, '<=', 50)
   t.strictSame(node.poll({ last: 1 }, ['value']).texts, ['stays'])
   t.end()
 })

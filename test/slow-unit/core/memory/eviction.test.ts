@@ -91,7 +91,7 @@ for (const [reason, options, more] of [
     for (let i = 0; i < 100; i++) node.publish(message(wide, i, more))
     node.ms += 1000
     node.step({ type: 'tick' })
-    t.equal(node.gauge('retained_messages'), 100 - coreDefaults.stepWorkMax / 1000)
+    t.equal(node.gauge('retained_messages'), 100 - coreDefaults.maxStepWork / 1000)
     if ('ttlMs' in more) t.strictSame(node.poll('earliest', ['user:eve:1'], now).texts, [])
     node.pass(10)
     t.equal(node.gauge('retained_messages'), 0, 'without waiting for the next sweep')
@@ -99,7 +99,7 @@ for (const [reason, options, more] of [
   })
 
 test('the removal of one long channel continues at that channel, and patterns count as work', (t) => {
-  const node = new SingleNode({ stepWorkMax: 100 })
+  const node = new SingleNode({ maxStepWork: 100 })
   for (let i = 1; i <= 8; i++) node.poll('now', [patternName(`a${'*'.repeat(i)}`)], now)
   node.publish(times(500, (i) => message('a', i, { ttlMs: 1000 })))
   node.ms += 1000
@@ -111,7 +111,7 @@ test('the removal of one long channel continues at that channel, and patterns co
 })
 
 test('keys that expire together are forgotten over several steps', (t) => {
-  const node = new SingleNode({ stepWorkMax: 100, retentionMs: 1000 })
+  const node = new SingleNode({ maxStepWork: 100, retentionMs: 1000 })
   node.publish(times(500, (i) => message('a', i, { key: `${i}` })))
   node.pass(10_900)
   node.ms += 300
@@ -123,7 +123,7 @@ test('keys that expire together are forgotten over several steps', (t) => {
 })
 
 test('large messages evict small ones over several steps, and must wait if eviction falls behind', (t) => {
-  const node = new SingleNode({ stepWorkMax: 10, retentionBytes: 210_000, unacknowledgedBytes: 50_000 })
+  const node = new SingleNode({ maxStepWork: 10, retentionBytes: 210_000, unacknowledgedBytes: 50_000 })
   for (let i = 0; i < 900; i++) node.publish(message('a', 'x'.repeat(22)))
   const large = (): boolean | undefined => node.publish(message('b', 'x'.repeat(30_000)))?.ok
   t.equal(large(), true)
@@ -138,7 +138,7 @@ test('large messages evict small ones over several steps, and must wait if evict
 for (const limit of [{ maxMemory: 1_000_000 }, { maxChannels: 500 }])
   for (const retentionMs of [2000, 300_000])
     test(`a flood of new channels that are retained for ${retentionMs} ms never reaches ${Object.keys(limit)}`, (t) => {
-      const node = new SingleNode({ ...limit, retentionMs, stepWorkMax: 50 })
+      const node = new SingleNode({ ...limit, retentionMs, maxStepWork: 50 })
       const cursor = tipOf(node)
       node.publish(message('chat', 1, bob))
       const outcomes = times(700, (i) => {
@@ -227,7 +227,7 @@ const fill = (store: TestStore, publisher: string, count: number, state: 'live' 
 }
 
 test('dead channels are removed over several steps', (t) => {
-  const store = new TestStore({ maxChannels: 100, stepWorkMax: 16 })
+  const store = new TestStore({ maxChannels: 100, maxStepWork: 16 })
   fill(store, 'eve', 90, 'dead')
   store.usage.eviction.fitChannels()
   t.strictSame([store.channels.size, store.usage.eviction.isBehind], [88, true])

@@ -80,19 +80,19 @@ test('the usage of the last values rises to 1 when the first refusal comes', (t)
 
 const maxMemory = 2 ** 21
 /** The number of channels that fit into a tenant's share of the memory. */
-const channelsMax = Math.floor((maxMemory * 0.75 * 0.9) / costs.channel)
+const maxChannels = Math.floor((maxMemory * 0.75 * 0.9) / costs.channel)
 
 for (const readerShare of [0.3, 0.47, 0.7])
   test(`a reader with ${readerShare} of the memory does not get a backend's publishes refused`, (t) => {
     const node = new SingleNode({ maxMemory })
-    for (const poll of range(Math.floor((readerShare * channelsMax) / 110)))
+    for (const poll of range(Math.floor((readerShare * maxChannels) / 110)))
       node.poll(
         'now',
         range(100).map((i) => `${poll}:${i}`),
         { subscriber: { principal: 'eve' } },
       )
     t.equal(
-      countRefused(node, 'backend', channelsMax, (i) => `inbox:${i}`),
+      countRefused(node, 'backend', maxChannels, (i) => `inbox:${i}`),
       0,
     )
     t.equal(node.poll('now', ['mine'], { subscriber: { principal: 'ann' } }).refusal, undefined)
@@ -103,18 +103,18 @@ for (const readerShare of [0.3, 0.47, 0.7])
 /** Returns a node where light users wait on the fraction `readerShare` of the memory, and a backend has its inboxes. */
 const startCrowded = (readerShare: number, backendShare: number): SingleNode => {
   const node = new SingleNode({ maxMemory })
-  for (const user of range(Math.floor((readerShare * channelsMax) / 14))) {
+  for (const user of range(Math.floor((readerShare * maxChannels) / 14))) {
     const channels = range(10).map((i) => `${user}:${i}`)
     node.poll('now', channels, { subscriber: { principal: `user ${user}` } })
   }
-  for (const i of range(Math.floor(backendShare * channelsMax))) publishAs(node, 'backend', `inbox:${i}`)
+  for (const i of range(Math.floor(backendShare * maxChannels))) publishAs(node, 'backend', `inbox:${i}`)
   return node
 }
 
 /** Publishes without giving eviction any time, and returns the fraction of the memory that is used at the refusal. */
 const flood = (node: SingleNode, user: string): number => {
   for (let i = 0; !publishAs(node, user, `${user}:${i}`); ) i++
-  return (node.engine.channels[0] as Channels).usage.memory.used / (channelsMax * costs.channel)
+  return (node.engine.channels[0] as Channels).usage.memory.used / (maxChannels * costs.channel)
 }
 
 test('only the publisher that eviction will pick may use the reserve, and only while eviction keeps up', (t) => {

@@ -8,7 +8,7 @@ import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core
 import { leaveOf, stateOf } from '../../../scenarios/presence.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 
-const { stepWorkMax, lastChannelsMax } = coreDefaults
+const { maxStepWork, maxLastChannels } = coreDefaults
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
@@ -53,9 +53,9 @@ test('expired signals are passed in slices, and the message behind them arrives'
   node.publish(message('c99', 'last'))
   node.ms += 20
   t.strictSame(readAll(node, 'earliest', channels), ['last'])
-  t.ok(node.mostWork < 2.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.ok(node.maxWork < 2.1 * maxStepWork, `${node.maxWork} in one step`)
   t.strictSame(readAll(node, { last: 1 }, channels), ['last'])
-  t.ok(node.mostWork < 6.1 * lastChannelsMax, `${node.mostWork} in one step with last`)
+  t.ok(node.maxWork < 6.1 * maxLastChannels, `${node.maxWork} in one step with last`)
   t.end()
 })
 
@@ -77,7 +77,7 @@ test('a new pattern finds its channels in slices, and misses none that appears m
   node.publish(message('c!9.999', 'new'))
   node.resume()
   t.strictSame(answersOf(node, subscriber).flatMap(textsOf), ['9.999', '19.999', '29.999', '39.999', 'new'])
-  t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.ok(node.maxWork < 1.1 * maxStepWork, `${node.maxWork} in one step`)
   t.end()
 })
 
@@ -88,7 +88,7 @@ test('a wide pattern passes the messages of others in slices', (t) => {
   for (const _ of range(40)) node.publish(range(1000).map((i) => message(`other${i}`, i)))
   node.publish(message('own7', 'mine'))
   t.strictSame(readAll(node, { cursor }, [patternName('own*')]), ['mine'])
-  t.ok(node.mostWork < 1.1 * stepWorkMax, `${node.mostWork} in one step`)
+  t.ok(node.maxWork < 1.1 * maxStepWork, `${node.maxWork} in one step`)
   t.end()
 })
 
@@ -101,7 +101,7 @@ for (const isPush of [false, true]) {
     const names = range(300).map((i) => `c${i}`)
     const subscribers = range(40).map((i) => node.poll('now', names.toSpliced(i, 1), more).subscriber)
     node.publish(names.map((channel, i) => message(channel, i)))
-    t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+    t.ok(node.maxWork < 1.5 * maxStepWork, `${node.maxWork} in one step`)
     const deferred = subscribers.filter((each) => answersOf(node, each).length === 0)
     // Neither a timeout nor a heartbeat may move a deferred subscriber past its messages.
     node.ms += 2000
@@ -138,7 +138,7 @@ test('polls of many channels time out in slices', (t) => {
   for (const _ of range(50)) node.poll('now', range(1000).map(String), { waitMs: 1000 })
   node.pass(5000)
   t.equal(node.gauge('subscribers'), 0)
-  t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+  t.ok(node.maxWork < 1.5 * maxStepWork, `${node.maxWork} in one step`)
   t.end()
 })
 
@@ -148,7 +148,7 @@ test('a message on many long names is matched with patterns only once', (t) => {
   const patterns = range(31).map((i) => patternName(`x*y${i}`))
   node.publish(message(joinNames(names), 1))
   t.strictSame(readAll(node, 'earliest', [...patterns, names[7] as string]), [1])
-  t.ok(node.mostWork < 1.5 * stepWorkMax, `${node.mostWork} in one step`)
+  t.ok(node.maxWork < 1.5 * maxStepWork, `${node.maxWork} in one step`)
   t.end()
 })
 

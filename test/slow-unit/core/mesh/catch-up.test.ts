@@ -35,7 +35,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
 test('a new node whose copies come slowly joins when it has them, and members do not wait for them', (t) => {
   const net = new SimulatedNetwork()
   // Each frame has capacity for one record, and takes two milliseconds.
-  const slow = { frameBytes: 1 }
+  const slow = { maxPeerBatchBytes: 1 }
   const [a] = net.start(['a'], slow)
   a?.publish(Array.from({ length: 1900 }, (_, i) => message('a', i)))
   net.pass(20)
@@ -53,7 +53,7 @@ test('a new node whose copies come slowly joins when it has them, and members do
 
 test('a new node drops its partial copy when all nodes with the complete log have died', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'question'))
   net.pass(20)
   a.publish(message('a', 'answer'))
@@ -182,7 +182,7 @@ test('a member drops what it has copied from a node that dies before their views
 
 test('a joining node whose source dies copies only the rest from another member', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
   for (let n = 0; n < 100; n++) a.publish(message('a', n))
   net.pass(500)
   const senders: SimulatedNode[] = []

@@ -345,7 +345,7 @@ test('saves are in slices, write only what has changed, and keep the file small'
 })
 
 test('large values are saved and restored one frame at a time', (t) => {
-  const { cluster, net, file } = stoppedCluster(3, { frameBytes: 1 })
+  const { cluster, net, file } = stoppedCluster(3, { maxPeerBatchBytes: 1 })
   const [a] = [startFrom(cluster, 'a', file), startFrom(cluster, 'b', undefined)]
   const counts = new Set<unknown>()
   net.until(() => counts.add(a.status.counters['committed']) && a.engine.ready)

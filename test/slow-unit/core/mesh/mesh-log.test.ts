@@ -67,7 +67,7 @@ test('after a kill nothing acknowledged is lost, and the others continue immedia
 
 test('a node that joins late answers every cursor that others gave', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { frameBytes: 4000 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 4000 }) as [SimulatedNode, SimulatedNode]
   const cursors: string[] = []
   for (let i = 0; i < 300; i++) {
     const node = i % 2 ? a : b
@@ -173,7 +173,7 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   t.end()
 })
 
-test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
+test('unacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
@@ -191,7 +191,7 @@ test('unacknowledgedBytes and queueMax limit unconfirmed messages', (t) => {
 for (const limit of ['unacknowledged_bytes', 'publish_queue'])
   test(`small publishes of one user leave capacity in ${limit} for the others`, (t) => {
     const net = new SimulatedNetwork()
-    const options = limit === 'publish_queue' ? { queueMax: 100 } : { unacknowledgedBytes: 100_000 }
+    const options = limit === 'publish_queue' ? { maxQueue: 100 } : { unacknowledgedBytes: 100_000 }
     const [a, b, c] = net.start(['a', 'b', 'c'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
     net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
     net.kill(c)
@@ -229,9 +229,9 @@ test('unconfirmed messages without a new channel or key reserve no memory', (t) 
   t.end()
 })
 
-test('a publish during a view change waits for the view, as many as queueMax', (t) => {
+test('a publish during a view change waits for the view, as many as maxQueue', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], { queueMax: 2 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [a, b, c] = net.start(['a', 'b', 'c'], { maxQueue: 2 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
   net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
   net.kill(c)
   net.until(() => a.state === 'frozen' || b.state === 'frozen')
@@ -277,11 +277,11 @@ test('a publish with ack local is acknowledged immediately', (t) => {
   t.end()
 })
 
-test('membersMax limits the members of a cluster', (t) => {
+test('maxMembers limits the members of a cluster', (t) => {
   const net = new SimulatedNetwork()
-  net.start(['a', 'b'], { membersMax: 2 })
+  net.start(['a', 'b'], { maxMembers: 2 })
   for (const name of ['c', 'd', 'e']) {
-    const node = net.add(name, { founder: false, membersMax: 2 })
+    const node = net.add(name, { founder: false, maxMembers: 2 })
     for (const other of net.nodes) net.link(node, other)
   }
   net.pass(8000)

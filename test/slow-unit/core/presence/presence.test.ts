@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { listBytesMax } from '../../../../src/core/presence/rooms.js'
+import { maxListBytes } from '../../../../src/core/presence/rooms.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import * as scenarios from '../../../scenarios/presence.js'
 import { playAll } from '../../../scenarios/support/play.js'
@@ -50,7 +50,7 @@ test('a list that would be too large has a count only, and states outlast that',
   const node = new SingleNode({ maxPresenceMembers: 1000 })
   const ids = ['ann', 'bo']
   for (const id of ids) enter(node, id)
-  node.publish(ids.map((id) => stateOf(id, { text: 'x'.repeat(listBytesMax / 2) })))
+  node.publish(ids.map((id) => stateOf(id, { text: 'x'.repeat(maxListBytes / 2) })))
   node.pass(200_000)
   t.strictSame(listOf(node), { count: 2 })
   node.publish(stateOf('ann', {}))

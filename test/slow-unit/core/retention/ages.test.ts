@@ -45,7 +45,7 @@ test('a late message is evicted on arrival only if it has reached the age of its
 })
 
 test('a sweep skips long-lived messages over several steps', (t) => {
-  const store = new TestStore({ channelRetention: ['long=1000:1h'], stepWorkMax: 10 })
+  const store = new TestStore({ channelRetention: ['long=1000:1h'], maxStepWork: 10 })
   store.add(blockOn([...times(200, () => 'long'), 'usual']))
   store.sweep(2000)
   t.equal(store.channels.count, 201)

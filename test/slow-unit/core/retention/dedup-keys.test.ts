@@ -3,7 +3,7 @@ import { earlyLimits } from '../../../../src/core/admission.js'
 import { formatId } from '../../../../src/core/log/cursor.js'
 import type { Owned } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
-import { completeDedupKeys, dedupRecordsMax } from '../../../../src/core/retention/dedup-keys.js'
+import { completeDedupKeys, maxDedupRecords } from '../../../../src/core/retention/dedup-keys.js'
 import type { Outcome } from '../../../../src/core/step.js'
 import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
@@ -98,8 +98,8 @@ test('a request that overtakes the previous one waits for it at any node, for a 
 
 test('a producer that skips numbers keeps a limited number of deduplication records', (t) => {
   const { node, send } = start()
-  for (let i = 0; i < dedupRecordsMax + 10; i++) send(numbered(2 * i, 1))
-  t.equal(node.status.gauges['producers'], dedupRecordsMax)
+  for (let i = 0; i < maxDedupRecords + 10; i++) send(numbered(2 * i, 1))
+  t.equal(node.status.gauges['producers'], maxDedupRecords)
   t.equal(isRepeat(send(retried(0))()), false, 'the lowest numbers are forgotten')
   t.equal(isRepeat(send(retried(0))()), true, 'but not the latest message')
   t.end()
@@ -119,7 +119,7 @@ test('keys and producers are forgotten after the retention time, with their reco
 })
 
 test('a full budget evicts the oldest keys of the heaviest publisher, and reports it', (t) => {
-  const { node, publish, send } = start({ keysMax: 100 })
+  const { node, publish, send } = start({ maxKeys: 100 })
   publish(keyed('order-17', 'shop'))
   for (let i = 0; i < 1000; i++) send([...keyed(`k${i}`, 'busy'), ...numbered(0, 1, 0, `p${i}`, 'shop')])
   t.ok(isRepeat(publish(keyed('order-17', 'shop'))), 'neither keys of others nor producers push it out')
@@ -246,7 +246,7 @@ test('a batch that loses a key to a concurrent request is stored without that me
 })
 
 test('a full budget forgets the producer that has been idle for longest', (t) => {
-  const { publish } = start({ keysMax: 2 })
+  const { publish } = start({ maxKeys: 2 })
   for (const key of ['busy', 'idle']) publish(numbered(0, 1, 0, key))
   publish(numbered(1, 1, 1, 'busy'))
   publish(numbered(0, 1, 0, 'new'))
@@ -256,7 +256,7 @@ test('a full budget forgets the producer that has been idle for longest', (t) =>
 })
 
 test('each further user takes capacity in the budget, until its keys have expired', (t) => {
-  const { net, node, publish } = start({ keysMax: 10, retentionMs: 1000 })
+  const { net, node, publish } = start({ maxKeys: 10, retentionMs: 1000 })
   for (let i = 0; i < 10; i++) publish(keyed('k', `user ${i}`))
   t.equal(node.gauge('keys'), 5)
   net.pass(12_000)
@@ -341,7 +341,7 @@ test("a repeat gets its own id although another node's message was stored in the
 })
 
 test('a key expires on time behind more retained messages than one step can pass', (t) => {
-  const store = new TestStore({ retentionMs: 300_000, stepWorkMax: 10 })
+  const store = new TestStore({ retentionMs: 300_000, maxStepWork: 10 })
   const { eviction, budgets } = store.usage
   store.add(blockOn(times(100, () => 'a')))
   store.sweep()

@@ -20,21 +20,21 @@ test('an age is a whole number with a unit', (t) => {
 })
 
 test('values survive rolling restarts, and cursors stay short', (t) => {
-  const { origins, ...rest } = rollValues(300, 5, 7000, { lastChannelsMax: 100 })
+  const { origins, ...rest } = rollValues(300, 5, 7000, { maxLastChannels: 100 })
   t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
   t.ok(origins <= 9, `${origins} origins`)
   t.end()
 })
 
 test('values survive more restarts within the retention time than a cursor can name', (t) => {
-  const { origins, ...rest } = rollValues(300, 10, 0, { retentionMs: 300_000, cursorOriginsMax: 18 })
+  const { origins, ...rest } = rollValues(300, 10, 0, { retentionMs: 300_000, maxCursorOrigins: 18 })
   t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
   t.ok(origins <= 18, `${origins} origins`)
   t.end()
 })
 
 test('last refuses too many channels unless all are last-value channels', (t) => {
-  const cluster = new LastValueCluster('a', { lastChannelsMax: 2, channelRetention: ['v:x=9', 'v:*=newest:1d'] })
+  const cluster = new LastValueCluster('a', { maxLastChannels: 2, channelRetention: ['v:x=9', 'v:*=newest:1d'] })
   cluster.publish('a', ...[1, 2, 3].map((n) => message(`v:${n}`, n)))
   t.equal(cluster.read('a'), '1 2 3')
   cluster.publish('a', message('v:x', 4))
@@ -78,7 +78,7 @@ test('a node whose clock is a year ahead keeps the values that it copies', (t) =
 })
 
 test('the messages of a forgotten origin are removed over several steps, and nobody reads them meanwhile', (t) => {
-  const options = { channelRetention: [], retentionMs: 300_000, cursorOriginsMax: 5, stepWorkMax: 10 }
+  const options = { channelRetention: [], retentionMs: 300_000, maxCursorOrigins: 5, maxStepWork: 10 }
   const cluster = new LastValueCluster('ab', options)
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.publish('a', ...Array.from({ length: 1000 }, (_, n) => message('v:1', n, { key: `${n}` })))

@@ -57,8 +57,8 @@ test('a single node refuses a message that exceeds unacknowledgedBytes, and stor
   t.end()
 })
 
-test('subscribersMax limits waiting subscribers, but not polls that do not wait', (t) => {
-  const node = new SingleNode({ subscribersMax: 2 })
+test('maxSubscribers limits waiting subscribers, but not polls that do not wait', (t) => {
+  const node = new SingleNode({ maxSubscribers: 2 })
   const first = node.poll('now', ['a'])
   node.poll('now', ['b'])
   t.equal(node.poll('now', ['a']).refusal, 'overloaded')
@@ -68,8 +68,8 @@ test('subscribersMax limits waiting subscribers, but not polls that do not wait'
   t.end()
 })
 
-test('subscriptionsMax counts each subscriber once for each of its channels', (t) => {
-  const node = new SingleNode({ subscriptionsMax: 4 })
+test('maxSubscriptions counts each subscriber once for each of its channels', (t) => {
+  const node = new SingleNode({ maxSubscriptions: 4 })
   const poll = node.poll('now', ['a', 'b'])
   const stream = node.poll('now', ['a', 'c'], { isPush: true })
   t.equal(node.gauge('subscriptions'), 4)
@@ -100,7 +100,7 @@ test('a subscriber that returns to an idle channel and opens new ones receives m
 })
 
 test('maxTenantShare makes each tenant leave capacity for the next', (t) => {
-  const node = new SingleNode({ maxChannels: 100, subscriptionsMax: 100, subscribersMax: 100, maxTenantShare: 90 })
+  const node = new SingleNode({ maxChannels: 100, maxSubscriptions: 100, maxSubscribers: 100, maxTenantShare: 90 })
   const publish = (tenant: string, i: number): boolean => node.publish({ ...message(`c${i}`, i), tenant })?.ok === true
   const poll = (tenant: string, i: number): boolean => node.poll('now', [`w${i}`], { tenant }).refusal === undefined
   const taken = (tenant: string, take: (tenant: string, i: number) => boolean): number =>
@@ -193,8 +193,8 @@ test('maxChannels refuses publishes to new channels, and does not count channels
   t.end()
 })
 
-test('a cursor beyond cursorOriginsMax is refused, but a Tryton client starts again', (t) => {
-  const node = new SingleNode({ cursorOriginsMax: 1 })
+test('a cursor beyond maxCursorOrigins is refused, but a Tryton client starts again', (t) => {
+  const node = new SingleNode({ maxCursorOrigins: 1 })
   node.publish(message('a', 1))
   const of = (count: number): string => {
     const origins = [1, 2].slice(0, count).map(nodeId)
@@ -207,10 +207,10 @@ test('a cursor beyond cursorOriginsMax is refused, but a Tryton client starts ag
   t.end()
 })
 
-test('a cursor that has been used with many clusters keeps at most cursorOriginsMax origins', (t) => {
+test('a cursor that has been used with many clusters keeps at most maxCursorOrigins origins', (t) => {
   let cursor = ''
   for (let i = 0; i < 40; i++) {
-    const node = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
+    const node = new SingleNode({ name: `cluster ${i}`, maxCursorOrigins: 8 }, 1000 + 60_000 * i)
     node.publish(message('a', i))
     const asked = node.poll(cursor === '' ? 'earliest' : { cursor }, ['a'], { waitMs: 0 })
     t.strictSame(asked.texts, [i])
@@ -221,7 +221,7 @@ test('a cursor that has been used with many clusters keeps at most cursorOrigins
 })
 
 test('a cursor with too many unknown origins gets one gap, and then continues', (t) => {
-  const node = new SingleNode({ cursorOriginsMax: 2 })
+  const node = new SingleNode({ maxCursorOrigins: 2 })
   node.publish(message('a', 1))
   const news = [5, 6].map((number) => nodeId(number))
   const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
@@ -284,8 +284,8 @@ test('a response that deliveryBytes has cut short is continued by the next, on a
   t.end()
 })
 
-test('keysMax evicts the oldest keys, but not their messages', (t) => {
-  const node = new SingleNode({ keysMax: 1 })
+test('maxKeys evicts the oldest keys, but not their messages', (t) => {
+  const node = new SingleNode({ maxKeys: 1 })
   const first = { key: 'k1', digest: '1' }
   node.publish(message('a', 1, first))
   t.match(node.publish(message('a', 1, first)), { ok: true, duplicates: [true] })
@@ -339,7 +339,7 @@ test('a node that is joining or stopping refuses publishes and polls', (t) => {
 
 test('135,000 polls that end in the same moment are all answered, a few in each step', (t) => {
   const count = 135_000
-  const node = new SingleNode({ subscribersMax: 2 * count })
+  const node = new SingleNode({ maxSubscribers: 2 * count })
   for (let i = 0; i < count; i++) node.poll('now', ['a'], { waitMs: 1000 })
   t.equal(node.gauge('subscribers'), count)
   node.pass(60_000)

@@ -35,7 +35,7 @@ test('the index of names finds what a filter finds', (t) => {
 })
 
 test('a pattern sees its own tenant only', (t) => {
-  const node = new SingleNode({ patternChannelsMax: 0 })
+  const node = new SingleNode({ maxPatternChannels: 0 })
   node.publish(message('a', 1))
   node.publish(message('a', 2, { tenant: 'other' }))
   t.equal(readAll(node, 'earliest', [patternName('*')]), '1')
@@ -65,7 +65,7 @@ test('the names of several channels count towards the size of an answer', (t) =>
 })
 
 test('last reads a limited number of channels', (t) => {
-  const node = new SingleNode({ lastChannelsMax: 2 })
+  const node = new SingleNode({ maxLastChannels: 2 })
   node.publish([1, 2, 3].map((n) => message(`a${n}`, n)))
   t.equal(readAll(node, { last: 1 }, [patternName('a*')]), 'bad_request')
   t.equal(readAll(node, { last: 1 }, [patternName('*2'), 'a3']), '2 3')

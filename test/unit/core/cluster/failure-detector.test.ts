@@ -132,7 +132,7 @@ test('of two nodes with one name, a live one wins, then a ready one, then the ne
 })
 
 test('a full table drops only an unlinked node that is replaced or has long been silent', (t) => {
-  const { detector, learn } = start([1], { membersMax: 4 })
+  const { detector, learn } = start([1], { maxMembers: 4 })
   for (const n of [1, 2, 3]) learn(n)
   learn(4, [], { name: '3' })
   for (const n of [5, 6]) learn(n)
@@ -224,7 +224,7 @@ test('a node whose own checks are late waits longer for its peers, until it has 
   t.equal(check(5000), 400 * slownessLimits.factor)
   t.equal(namesOf(detector.living(5000)), '1', 'a peer that has failed does not return')
   t.strictSame(detector.heard(5000), [nodeId(1)])
-  t.equal(check(7000), slownessLimits.timeoutsMax * suspectTimeoutMs)
+  t.equal(check(7000), slownessLimits.maxTimeouts * suspectTimeoutMs)
 
   for (let nowMs = 7100; nowMs < 13_000; nowMs += 100) check(nowMs)
   t.equal(check(13_000), 0)

@@ -103,7 +103,7 @@ const recordsOf = ({ runs }: Committed) => runs.flatMap(({ records }) => splitAl
 const seqsOf = (frame: Committed): number[] => recordsOf(frame).map(({ seq }) => seq)
 
 test('commits are collected into frames of limited size, each of which says where it begins', (t) => {
-  const { node, commits } = startFollowed({ frameBytes: 3000 })
+  const { node, commits } = startFollowed({ maxPeerBatchBytes: 3000 })
   for (const bytes of [5000, 1000, 1000, 1000, 1000, 1000]) {
     node.publish(message('a', 'x'.repeat(bytes)))
     node.pass(1)

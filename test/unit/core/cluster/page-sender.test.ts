@@ -1,7 +1,7 @@
 // The pages that a node sends, as a receiver sees them. The test plays the receiver.
 import { test } from 'tap'
 import { patternName } from '../../../../src/core/channels/names.js'
-import { resumesMax, windowLimits } from '../../../../src/core/cluster/page-sender.js'
+import { maxResumes, windowLimits } from '../../../../src/core/cluster/page-sender.js'
 import { countOf, splitAll } from '../../../../src/core/log/block.js'
 import { Entry } from '../../../../src/core/log/record-store.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
@@ -147,8 +147,8 @@ test('only a few transfers in a row take over floors, so that a catch-up ends on
   // An acknowledgement starts the count again.
   fetch({ transfer })
   fill(5)
-  const counts = [0, ...Array(resumesMax).fill(4)].map(reopen)
-  t.strictSame(counts, [...Array(resumesMax).fill(1), 0])
+  const counts = [0, ...Array(maxResumes).fill(4)].map(reopen)
+  t.strictSame(counts, [...Array(maxResumes).fill(1), 0])
   t.end()
 })
 
@@ -191,7 +191,7 @@ test('a running transfer sends a floor only for a record that it could not send'
 })
 
 test('floors follow the records in pages of limited size, and until then all channels count as evicted', (t) => {
-  const { fetch, fetchAll, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  const { fetch, fetchAll, fill } = start({ retentionCount: 1, maxPeerBatchBytes: 1 })
   fetch()
   for (const channel of ['a', 'b']) fill(2, channel)
   t.strictSame(
@@ -207,7 +207,7 @@ test('floors follow the records in pages of limited size, and until then all cha
 })
 
 test('a page ends between two batches if it can', (t) => {
-  const { node, fetchAll } = start({ frameBytes: 7000 })
+  const { node, fetchAll } = start({ maxPeerBatchBytes: 7000 })
   for (const count of [1, 4, 4, 12]) node.publish(Array(count).fill(message('a', 'x'.repeat(1000))))
   t.strictSame(countsOf(fetchAll()).slice(0, 3), [0, 5, 4])
   t.end()
@@ -215,7 +215,7 @@ test('a page ends between two batches if it can', (t) => {
 
 test('the records of several origins are sent in Lamport order', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
   for (const [i, node] of [a, b, b, a, b].entries()) {
     node.publish(message(`${i}`, i))
     net.pass(20)
@@ -231,7 +231,7 @@ test('the records of several origins are sent in Lamport order', (t) => {
 })
 
 test('the window doubles with each round trip, and shrinks when pages queue', (t) => {
-  const { fetch, collect, fill } = start({ frameBytes: 1 })
+  const { fetch, collect, fill } = start({ maxPeerBatchBytes: 1 })
   fill(300)
   const first = seqsOf(fetch()).length
   compare(t, first * 1000, '<=', windowLimits.least)
@@ -251,7 +251,7 @@ test('the large window of a view change does not shrink because there was little
 })
 
 test('a transfer of one log sends no floors of the others', (t) => {
-  const { fetch, collect, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  const { fetch, collect, fill } = start({ retentionCount: 1, maxPeerBatchBytes: 1 })
   fill(2)
   const pages = fetch({ until: [[nodeId(7), 5]] })
   t.match(pages, { length: 1, 0: { isComplete: true } })
@@ -262,7 +262,7 @@ test('a transfer of one log sends no floors of the others', (t) => {
 })
 
 test('a page calls no record lost that lies beyond its own end', (t) => {
-  const { fetchAll, fill } = start({ retentionCount: 1, frameBytes: 1 })
+  const { fetchAll, fill } = start({ retentionCount: 1, maxPeerBatchBytes: 1 })
   fill(1, 'a')
   fill(1, 'b')
   fill(3, 'c')
@@ -287,7 +287,7 @@ test('a range may end within a batch', (t) => {
 })
 
 test('a page does not end within a batch that fits, even if its messages are stored one by one', (t) => {
-  const { node, fetchAll } = start({ frameBytes: 7000 })
+  const { node, fetchAll } = start({ maxPeerBatchBytes: 7000 })
   for (const batch of 'ab') node.publish([1, 2, 3, 4, 5].map((n) => message('a', 'x'.repeat(1000), { key: batch + n })))
   t.strictSame(countsOf(fetchAll()), [0, 5, 5])
   t.end()
@@ -295,7 +295,7 @@ test('a page does not end within a batch that fits, even if its messages are sto
 
 test('the batches of two origins that overlap in time are sent in Lamport order', (t) => {
   const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { frameBytes: 2500 }) as [SimulatedNode, SimulatedNode]
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 2500 }) as [SimulatedNode, SimulatedNode]
   net.pass(20)
   for (const node of [a, b]) node.publish([1, 2].map(() => message('a', 'x'.repeat(1000))))
   net.pass(20)
@@ -329,7 +329,7 @@ test('a page takes a whole batch in one piece, although another origin has later
 })
 
 test('a node that stops sends no further pages to an observer that is still copying', (t) => {
-  const { node, fetch, collect, fill } = start({ frameBytes: 1 })
+  const { node, fetch, collect, fill } = start({ maxPeerBatchBytes: 1 })
   fill(10)
   fetch({ purpose: 'follow' }, 0)
   node.step({ type: 'drain' })
@@ -339,7 +339,7 @@ test('a node that stops sends no further pages to an observer that is still copy
 })
 
 test('floors come only after all records, even if a page has capacity for them earlier', (t) => {
-  const { node, fetchAll, fill } = start({ retentionCount: 4, frameBytes: 7000 })
+  const { node, fetchAll, fill } = start({ retentionCount: 4, maxPeerBatchBytes: 7000 })
   fill(5, 'old')
   for (const channel of 'ab') node.publish(Array(4).fill(message(channel, 'x'.repeat(1000))))
   const pages = fetchAll()

@@ -35,7 +35,7 @@ export class BareStore {
       viewSince: () => Number.POSITIVE_INFINITY,
       latestMs: () => 0,
       graceMs: 0,
-      originsMax: options.cursorOriginsMax,
+      maxOrigins: options.maxCursorOrigins,
     })
     const { results } = this
     const usage = new Usage(options)

@@ -14,7 +14,7 @@ for (const [retentionCount, gap] of [
   [50, 'evicted'],
 ] as const)
   test(`a Tryton client gets one answer after a long search, ${gap ? 'with its' : 'without a'} gap`, (t) => {
-    const node = new SingleNode({ stepWorkMax: 10, retentionCount })
+    const node = new SingleNode({ maxStepWork: 10, retentionCount })
     const cursor = tipOf(node)
     for (let n = 0; n < 60; n++) node.publish(message('a', n, { ttlMs: 10 }))
     node.publish(message('a', 'last'))
@@ -40,7 +40,7 @@ test('a waiting Tryton client receives a gap with its next message, or when its 
 })
 
 test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
-  const node = new SingleNode({ stepWorkMax: 50 })
+  const node = new SingleNode({ maxStepWork: 50 })
   node.publish(message('a', 1))
   const { time, origins } = parseCursor(tipOf(node), 1) ?? missing()
   const cursor = formatPosition({ time, origins, seqs: [2] })
@@ -67,7 +67,7 @@ test('a subscription that adds or replaces a channel gets the messages of its ne
 })
 
 test('a subscription that asks for the last messages of too many channels is refused, and does not stay', (t) => {
-  const node = new SingleNode({ lastChannelsMax: 1 })
+  const node = new SingleNode({ maxLastChannels: 1 })
   node.publish([message('a', 1), message('b', 2)])
   node.effects = []
   t.equal(node.poll({ last: 1 }, [patternName('*')], { isPush: true }).refusal, 'bad_request')

@@ -47,7 +47,7 @@ test('a subscriber that waits ahead of this node gets a gap for a discarded log 
 
 test('last refuses a pattern that matches more than four times its limit, even if the channels are empty', (t) => {
   const isRefused = (count: number): boolean => {
-    const bare = new BareStore({ lastChannelsMax: 2, retentionMs: 1000 })
+    const bare = new BareStore({ maxLastChannels: 2, retentionMs: 1000 })
     bare.commit(Array.from({ length: count }, (_, n) => message(`c:${n}`, n)))
     bare.store.sweep(1000, true)
     bare.wait({ last: 1 }, [patternName('c:*')])

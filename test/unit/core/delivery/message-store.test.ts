@@ -106,7 +106,7 @@ test('an intact record is adopted although a later one has lost its payload', (t
 })
 
 test('adopted records stay within the limit on idempotency keys', (t) => {
-  const bare = new BareStore({ keysMax: 3 })
+  const bare = new BareStore({ maxKeys: 3 })
   const isDedupRecord = Array.from({ length: 10 }, (_, n) => {
     const run = bare.append([message('a', n, { key: `key${n}` })])
     bare.log.commit(run)

@@ -1,17 +1,17 @@
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { denseChannelsMin } from '../../../../src/core/delivery/unread.js'
+import { minDenseChannels } from '../../../../src/core/delivery/unread.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import type { From } from '../../../../src/core/step.js'
 import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, nodeId, textsOf } from '../../../support/single-node.js'
 import { BareStore } from './bare-store.js'
 
-const stepWorkMax = 50
+const maxStepWork = 50
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i)
 const batch = (channel: string, length: number, more?: MessageFields) =>
   range(length).map((n) => message(channel, n, more))
-const names = range(denseChannelsMin).map((n) => `c:${n}`)
+const names = range(minDenseChannels).map((n) => `c:${n}`)
 const pattern = [patternName('c:*')]
 
 /** Reads to the end of the log. Returns the texts, the number of pages, and the most work that a page took. */
@@ -44,23 +44,23 @@ test('the work of a poll does not grow with the messages that it has read', (t) 
     bare.commit([message('c:0', 'new')])
     const { texts, work } = readAll(bare, from, channels)
     t.strictSame(texts, ['new'])
-    compare(t, work, '<', stepWorkMax)
+    compare(t, work, '<', maxStepWork)
   }
   t.end()
 })
 
 test('a pattern with more matches than are merged finds a message without visiting each channel', (t) => {
-  const bare = new BareStore({ patternChannelsMax: 10 })
+  const bare = new BareStore({ maxPatternChannels: 10 })
   bare.commit(range(200).map((n) => message(`c:${n}`, n)))
   const from = bare.read('now', pattern)
   bare.commit([message('other', 0), ...batch('c:0', 300)])
   t.strictSame(textsOf(bare.read(from, pattern, { limit: 1 })), [0])
-  compare(t, bare.results.work, '<', stepWorkMax)
+  compare(t, bare.results.work, '<', maxStepWork)
   t.end()
 })
 
 test('a quiet channel is read without passing the messages of other channels', (t) => {
-  const bare = new BareStore({ stepWorkMax })
+  const bare = new BareStore({ maxStepWork })
   const { cursor } = bare
   bare.commit(batch('other', 300))
   bare.commit(batch('c:0', 2))
@@ -71,21 +71,21 @@ test('a quiet channel is read without passing the messages of other channels', (
 
 test('expired messages are skipped in bounded steps, and the messages behind them keep their order', (t) => {
   for (const channels of [['a'], ['b', 'a']]) {
-    const bare = new BareStore({ stepWorkMax })
+    const bare = new BareStore({ maxStepWork })
     const { cursor } = bare
     bare.commit(batch('a', 400, { ttlMs: 10 }))
     for (const name of channels.toSorted()) bare.commit([message(name, name)])
     bare.results.nowMs = 10
     const { texts, pages, work } = readAll(bare, { cursor }, channels)
     t.strictSame(texts, channels.toSorted())
-    compare(t, pages, '>=', 400 / stepWorkMax)
-    compare(t, work, '<', 3 * stepWorkMax)
+    compare(t, pages, '>=', 400 / maxStepWork)
+    compare(t, work, '<', 3 * maxStepWork)
   }
   t.end()
 })
 
 test('a message on several followed channels comes once, and each further channel counts as work', (t) => {
-  const bare = new BareStore({ stepWorkMax })
+  const bare = new BareStore({ maxStepWork })
   bare.commit(batch(joinNames(names), 20))
   const { texts, pages } = readAll(bare, 'earliest', names)
   t.strictSame(texts, range(20))
@@ -104,7 +104,7 @@ test('last returns what a channel has, however many messages it asks for and how
 })
 
 test('last stops looking behind expired messages when that takes too much work', (t) => {
-  const bare = new BareStore({ lastChannelsMax: 10 })
+  const bare = new BareStore({ maxLastChannels: 10 })
   bare.commit(batch('a', 1))
   bare.commit(batch('a', 500, { ttlMs: 10 }))
   bare.results.nowMs = 10
@@ -114,7 +114,7 @@ test('last stops looking behind expired messages when that takes too much work',
 })
 
 test('a first page that has met only expired messages has a cursor that leads to the others', (t) => {
-  const bare = new BareStore({ lastChannelsMax: 10 })
+  const bare = new BareStore({ maxLastChannels: 10 })
   bare.commit(batch('a', 200, { ttlMs: 10 }))
   bare.commit([message('a', 'live')])
   bare.results.nowMs = 10
@@ -145,7 +145,7 @@ test('a subscriber of many channels gets a copied value at the place of its orig
 })
 
 test('a scan of the log skips other tenants, and records that are kept only for their keys', (t) => {
-  const bare = new BareStore({ patternChannelsMax: 0, retentionCount: 1 })
+  const bare = new BareStore({ maxPatternChannels: 0, retentionCount: 1 })
   const { cursor } = bare
   bare.commit([message('c:0', 'evicted', { key: 'key' })])
   bare.commit([message('a', 'foreign', { tenant: 'other' })])

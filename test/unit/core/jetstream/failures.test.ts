@@ -359,7 +359,7 @@ test('while a JetStream stream is lost, publishes are refused, and so are cursor
 })
 
 test('a subscriber that is refused, or that polls again, gets no old messages for its first request', (t) => {
-  const { node, store, subscriber } = begin({ retentionBytes: 1, subscribersMax: 1 })
+  const { node, store, subscriber } = begin({ retentionBytes: 1, maxSubscribers: 1 })
   store(1)
   node.listen()
   node.deliveries.clear()

@@ -16,7 +16,7 @@ import { alphabet } from '../../../../src/core/log/node-id.js'
 import { fc } from '../../../support/seed.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 
-const originsMax = 64
+const maxOrigins = 64
 
 const marks = fc.constantFrom<OriginMark>(0, 1, 2)
 
@@ -41,7 +41,7 @@ const cursors: fc.Arbitrary<Cursor> = fc
 test('a cursor is unchanged after it is formatted and parsed', (t) => {
   fc.assert(
     fc.property(cursors, (cursor) => {
-      t.strictSame(parseCursor(formatCursor(cursor), originsMax), cursor)
+      t.strictSame(parseCursor(formatCursor(cursor), maxOrigins), cursor)
     }),
   )
   t.end()
@@ -66,7 +66,7 @@ test('a parsed cursor shares the list of known origins only if it has exactly th
     fc.property(fc.subarray(known), fc.nat(3), marks, (origins, more, mark) => {
       const all = more > 0 ? [...origins, nodeId(3 + more)] : origins
       const cursor = { time: 1, origins: all, seqs: all.map((_, i) => i + 1), marks: all.map(() => mark) }
-      const parsed = parseCursor(formatCursor(cursor), originsMax, known)
+      const parsed = parseCursor(formatCursor(cursor), maxOrigins, known)
       t.strictSame(parsed, cursor)
       t.equal(parsed?.origins === known, more === 0 && origins.length === known.length)
     }),
@@ -77,14 +77,14 @@ test('a parsed cursor shares the list of known origins only if it has exactly th
 test('a cursor that lost or changed a character is refused, at whatever place', (t) => {
   const cursor: Cursor = { time: 123456789, origins: [nodeId(1), nodeId(2)], seqs: [70, 4096], marks: [2, 0] }
   const text = formatCursor(cursor)
-  t.strictSame(parseCursor(text, originsMax), cursor)
+  t.strictSame(parseCursor(text, maxOrigins), cursor)
   for (let i = 0; i < text.length; i++) {
-    t.equal(parseCursor(text.slice(0, i), originsMax), undefined, `cut at ${i}`)
-    t.equal(parseCursor(text.slice(0, i) + text.slice(i + 1), originsMax), undefined, `without ${i}`)
+    t.equal(parseCursor(text.slice(0, i), maxOrigins), undefined, `cut at ${i}`)
+    t.equal(parseCursor(text.slice(0, i) + text.slice(i + 1), maxOrigins), undefined, `without ${i}`)
     const other = text[i] === 'B' ? 'C' : 'B'
-    t.equal(parseCursor(text.slice(0, i) + other + text.slice(i + 1), originsMax), undefined, `changed at ${i}`)
+    t.equal(parseCursor(text.slice(0, i) + other + text.slice(i + 1), maxOrigins), undefined, `changed at ${i}`)
   }
-  for (const more of [' ', '\0', '.', '-', 'é', '\ud800']) t.equal(parseCursor(text + more, originsMax), undefined)
+  for (const more of [' ', '\0', '.', '-', 'é', '\ud800']) t.equal(parseCursor(text + more, maxOrigins), undefined)
   t.end()
 })
 
@@ -92,7 +92,7 @@ test('any text that parses as a cursor is formatted back to the same text', (t) 
   const junk = fc.oneof(fc.string(), fc.string({ unit: 'binary' }), fc.stringMatching(/^1\.[-0-9A-Za-z_.~]*$/))
   fc.assert(
     fc.property(junk, (text) => {
-      const cursor = parseCursor(text, originsMax)
+      const cursor = parseCursor(text, maxOrigins)
       return cursor === undefined || formatCursor(cursor) === text
     }),
     { numRuns: 2000 },
@@ -105,18 +105,18 @@ test('cursors with too many origins, or too long, or out of order, are refused',
     const numbers = Array.from({ length: count }, (_, i) => i).sort(order)
     return formatCursor({ time: 5, origins: numbers.map(nodeId), seqs: numbers.map(() => 1), marks: [] })
   }
-  t.ok(parseCursor(of(originsMax), originsMax))
-  t.equal(parseCursor(of(originsMax + 1), originsMax), undefined)
+  t.ok(parseCursor(of(maxOrigins), maxOrigins))
+  t.equal(parseCursor(of(maxOrigins + 1), maxOrigins), undefined)
   t.equal(parseCursor(of(400), 1000), undefined, 'more than 6 KiB')
   t.equal(
     parseCursor(
       of(3, (a, b) => b - a),
-      originsMax,
+      maxOrigins,
     ),
     undefined,
   )
   const twice = formatCursor({ time: 5, origins: [nodeId(1), nodeId(1)], seqs: [1, 1], marks: [] })
-  t.equal(parseCursor(twice, originsMax), undefined)
+  t.equal(parseCursor(twice, maxOrigins), undefined)
   t.end()
 })
 
@@ -139,7 +139,7 @@ const seal = (text: string): string => {
 test('a malformed cursor is refused although its checksum is correct', (t) => {
   const id = nodeId(1)
   const valid = seal(`1.4.${id}0`)
-  t.strictSame(parseCursor(valid, originsMax), { time: 5, origins: [id], seqs: [1], marks: [0] })
+  t.strictSame(parseCursor(valid, maxOrigins), { time: 5, origins: [id], seqs: [1], marks: [0] })
   const malformed = {
     'no time': seal(`1..${id}0`),
     'nothing but a checksum': seal('1'),
@@ -154,7 +154,7 @@ test('a malformed cursor is refused although its checksum is correct', (t) => {
     'an empty third part': `${valid}..${valid}..${seal('1.-')}`,
     'a fourth part': `${valid}..${valid}..${valid}..${valid}`,
   }
-  for (const [name, text] of Object.entries(malformed)) t.equal(parseCursor(text, originsMax), undefined, name)
+  for (const [name, text] of Object.entries(malformed)) t.equal(parseCursor(text, maxOrigins), undefined, name)
   t.end()
 })
 
@@ -165,7 +165,7 @@ test('the optional parts of a cursor are present after parsing only if they were
   const all: Partial<Cursor>[] = [{}, { lastOrigin }, { floorsHash: 7 }, { lastOrigin, floorsHash: 7 }]
   for (const more of all) {
     const text = withReported(formatCursor(cursor), reported, more.lastOrigin, more.floorsHash)
-    t.strictSame(parseCursor(text, originsMax), { ...cursor, reported, ...more })
+    t.strictSame(parseCursor(text, maxOrigins), { ...cursor, reported, ...more })
   }
   t.end()
 })

@@ -10,8 +10,8 @@ import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 
 const alphabet = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const most = BigInt(Number.MAX_SAFE_INTEGER)
-const lengthMax = 6144
-const originsMax = 64
+const maxLength = 6144
+const maxOrigins = 64
 
 /** The number that these digits encode; undefined if they are not canonical. */
 const numberIn = (text: string): number | undefined => {
@@ -34,14 +34,14 @@ const sealed = (inner: string): string => `${inner}.${sumOf(inner)}`
 /** A slow reference subscriber of cursors. */
 const twin = (text: string): Cursor | undefined => {
   const [, inner = '', sum = ''] = /^(.+)\.([^.]*)$/s.exec(text) ?? []
-  if (text.length > lengthMax || !inner.startsWith('1.') || sum !== sumOf(inner)) return undefined
+  if (text.length > maxLength || !inner.startsWith('1.') || sum !== sumOf(inner)) return undefined
   const [time = '', ...parts] = inner.slice(2).split('.')
   const known = parts.map((part) => /^(~{0,2})([-0-9A-Z_a-z]{14})(.+)$/s.exec(part))
   const origins = known.map((match) => (match?.[2] ?? '') as NodeId)
   const seqs = known.map((match) => numberIn(match?.[3] ?? '') ?? -1)
   const isSorted = origins.every((origin, i) => i === 0 || (origins[i - 1] ?? '') < origin)
   const at = numberIn(time)
-  if (at === undefined || seqs.includes(-1) || !isSorted || parts.length > originsMax) return undefined
+  if (at === undefined || seqs.includes(-1) || !isSorted || parts.length > maxOrigins) return undefined
   return { time: at, origins, seqs, marks: known.map((match) => (match?.[1]?.length ?? 0) as OriginMark) }
 }
 
@@ -96,12 +96,12 @@ test('every text is read as a cursor or refused, like the reference does', async
   await fuzz(t, { short: 200, long: 40_000 }, (prng) => {
     const cursor = anyCursor(prng)
     const text = formatCursor(cursor)
-    const said = text.length <= lengthMax && cursor.origins.length <= originsMax ? cursor : undefined
-    must(JSON.stringify(parseCursor(text, originsMax)) === JSON.stringify(said), 'not what went in', text, said)
+    const said = text.length <= maxLength && cursor.origins.length <= maxOrigins ? cursor : undefined
+    must(JSON.stringify(parseCursor(text, maxOrigins)) === JSON.stringify(said), 'not what went in', text, said)
     const other = forged(text, prng)
-    const [read, expected] = [parseCursor(other, originsMax), twin(other)]
+    const [read, expected] = [parseCursor(other, maxOrigins), twin(other)]
     must(JSON.stringify(read) === JSON.stringify(expected), 'not as the twin says', other, read, expected)
-    const known = parseCursor(other, originsMax, cursor.origins)
+    const known = parseCursor(other, maxOrigins, cursor.origins)
     must(JSON.stringify(known) === JSON.stringify(read), 'not the same where its origins are known', other, known, read)
     if (read) must(formatCursor(read) === other, 'written otherwise than read', other, formatCursor(read))
     if (read && other !== text) taken++
@@ -112,7 +112,7 @@ test('every text is read as a cursor or refused, like the reference does', async
 
 /** A node on its own with a few messages on two channels. Some may be evicted. */
 const nodeOf = (prng: Prng): SingleNode => {
-  const node = new SingleNode({ retentionCount: prng.whole(1, 6), cursorOriginsMax: prng.whole(1, 8) })
+  const node = new SingleNode({ retentionCount: prng.whole(1, 6), maxCursorOrigins: prng.whole(1, 8) })
   for (let n = prng.below(12); n > 0; n--) {
     node.publish(message(prng.pick(['a', 'b']), n))
     if (prng.chance(0.2)) node.pass(prng.below(2000))
@@ -146,7 +146,7 @@ const chain = (node: SingleNode, from: From, prng: Prng): readonly Delivery[] =>
       return []
     }
     deliveries.push(delivery)
-    const isPosition = (text: string): boolean => text.length <= lengthMax && twin(text) !== undefined
+    const isPosition = (text: string): boolean => text.length <= maxLength && twin(text) !== undefined
     must(delivery.cursor.split('..').every(isPosition), 'no cursor', delivery.cursor)
     if (delivery.messages.length === 0 && !delivery.gap) return deliveries
     must(deliveries.length < 40, 'it never ends', at)

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { PrefixFloors, prefixFloorsMax } from '../../../../src/core/log/prefix-floors.js'
+import { maxPrefixFloors, PrefixFloors } from '../../../../src/core/log/prefix-floors.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 
 test('merging never lowers the floor of a channel, or of a prefix of its name', (t) => {
@@ -18,7 +18,7 @@ test('merging never lowers the floor of a channel, or of a prefix of its name', 
 
 test('floors are exact up to the limit, and outdated ones make space', (t) => {
   const floors = new PrefixFloors()
-  for (let i = 1; i <= prefixFloorsMax; i++) floors.add(String.fromCharCode(64 + i), 'job:1', i, 0)
+  for (let i = 1; i <= maxPrefixFloors; i++) floors.add(String.fromCharCode(64 + i), 'job:1', i, 0)
   floors.add('B', 'job:2', 100, 1)
   t.equal(floors.of('B', 'job:3', false), 0)
   floors.add('C', 'job:2', 101, 1)
@@ -31,9 +31,9 @@ test('floors are exact up to the limit, and outdated ones make space', (t) => {
 
 test('a prefix that is sent to another node never ends within a character', (t) => {
   const floors = new PrefixFloors()
-  for (let i = 0; i <= prefixFloorsMax; i++) floors.add('main', `a${String.fromCodePoint(0x20000 + i)}`, i + 1, 0)
+  for (let i = 0; i <= maxPrefixFloors; i++) floors.add('main', `a${String.fromCodePoint(0x20000 + i)}`, i + 1, 0)
   const copy = new PrefixFloors()
   for (const { prefix, seq } of floors.all) copy.addPrefix(Buffer.from(prefix).toString(), seq, 0)
-  for (let i = 0; i <= prefixFloorsMax; i++) t.ok(copy.of('main', `a${String.fromCodePoint(0x20000 + i)}`, false) > i)
+  for (let i = 0; i <= maxPrefixFloors; i++) t.ok(copy.of('main', `a${String.fromCodePoint(0x20000 + i)}`, false) > i)
   t.end()
 })

@@ -148,7 +148,7 @@ test('small messages are charged for their heap, although a large message makes 
 })
 
 test('a long batch is charged over several steps', (t) => {
-  const store = new TestStore({ retentionBytes: 100_000, stepWorkMax: 10 })
+  const store = new TestStore({ retentionBytes: 100_000, maxStepWork: 10 })
   const { eviction } = store.usage
   store.add(blockOn(times(400, () => 'a')))
   compare(t, eviction.work, '<=', 11)

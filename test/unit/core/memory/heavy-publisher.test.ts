@@ -7,7 +7,7 @@ import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, SingleNode } from '../../../support/single-node.js'
 
 const createNode = (channelRetention: readonly string[] = []): SingleNode =>
-  new SingleNode({ publisherMemoryMax: 50_000, maxMemory: 2 ** 23, stepWorkMax: 200, channelRetention })
+  new SingleNode({ maxPublisherMemory: 50_000, maxMemory: 2 ** 23, maxStepWork: 200, channelRetention })
 
 const measure = (node: SingleNode): number => node.engine.measureMemory().heavyPublisherBytes
 
@@ -48,7 +48,7 @@ test('the heaviest user loses its oldest channels and keys in short steps, and n
   compare(t, measure(node), '>', 390_000)
   compare(t, node.gauge('keys'), '<', 900)
   compare(t, node.gauge('channels'), '<', 500)
-  compare(t, node.mostWork, '<', 1500)
+  compare(t, node.maxWork, '<', 1500)
   const countOf = (channel: string) => node.poll('earliest', [channel], { limit: 1000 }).texts.length
   t.strictSame(['history0', 'ann:0', 'eve:0'].map(countOf), [200, 1, 0])
   t.end()

@@ -182,7 +182,7 @@ test('a closed tenant leaves all its capacity to the next one', (t) => {
   t.end()
 })
 
-for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemory: 2 ** 17 }])
+for (const limit of [{ maxSubscribers: 20 }, { maxSubscriptions: 20 }, { maxMemory: 2 ** 17 }])
   test(`the oldest poll of the heaviest user is evicted at ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
     const open = (principal: string, i: number) => node.poll('now', [`${principal}${i}`], { subscriber: { principal } })
@@ -293,7 +293,7 @@ test('a lowered retention limit evicts in steps that do not stop publishers, and
 })
 
 test('one user cannot subscribe beyond the memory that is reserved for it, by name or by pattern', (t) => {
-  const node = new SingleNode({ userMemoryMax: 20_000, maxMemory: 2 ** 22, stepWorkMax: 100 })
+  const node = new SingleNode({ maxUserMemory: 20_000, maxMemory: 2 ** 22, maxStepWork: 100 })
   const names = range(1000).map((n) => `a${n}`)
   for (const name of names) node.publish(message(name, 1))
   const isRefused = (principal: string | undefined, channels: string[]): boolean => {
@@ -327,7 +327,7 @@ test('an evicted payload stays readable for the effects of its step, and is free
 })
 
 test('the channels that a backend has published to do not count as its subscriptions', (t) => {
-  const node = new SingleNode({ userMemoryMax: 20_000, maxMemory: 2 ** 22 })
+  const node = new SingleNode({ maxUserMemory: 20_000, maxMemory: 2 ** 22 })
   for (const n of range(100)) node.publish(message(`a${n}`, 1), { principal: 'backend' })
   t.equal(node.engine.measureMemory().heavySubscriberBytes, 0)
   node.poll('now', ['cancel'], { subscriber: { principal: 'backend' } })
@@ -335,8 +335,8 @@ test('the channels that a backend has published to do not count as its subscript
   t.end()
 })
 
-test('a node retains at most `messagesMax` messages', (t) => {
-  const node = new SingleNode({ messagesMax: 100 })
+test('a node retains at most `maxMessages` messages', (t) => {
+  const node = new SingleNode({ maxMessages: 100 })
   for (const n of range(200)) node.publish(message('a', n))
   t.equal(node.gauge('retained_messages'), 100 - Math.ceil(costs.account / costs.message))
   t.end()

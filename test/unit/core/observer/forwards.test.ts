@@ -24,7 +24,7 @@ const start = (options: Partial<CoreOptions> = {}) => {
 const large = (n: number) => message('a', `${n}`.padEnd(1000))
 
 test('a large batch is forwarded in several frames, and stored as one', (t) => {
-  const { net, a, observer, intercept } = start({ frameBytes: 3000 })
+  const { net, a, observer, intercept } = start({ maxPeerBatchBytes: 3000 })
   const frames = intercept()
   const publisher = observer.publish([message('a', '0'.repeat(5000)), ...[1, 2, 3].map(large)])
   t.strictSame(
@@ -40,7 +40,7 @@ test('a large batch is forwarded in several frames, and stored as one', (t) => {
 })
 
 test('the beginning of a batch whose end is lost does not join the next publish', (t) => {
-  const { net, a, observer } = start({ frameBytes: 1 })
+  const { net, a, observer } = start({ maxPeerBatchBytes: 1 })
   net.lose = (_, __, frame) => frame.type === 'forward' && frame.number === 1 && !frame.more
   observer.publish([1, 2].map(large))
   observer.publish(message('a', 3))

@@ -1,6 +1,6 @@
 // How an observer keeps up with its source when frames are lost, repeated or come from another node.
 import { test } from 'tap'
-import { collectedMax } from '../../../../src/core/observer/observer-log.js'
+import { maxCollected } from '../../../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import type { Input } from '../../../../src/core/step.js'
@@ -161,7 +161,7 @@ test('an observer that has fallen behind wakes its subscribers once for many com
   net.until(() => observer.engine.ready)
   const late: PeerMessage[] = []
   net.lose = (_, to, frame) => to === observer && frame.type === 'committed' && late.push(frame) > 0
-  for (let n = 2; n < collectedMax + 12; n++) {
+  for (let n = 2; n < maxCollected + 12; n++) {
     a.publish(message('a', n))
     net.pass(coreDefaults.observerPauseMs)
   }
@@ -181,9 +181,9 @@ test('an observer that has fallen behind wakes its subscribers once for many com
     isPush: true,
   })
   for (const message of late) step({ type: 'received', from: a.id, message })
-  t.strictSame(pushes, [collectedMax])
+  t.strictSame(pushes, [maxCollected])
   t.ok(observer.engine.wakeAt <= net.ms)
   step({ type: 'tick' })
-  t.strictSame(pushes, [collectedMax, 10])
+  t.strictSame(pushes, [maxCollected, 10])
   t.end()
 })

@@ -557,7 +557,7 @@ test('a user who updates its state in one large room many times a second stays w
 })
 
 test('the cost of one change and the debt of one user are limited, and a trusted client has no debt', (t) => {
-  const { burst, chargeMax, debtMax, perSweep } = writeBudget
+  const { burst, maxCharge, maxDebt, perSweep } = writeBudget
   const sweepsAfter = (changes: number, principal?: string): number => {
     const out = new OwnPublishes()
     for (let i = 0; i < changes; i++) out.charge(principal, 1e6, 1e9)
@@ -565,9 +565,9 @@ test('the cost of one change and the debt of one user are limited, and a trusted
     for (; out.isOverBudget(principal); sweeps++) out.repay()
     return sweeps
   }
-  t.equal(sweepsAfter(burst / chargeMax - 1, 'eve'), 0)
-  t.equal(sweepsAfter(burst / chargeMax, 'eve'), 1)
-  t.equal(sweepsAfter(10_000, 'eve'), Math.ceil((debtMax - burst) / perSweep))
+  t.equal(sweepsAfter(burst / maxCharge - 1, 'eve'), 0)
+  t.equal(sweepsAfter(burst / maxCharge, 'eve'), 1)
+  t.equal(sweepsAfter(10_000, 'eve'), Math.ceil((maxDebt - burst) / perSweep))
   t.equal(sweepsAfter(10_000), 0)
   t.end()
 })

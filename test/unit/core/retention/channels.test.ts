@@ -53,7 +53,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
 t.test('a step evicts beyond its work limit rather than let the retained messages grow without bound', (t) => {
   const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
-  const limits = { retentionBytes: 5000, unacknowledgedBytes: 5000, stepWorkMax: 1 }
+  const limits = { retentionBytes: 5000, unacknowledgedBytes: 5000, maxStepWork: 1 }
   const channels = new Channels(orderedLog, { ...coreDefaults, ...limits })
   for (let seq = 1; seq <= 50; seq++) {
     const [entry] = origin.append(message('a', 'x'.repeat(1000)), seq, seq, 0)
@@ -267,7 +267,7 @@ t.test('a message expires although a sweep has passed it between its commit and 
 })
 
 t.test('an expired run is removed as far as the step allows, without its pinned records', (t) => {
-  const store = new TestStore({ stepWorkMax: 3 })
+  const store = new TestStore({ maxStepWork: 3 })
   store.add(blockOn(times(5, () => 'a')))
   store.sweep(1000)
   t.strictSame(store.timesIn('a'), [4, 5])
@@ -348,7 +348,7 @@ t.test('a copy that replaces its original never lowers the floor for all channel
 
 t.test('a discarded log loses its records and keys over several steps, and leaves no floors', (t) => {
   for (const isBounded of [true, false]) {
-    const store = new TestStore({ stepWorkMax: 4, channelRetention: ['short=1'] })
+    const store = new TestStore({ maxStepWork: 4, channelRetention: ['short=1'] })
     const { channels, orderedLog, origin, usage } = store
     for (let i = 0; i < 10; i++) store.add(message(i < 2 ? 'short' : 'a', i, { key: `${i}` }))
     store.append(message('a', 'not committed'))

@@ -100,7 +100,7 @@ test('discovery never leads to the client’s own machine, from TLS to plain tex
   t.throws(() => new Pool(['nonsense'], prng()), /"nonsense" is not a URL/)
   t.throws(() => new Pool([], prng()), /at least one URL/)
   const many = Array.from({ length: 1000 }, (_, i) => `http://node-${i}.example`)
-  t.equal(learn('http://bus.example', ...many).length, poolSettings.nodesMax - 1)
+  t.equal(learn('http://bus.example', ...many).length, poolSettings.maxNodes - 1)
   t.end()
 })
 
@@ -261,7 +261,7 @@ test("a joining node's name for its cluster counts until a ready node gives anot
 })
 
 test('the limit on nodes does not apply to those that the application lists', (t) => {
-  const many = Array.from({ length: poolSettings.nodesMax + 1 }, (_, i) => `http://node-${i}`)
+  const many = Array.from({ length: poolSettings.maxNodes + 1 }, (_, i) => `http://node-${i}`)
   t.equal(new Pool(many, prng()).size, many.length)
   t.end()
 })

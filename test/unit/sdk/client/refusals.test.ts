@@ -1,6 +1,6 @@
 // One node's refusal is not that of all, because access settings differ between nodes during a rollout.
 import { test } from 'tap'
-import { refusalsMax } from '../../../../src/sdk/client/core/failover.js'
+import { maxRefusals } from '../../../../src/sdk/client/core/failover.js'
 import { compare } from '../../../support/compare.js'
 import { errorReply, servers, World } from './world.js'
 
@@ -35,7 +35,7 @@ for (const transport of ['auto', 'ws', 'sse', 'poll'] as const) {
     const world = new World({ servers: [proxy], transport, token: 'fixed' })
     const consumer = world.subscribe(['a'])
     world.run(5000)
-    const last = world.wires.length + refusalsMax.servedClient
+    const last = world.wires.length + maxRefusals.servedClient
     world.onStep = () => void world.health.set(proxy, world.wires.length < last ? unauthorized : 'up')
     world.endStreams('moved')
     world.run(20_000)
@@ -67,7 +67,7 @@ test('a token that is wrong everywhere fails after a bounded number of requests'
     return world.wires.length - before
   }
   t.equal(countRequests(new World()), servers.length)
-  t.equal(countRequests(new World(), errorReply(403, 'forbidden')), refusalsMax.permission)
+  t.equal(countRequests(new World(), errorReply(403, 'forbidden')), maxRefusals.permission)
   t.equal(countRequests(new World(), errorReply(400, 'bad_channel')), 1)
   const wounded = new World()
   wounded.set('http://b', 'dead')
@@ -75,8 +75,8 @@ test('a token that is wrong everywhere fails after a bounded number of requests'
   const served = new World({ servers: [proxy] })
   served.publish('a', 0)
   served.run(1000)
-  t.equal(countRequests(served), refusalsMax.servedClient)
-  t.equal(countRequests(served), refusalsMax.newClient, 'the next publish fails sooner')
+  t.equal(countRequests(served), maxRefusals.servedClient)
+  t.equal(countRequests(served), maxRefusals.newClient, 'the next publish fails sooner')
   t.end()
 })
 

@@ -71,10 +71,10 @@ export class Consumer implements FeedSubscriber {
     readonly channels: readonly string[],
     from: string,
     public eventMs: number,
-    eventsMax: number,
+    maxEvents: number,
     readonly connectTimeoutMs: number | undefined,
   ) {
-    this.backlog = new Backlog(from, eventsMax)
+    this.backlog = new Backlog(from, maxEvents)
   }
 
   get numbers(): readonly unknown[] {

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { type Chunk, Sequence, streamSizeMax } from '../../../../src/sdk/streams/format.js'
+import { type Chunk, maxStreamSize, Sequence } from '../../../../src/sdk/streams/format.js'
 import { PendingChunks } from '../../../../src/sdk/streams/pending.js'
 import { readerCases } from '../../../support/reader-cases.js'
 import { fc } from '../../../support/seed.js'
@@ -8,19 +8,19 @@ import { joinTexts, textOf } from '../../../support/streams.js'
 const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ text: fc.string() }, { noNullPrototype: true }))
 
 test('messages hold all chunks in order, stay within their size, and never split a character', (t) => {
-  const sizeMax = 12
+  const maxSize = 12
   fc.assert(
     fc.property(fc.array(fc.array(chunk)), (bursts) => {
       const pending = new PendingChunks()
       const messages: Chunk[][] = []
-      const send = () => messages.push(JSON.parse(`[${pending.take(sizeMax)}]`))
+      const send = () => messages.push(JSON.parse(`[${pending.take(maxSize)}]`))
       for (const burst of bursts) {
         for (const each of burst) pending.add(each)
         send()
       }
       while (pending.size > 0) send()
       const contentOf = (each: Chunk): string => (Array.isArray(each) ? each[1] : textOf([each]))
-      const fits = (chunks: Chunk[]): boolean => chunks.map(contentOf).join('').length <= sizeMax
+      const fits = (chunks: Chunk[]): boolean => chunks.map(contentOf).join('').length <= maxSize
       const sequence = new Sequence()
       const received = messages.flatMap((chunks, seq) => sequence.take({ writer: 'w', seq, chunks }) ?? [])
       const isWhole = JSON.stringify(joinTexts(received)) === JSON.stringify(joinTexts(bursts.flat()))
@@ -43,7 +43,7 @@ test('a chunk is a string or a JSON object, and later changes to an object are n
 
 test('a reader assembles no object beyond the size of a stream', (t) => {
   const sequence = new Sequence()
-  sequence.take({ writer: 'w', seq: 0, chunks: [['more', 'x'.repeat(streamSizeMax)]] })
+  sequence.take({ writer: 'w', seq: 0, chunks: [['more', 'x'.repeat(maxStreamSize)]] })
   t.equal(sequence.outcome, undefined)
   sequence.take({ writer: 'w', seq: 1, chunks: [['more', 'x']] })
   t.equal(sequence.outcome, 'stream_too_large')

@@ -6,11 +6,11 @@ import type { StreamMessage } from '../../../../src/sdk/streams/format.js'
 import { readStream, writeStream } from '../../../../src/sdk/streams/index.js'
 import { readerLimits } from '../../../../src/sdk/streams/read.js'
 import { writerLimits } from '../../../../src/sdk/streams/write.js'
-import { earlyCancellationsMax } from '../../../../src/sdk/streams/writer-group.js'
+import { maxEarlyCancellations } from '../../../../src/sdk/streams/writer-group.js'
 import { stopClock } from '../../../support/clock.js'
 import { Reading } from '../../../support/streams.js'
 
-const { messageSize, unconfirmedMax, heartbeatMs } = writerLimits
+const { messageSize, maxUnconfirmed, heartbeatMs } = writerLimits
 const { silenceMs, checkMs } = readerLimits
 
 const setUp = (t: Test) => {
@@ -82,7 +82,7 @@ test('the first chunk leaves at once, later ones are merged, and no write waits 
   t.strictSame(texts(), ['a'])
   await pass(100)
   for (const text of 'def') await writer.write(text).then(() => pass(100))
-  t.strictSame(texts(), ['a', 'bc'], `at most ${unconfirmedMax} messages are unconfirmed`)
+  t.strictSame(texts(), ['a', 'bc'], `at most ${maxUnconfirmed} messages are unconfirmed`)
   let isClosed = false
   void writer.close().then(() => {
     isClosed = true
@@ -98,9 +98,9 @@ test('a write waits while a full message cannot be sent, and fails when the stre
   const stream = writeStream(bus, 'a')
   const writing = stream.getWriter().write('x'.repeat(10 * messageSize))
   await pass(100)
-  t.equal(sent.length, unconfirmedMax)
+  t.equal(sent.length, maxUnconfirmed)
   await confirm()
-  t.equal(sent.length, 2 * unconfirmedMax)
+  t.equal(sent.length, 2 * maxUnconfirmed)
   stream.fail(new Error('a secret'))
   await t.rejects(writing, /a secret/)
   t.match([stream.signal.reason, sent.at(-1)], [{ message: 'a secret' }, { end: 'aborted' }])
@@ -124,7 +124,7 @@ test('an invalid chunk aborts the stream, and invalid arguments are refused', as
   const { bus, texts, timers } = setUp(t)
   await t.rejects(writeStream(bus, 'a').getWriter().write(new Uint8Array(1)), /TextDecoderStream/)
   t.strictSame(texts(), ['(aborted)'])
-  for (const mergeMs of [0, Number.NaN, writerLimits.mergeMaxMs + 1])
+  for (const mergeMs of [0, Number.NaN, writerLimits.maxMergeMs + 1])
     t.throws(() => writeStream(bus, 'a', { mergeMs }), /mergeMs must be/)
   t.throws(() => readStream(bus, 'a', { startTimeoutMs: 0 }), /startTimeoutMs must be/)
   for (const open of [writeStream, readStream]) t.throws(() => open(bus, ['a'] as never), /channel must be/)
@@ -134,7 +134,7 @@ test('an invalid chunk aborts the stream, and invalid arguments are refused', as
 test('a limited number of cancellations is remembered for streams that have not begun', (t) => {
   const { bus, state } = setUp(t)
   const streams = [writeStream(bus, 'other')]
-  for (let i = 0; i <= earlyCancellationsMax; i++) state.onCancel({ channel: `cancel:${i}`, message: { cancel: true } })
+  for (let i = 0; i <= maxEarlyCancellations; i++) state.onCancel({ channel: `cancel:${i}`, message: { cancel: true } })
   state.onCancel({ channel: 'cancel:other', message: {} })
   streams.push(writeStream(bus, '0'), writeStream(bus, '1'))
   t.strictSame(

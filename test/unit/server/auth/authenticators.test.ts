@@ -208,8 +208,8 @@ test("authenticate sees a socket's token as a header, unless there is such a hea
 })
 
 test('the poll of a session may wait for authCacheTtl, and at least for a second', async (t) => {
-  t.equal((await withSessions(() => ann, 30).admit()).waitMaxMs, 30_000)
-  t.equal((await withSessions(() => ann, 0).admit()).waitMaxMs, 1000)
+  t.equal((await withSessions(() => ann, 30).admit()).maxWaitMs, 30_000)
+  t.equal((await withSessions(() => ann, 0).admit()).maxWaitMs, 1000)
 })
 
 test('another library verifies what signToken signs with each algorithm', async (t) => {

@@ -28,6 +28,6 @@ test('a frame holds the largest message after many short messages with the longe
     parts: [part],
   } as const
   const { peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes: maxMessageBytes }))
-  t.ok(encode(page).length <= peer.frameBytes)
+  t.ok(encode(page).length <= peer.maxPeerFrameBytes)
   t.end()
 })

@@ -60,7 +60,7 @@ test('an option sets its own limits and no others', (t) => {
     [{ maxChannels: 7 }, { 'core.maxChannels': 7 }],
     [{ maxTenantShare: 7 }, { 'core.maxTenantShare': 7, 'http.maxTenantShare': 7 }],
     [{ maxMessageBytes: 2000 }, { 'http.maxMessageBytes': 2000 }],
-    [{ maxBatchBytes: 2 ** 21 }, { 'http.maxBatchBytes': 2 ** 21, 'http.frameBytes': 2 ** 21 }],
+    [{ maxBatchBytes: 2 ** 21 }, { 'http.maxBatchBytes': 2 ** 21, 'http.maxClientFrameBytes': 2 ** 21 }],
     [{ maxHeaderBytes: 2000 }, { 'http.maxHeaderBytes': 2000 }],
     [{ maxUrlBytes: 2000 }, { 'http.maxUrlBytes': 2000 }],
     [{ publishRate: 7 }, { 'http.publishRate': 7 }],
@@ -90,12 +90,12 @@ test('no fixed limit refuses what the largest options allow', (t) => {
     largest('maxConnections'),
   ]
   const { core, http, peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes, maxConnections }))
-  compare(t, peer.frameBytes, '>', maxMessageBytes + 2 ** 19)
-  compare(t, peer.queueBytes, '>=', 2 * peer.frameBytes)
+  compare(t, peer.maxPeerFrameBytes, '>', maxMessageBytes + 2 ** 19)
+  compare(t, peer.queueBytes, '>=', 2 * peer.maxPeerFrameBytes)
   compare(t, core.unacknowledgedBytes, '>=', maxMessageBytes)
   compare(t, http.jsonValues, '>=', maxMessageBytes / 2, 'a value takes at least two bytes')
   compare(t, http.inboundBytes, '>=', maxBatchBytes)
-  compare(t, core.subscribersMax, '>=', maxConnections)
+  compare(t, core.maxSubscribers, '>=', maxConnections)
   compare(t, (specOf('suspectTimeout').min ?? 0) * 1000, '>', core.heartbeatMs)
   t.end()
 })

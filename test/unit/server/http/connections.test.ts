@@ -128,7 +128,7 @@ test('after a last response, the node keeps reading unless the client is known t
 })
 
 test('only a limited number of refused connections linger', async (t) => {
-  const { server, connect } = openPort(t, { maxConnections: 0, lingerMax: 1 })
+  const { server, connect } = openPort(t, { maxConnections: 0, maxLinger: 1 })
   const [first, second] = [await connect().send(publish()), await connect().send(publish())]
   t.equal(first.state, 'ended')
   t.equal(second.state, 'closed')

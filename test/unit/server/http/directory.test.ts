@@ -1,7 +1,7 @@
 // Which clients receive the list of nodes, and when.
 import { type Test, test } from 'tap'
 import type { Status } from '../../../../src/core/status.js'
-import { Directory, earlyListsMax, identify } from '../../../../src/server/http/directory.js'
+import { Directory, identify, maxEarlyLists } from '../../../../src/server/http/directory.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import type { HttpRequest } from '../../../../src/server/http/request.js'
 import { stopClock } from '../../../support/clock.js'
@@ -53,14 +53,14 @@ test('an unchanged list is replaced by a ping, which is due one check before its
 
 test('a changed list reaches a limited number of clients in each check', (t) => {
   const { node, frames, watch, clock } = createDirectory(t)
-  const watchers = Array.from({ length: earlyListsMax + 1 }, () => watch('ping=10000'))
+  const watchers = Array.from({ length: maxEarlyLists + 1 }, () => watch('ping=10000'))
   node.members = membersAt('http://new')
   const counts = [999, 1000, 2000].map((ms) => {
     frames.length = 0
     for (const watcher of watchers) if (watcher?.check(clock.ms + ms)) watcher.attend(clock.ms + ms)
     return frames.length
   })
-  t.strictSame(counts, [0, earlyListsMax, 1])
+  t.strictSame(counts, [0, maxEarlyLists, 1])
   t.end()
 })
 

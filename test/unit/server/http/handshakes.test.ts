@@ -53,11 +53,11 @@ test('after a long turn more handshakes begin, and the newest of an address with
   const { connect } = setUp(t)
   const started: number[] = []
   t.capture(Server.prototype, 'emit', (_, socket) => started.push(sockets.indexOf(socket)) > 0)
-  const sockets = Array.from({ length: 2 * handshakePace.turnMax }, () => connect('127.0.0.2'))
+  const sockets = Array.from({ length: 2 * handshakePace.maxTurn }, () => connect('127.0.0.2'))
   await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
   clock.ms += sheddingDefaults.targetMs
   await nextTurn()
-  t.strictSame(started, [...sockets.keys()].slice(handshakePace.turnMax).reverse())
+  t.strictSame(started, [...sockets.keys()].slice(handshakePace.maxTurn).reverse())
   for (const socket of sockets) socket.destroy()
 })
 
@@ -68,7 +68,7 @@ test('no handshake is started for a client that has disconnected, or has waited 
   for (const socket of [late, gone]) socket.write('hello')
   await once(gone, 'readable')
   gone.destroy()
-  clock.ms += sheddingDefaults.delayMaxMs
+  clock.ms += sheddingDefaults.maxDelayMs
   connect('127.0.0.4').write('hello')
   while (started.length === 0) await nextTurn()
   t.strictSame(started, ['127.0.0.4'])
@@ -88,7 +88,7 @@ test('handshakes wait while the port is accepting connections, but not for ever'
     workQueue.accepted()
     await nextTurn()
   }
-  t.ok([1, 2].includes(turns - sheddingDefaults.skippedTurnsMax), `${turns} turns`)
+  t.ok([1, 2].includes(turns - sheddingDefaults.maxSkippedTurns), `${turns} turns`)
 })
 
 test('on a slow CPU, handshakes still take only their share of a turn', async (t) => {
@@ -119,7 +119,7 @@ test('the late handshakes of a throttled address are shed one in each turn', asy
   const { connect, workQueue, counters } = setUp(t)
   const sockets = Array.from({ length: 3 }, () => connect('127.0.0.2'))
   await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
-  clock.ms += sheddingDefaults.delayMaxMs
+  clock.ms += sheddingDefaults.maxDelayMs
   workQueue.charge(anonymousAccount('127.0.0.2'), 2 * sheddingDefaults.throttleMs)
   for (const count of [1, 2, 3]) {
     await nextTurn()
@@ -134,7 +134,7 @@ test('an address is charged for the handshakes that it abandons, but not for tho
   const open = (address: string) => Array.from({ length: 2 * sheddingDefaults.throttleMs }, () => connect(address))
   const shed = open('127.0.0.2')
   await Promise.all(shed.map((socket) => socket.write('hello') && once(socket, 'readable')))
-  clock.ms += sheddingDefaults.delayMaxMs
+  clock.ms += sheddingDefaults.maxDelayMs
   await Promise.all([...shed, ...open('127.0.0.3').map((socket) => socket.end())].map((each) => once(each, 'close')))
   const isThrottled = (address: string): boolean => workQueue.ledger.isThrottled(anonymousAccount(address))
   t.strictSame([isThrottled('127.0.0.2'), isThrottled('127.0.0.3')], [false, true])

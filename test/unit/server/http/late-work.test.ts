@@ -7,7 +7,7 @@ import { pingLead } from '../../../../src/server/http/push/registry.js'
 import { StepLoop } from '../../../../src/server/node/step-loop.js'
 import { unsubscribeCodes } from '../../../../src/server/protocols/centrifugo/codes.js'
 import type { CentrifugoSocket } from '../../../../src/server/protocols/centrifugo/socket.js'
-import { freeItemsMax } from '../../../../src/server/runtime/fair-slices.js'
+import { maxFreeItems } from '../../../../src/server/runtime/fair-slices.js'
 import { immediateMs } from '../../../../src/server/runtime/work-queue.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { holdTimeouts } from '../../../support/clock.js'
@@ -188,13 +188,13 @@ test('an idle SSE connection causes no work between its heartbeats', async (t) =
 
 test('a user with many connections is charged for their pings, but cannot delay the expiry of its token', async (t) => {
   const { connect, check, openMany, stall, pushRegistry } = setUp(t)
-  const heavy = await openMany(freeItemsMax + 5, pinged('eve'))
+  const heavy = await openMany(maxFreeItems + 5, pinged('eve'))
   const light = await connect().send(pinged())
   stall('eve')
   t.strictSame(check(pingMs), ['node', 'eve'])
   await rest()
   t.equal(countPings(light), 2)
-  t.equal(heavy.filter((socket) => countPings(socket) === 2).length, freeItemsMax)
+  t.equal(heavy.filter((socket) => countPings(socket) === 2).length, maxFreeItems)
   t.strictSame([check(tokenMs), check(1000)], [['node'], []])
   await rest()
   t.equal(pushRegistry.openCount, 0)
@@ -203,7 +203,7 @@ test('a user with many connections is charged for their pings, but cannot delay 
 test('a connection gets its pings while the heartbeats of its many subscriptions wait', async (t) => {
   const { connect, check, stall } = setUp(t)
   const socket = await connect().send(pinged())
-  for (let subscription = 0; subscription < freeItemsMax + 5; subscription++)
+  for (let subscription = 0; subscription < maxFreeItems + 5; subscription++)
     socket.emit('data', toFrame({ type: 'subscribe', subscription, channels: ['a'] }))
   stall('ann')
   t.strictSame(check(pingMs), ['node', 'ann'])
@@ -215,9 +215,9 @@ test('a connection gets its pings while the heartbeats of its many subscriptions
 
 test('without access control, an address is charged only for pings that are more frequent than usual', async (t) => {
   const { check, openMany } = setUp(t, false)
-  await openMany(freeItemsMax + 1, pinged())
+  await openMany(maxFreeItems + 1, pinged())
   t.strictSame(check(pingMs), ['node'])
-  await openMany(freeItemsMax + 1, pinged('', 1))
+  await openMany(maxFreeItems + 1, pinged('', 1))
   t.strictSame(check(1000), ['node', '10.0.0.1'])
 })
 
@@ -232,7 +232,7 @@ test('a user with many long polls is charged for their responses', (t) => {
   }
   const loop = new StepLoop({ defer, afterSteps() {} } as never)
   loop.start({ step: () => [{ type: 'page', subscribers }], wakeAt: Number.POSITIVE_INFINITY } as never)
-  t.strictSame(Object.fromEntries(counts), { immediate: 500, node: freeItemsMax + 1, eve: 1500 - freeItemsMax })
+  t.strictSame(Object.fromEntries(counts), { immediate: 500, node: maxFreeItems + 1, eve: 1500 - maxFreeItems })
   t.end()
 })
 
@@ -279,7 +279,7 @@ test('a late token refresh is not shed', async (t) => {
   const socket = await connect().send(pinged())
   useUpTurn()
   socket.emit('data', toFrame({ type: 'authenticate', id: 0, token: 'ann' }))
-  clock.ms += 2 * shedding.delayMaxMs
+  clock.ms += 2 * shedding.maxDelayMs
   await rest()
   t.match(socket.text, '"type":"authenticated"')
 })
@@ -291,7 +291,7 @@ test('the SSE connection of a room member is neither closed nor moved while new 
   const newcomer = connect()
   newcomer.emit('data', Buffer.from(poll(as('bob'))))
   setImmediate(() => {
-    clock.ms += shedding.delayMaxMs
+    clock.ms += shedding.maxDelayMs
   })
   await rest()
   t.strictSame(newcomer.statuses, [503])

@@ -9,7 +9,7 @@ import { empty } from '../../../support/fake-node.js'
 import { frame } from '../../../support/raw-socket.js'
 import { get, type MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
-const { delayMaxMs, targetMs } = sheddingDefaults
+const { maxDelayMs, targetMs } = sheddingDefaults
 const eventSource = (query = ''): string => get(`/main/bus/events?channel=a${query}`, 'Accept: text/event-stream')
 /** The key and the expected answer are the example of RFC 6455, section 1.3. */
 const upgrade = (...headers: readonly string[]): string =>
@@ -47,7 +47,7 @@ const openBusyPort = (t: Test, options: Partial<HttpOptions> = {}) => {
     await rest()
     return result
   }
-  const ask = (text: string, ms = delayMaxMs): Promise<MemorySocket> => delay(ms, () => deliver(port.connect(), text))
+  const ask = (text: string, ms = maxDelayMs): Promise<MemorySocket> => delay(ms, () => deliver(port.connect(), text))
   return { ...port, checked, deliver, delay, ask }
 }
 
@@ -66,7 +66,7 @@ test('requests that have waited too long get 503 with Retry-After, and nothing i
   t.strictSame(node.inputs, [])
   t.equal(counters.limits.get('queue_delay'), requests.length)
   t.strictSame(node.reports, [], 'no client is logged')
-  t.strictSame((await ask(publish(), delayMaxMs - 2)).statuses, [200])
+  t.strictSame((await ask(publish(), maxDelayMs - 2)).statuses, [200])
 })
 
 test('the token of a new subscriber is not verified before its turn', async (t) => {
@@ -101,7 +101,7 @@ test('a WebSocket is opened, told the reason, and closed with 1013', async (t) =
 test('on an open WebSocket, a late publish gets an error and a late subscribe is served', async (t) => {
   const { connect, deliver, delay, node } = openBusyPort(t)
   const socket = await connect().send(upgrade())
-  const send = (request: object) => delay(delayMaxMs, () => deliver(socket, frame(1, JSON.stringify(request))))
+  const send = (request: object) => delay(maxDelayMs, () => deliver(socket, frame(1, JSON.stringify(request))))
   await send({ type: 'publish', id: 7, channel: 'a', message: {} })
   t.match(socket.text, /{"type":"error","id":7,"error":{"code":"overloaded".*queue_delay/)
   await send({ type: 'subscribe', subscription: 0, channels: ['a'] })
@@ -114,11 +114,11 @@ test('a client of Centrifugo is shed before its token is verified, and so is its
   const open = () => connect().send(upgrade().replace('/bus/socket', '/connection/websocket'))
   const send = (socket: MemorySocket, command: object, ms: number) =>
     delay(ms, () => deliver(socket, frame(1, JSON.stringify(command))))
-  const late = await send(await open(), { id: 1, connect: {} }, delayMaxMs)
+  const late = await send(await open(), { id: 1, connect: {} }, maxDelayMs)
   t.match(late.text, '\x0b\xc5the node is overloaded', 'close code 3013')
   t.strictSame(checked, [])
   const connected = await send(await open(), { id: 1, connect: {} }, 0)
-  await send(connected, { id: 2, publish: { channel: 'a', data: {} } }, delayMaxMs)
+  await send(connected, { id: 2, publish: { channel: 'a', data: {} } }, maxDelayMs)
   t.match(connected.text, /{"id":2,"error":{"code":111,.*"temporary":true/)
   t.strictSame([node.publishes.length, connected.state], [0, 'open'])
 })
@@ -129,7 +129,7 @@ test('the next poll of a connected subscriber is never shed, but a publish on it
   for (const request of [poll(), publish()]) {
     node.answer(empty)
     await rest()
-    await delay(delayMaxMs, () => deliver(socket, request))
+    await delay(maxDelayMs, () => deliver(socket, request))
   }
   t.strictSame(socket.statuses, [200, 200, 503])
 })
@@ -206,7 +206,7 @@ test('a revocation is never shed', async (t) => {
 })
 
 test('a full node answers probes, and refuses clients in the form that they retry', async (t) => {
-  const { connect, server } = openBusyPort(t, { maxConnections: 1, excessMax: 2 })
+  const { connect, server } = openBusyPort(t, { maxConnections: 1, maxExcess: 2 })
   const served = await connect().send(publish())
   const silent = [connect(), connect()]
   t.match(await connect().send(get('/livez')), { statuses: [200], state: 'ended' })

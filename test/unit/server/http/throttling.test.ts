@@ -10,7 +10,7 @@ import { attach } from '../../../../src/server/http/attach.js'
 import {
   anonymousAccount,
   companionConnections,
-  readMaxMs,
+  maxReadMs,
   unmeasuredMs,
 } from '../../../../src/server/http/connections/charges.js'
 import type { HttpOptions } from '../../../../src/server/http/limits.js'
@@ -20,7 +20,7 @@ import { holdTimeouts } from '../../../support/clock.js'
 import { frame } from '../../../support/raw-socket.js'
 import { get, MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
-const { throttleMs, halfLifeMs, delayMaxMs } = sheddingDefaults
+const { throttleMs, halfLifeMs, maxDelayMs } = sheddingDefaults
 const [hostile, other, proxy] = ['10.0.0.66', '10.0.0.7', '10.9.9.9']
 const checkMs = 5
 const cookie = `Cookie: ${'x'.repeat(4000)}`
@@ -104,7 +104,7 @@ test('connections that never show a token are charged for being opened', async (
 
 test('a pause of the process throttles nobody', (t) => {
   const { connect, deliver, isThrottled, auth } = setUp(t)
-  auth.ms = 100 * readMaxMs
+  auth.ms = 100 * maxReadMs
   deliver(connect(other), publish())
   t.notOk(isThrottled(other))
   t.end()
@@ -133,7 +133,7 @@ test('what the node refuses through its own fault is not charged', async (t) => 
   const sockets = times(count, () => deliver(connect(other), poll('Connection: close')))
   await nextTurn()
   for (const socket of sockets.slice(count / 2)) socket.emit('end')
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await settle()
   t.notOk(isThrottled(other), 'shed subscribers')
   node.ready = false
@@ -226,7 +226,7 @@ test("nor does a body whose request is refused asynchronously cost the proxy's n
   for (let i = 0; i < 10; i++) await Promise.resolve()
   t.strictSame(socket.statuses, [401])
   deliver(socket, publish(from(other), as('ann')))
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await settle()
   t.strictSame([socket.state, socket.statuses], ['open', [401, 200]])
 })
@@ -267,14 +267,14 @@ test('a node that is embedded in a program throttles, too', async (t) => {
 })
 
 test('throttled requests that wait too long or are too many are shed; a proxy gets a response', async (t) => {
-  const shedding = { ...sheddingDefaults, throttledMax: 3 }
+  const shedding = { ...sheddingDefaults, maxThrottled: 3 }
   const { connect, reuse, deliver, settle, throttle, clock, checked, counters } = setUp(t, { shedding })
   const sockets = [connect(hostile), await reuse(), await reuse(), connect(hostile)]
   throttle()
   for (const socket of sockets) deliver(socket, publish(from(hostile)))
   t.equal(sockets[3]?.state, 'closed')
   sockets[2]?.emit('end')
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await settle()
   t.strictSame(
     sockets.map(({ state, statuses }) => `${state} ${statuses}`),
@@ -287,7 +287,7 @@ test('shedding a throttled client does not make the node count as overloaded', a
   const { connect, deliver, settle, workQueue, clock, counters, isThrottled } = setUp(t)
   workQueue.charge(anonymousAccount(hostile), 2 * throttleMs)
   const socket = deliver(connect(hostile), publish())
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await settle()
   t.strictSame([socket.state, isThrottled(hostile)], ['closed', false])
   t.strictSame([counters.limits.has('queue_delay'), workQueue.delayMs], [false, 0])
@@ -325,7 +325,7 @@ test('a user is throttled for frames that request nothing, but not for large bod
   for (let i = 0; i < count && !workQueue.ledger.isThrottled('bob'); i++) deliver(socket, frame(10))
   deliver(socket, frame(1, '{"type":"publish","id":1,"channel":"a","message":{}}'))
   t.equal(node.publishes.length, 0)
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await settle()
   t.strictSame([node.publishes.length, socket.state], [1, 'open'])
 })
@@ -508,7 +508,7 @@ test('behind a proxy, a request that is shed or over the limit does not wait for
   throttle()
   const waiting = t.capture(workQueue, 'deferThrottled')
   const late = deliver(connect(proxy), poll(from(hostile)))
-  setImmediate(() => Object.assign(clock, { ms: clock.ms + delayMaxMs }))
+  setImmediate(() => Object.assign(clock, { ms: clock.ms + maxDelayMs }))
   await settle()
   const excess = deliver(shared, publish(from(hostile)))
   await settle()

@@ -5,14 +5,14 @@ import { shared } from '../../../../src/server/json/string-end.js'
 import { NodeError } from '../../../../src/shared/errors.js'
 import { fc } from '../../../support/seed.js'
 
-const depthMax = 64
-const limits = { jsonDepth: depthMax, jsonValues: 2 ** 30 }
+const maxDepth = 64
+const limits = { jsonDepth: maxDepth, jsonValues: 2 ** 30 }
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /** A simple reference: parses everything and counts the levels afterwards. */
 const parsed = (bytes: Uint8Array): unknown => {
   const value: unknown = JSON.parse(decoder.decode(bytes))
-  if (depthOf(value) > depthMax) throw new Error('too deep')
+  if (depthOf(value) > maxDepth) throw new Error('too deep')
   return value
 }
 

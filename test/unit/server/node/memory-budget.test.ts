@@ -65,7 +65,7 @@ test('all users and the largest record tables leave room for 256 MiB of messages
       const used = {
         userBytes: (http.maxStreamingConnections * connectionCosts[hasTls ? 'tls' : 'plain']) / mib,
         clientBytes: (http.maxStreamingConnections * (costs.subscriber + costs.channel)) / mib,
-        tableBytes: (core.messagesMax * typicalRowBytes) / mib,
+        tableBytes: (core.maxMessages * typicalRowBytes) / mib,
         retainedBytes: 256,
         contentBytes: 256 * (1 + wasteShare),
       }
@@ -92,8 +92,8 @@ test('unused space between messages counts, and record tables count at their pea
 
 test('a given --retention-bytes is an upper bound, and last values do not follow the container', (t) => {
   t.equal(limitWith({}, budgetOf(1, { retentionBytes: 2 * mib })), 2)
-  t.equal(budgetOf(8).limits.core.lastValueBytesMax, 256 * mib)
-  t.equal(budgetOf(8, { retentionBytes: 400 * mib }).limits.core.lastValueBytesMax, 400 * mib)
+  t.equal(budgetOf(8).limits.core.maxLastValueBytes, 256 * mib)
+  t.equal(budgetOf(8, { retentionBytes: 400 * mib }).limits.core.maxLastValueBytes, 400 * mib)
   t.end()
 })
 

@@ -6,7 +6,7 @@ import { httpDefaults } from '../../../../src/server/http/limits.js'
 import { overdueLimits, sheddingDefaults, WorkQueue } from '../../../../src/server/runtime/work-queue.js'
 import { compare } from '../../../support/compare.js'
 
-const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingDefaults
+const { maxDelayMs, targetMs, overloadMs, windowMs } = sheddingDefaults
 
 const setUp = () => {
   const clock = { ms: 0 }
@@ -28,7 +28,7 @@ const setUp = () => {
   }
   const overload = async (): Promise<void> => {
     add('other', 'late')
-    clock.ms += delayMaxMs
+    clock.ms += maxDelayMs
     await drain()
   }
   return { clock, queue, log, work, add, drain, overload }
@@ -36,9 +36,9 @@ const setUp = () => {
 
 test('a burst is served whole, unless it takes longer than the longest delay', async (t) => {
   const { add, drain, queue, clock } = setUp()
-  for (const name of 'abcdef') add('ann', name, { ms: delayMaxMs / 4 })
+  for (const name of 'abcdef') add('ann', name, { ms: maxDelayMs / 4 })
   t.equal(await drain(), 'a b c d -e -f')
-  t.equal(queue.delayMs, delayMaxMs)
+  t.equal(queue.delayMs, maxDelayMs)
   clock.ms += windowMs
   t.equal(queue.delayMs, 0, 'the delay is forgotten')
   add('ann', 'g')
@@ -50,7 +50,7 @@ test('a burst is served whole, unless it takes longer than the longest delay', a
 test('work that is no request is never shed', async (t) => {
   const { queue, work, clock, drain } = setUp()
   queue.defer(work('page', 1), 'ann')
-  clock.ms += 10 * delayMaxMs
+  clock.ms += 10 * maxDelayMs
   t.equal(await drain(), 'page')
 })
 
@@ -104,7 +104,7 @@ test('during overload the newest connection is served first, and the requests of
   for (const name of 'abc') add('new', name)
   t.equal(await drain(), 'a b c')
   add('new', 'late')
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   for (const name of 'abc') add('new', name)
   t.equal(await drain(), '-late c b a')
   await overload()
@@ -124,13 +124,13 @@ test('pings and deliveries get most of the time beside a thousand users, but not
 
 test('overdue pings run ahead of new connections, but leave time for sockets and users in each turn', async (t) => {
   const { drain, queue, work, clock, log } = setUp()
-  const { afterMs, sliceMs, sliceMaxMs } = overdueLimits
+  const { afterMs, sliceMs, maxSliceMs } = overdueLimits
   for (let i = 0; i < 100; i++) queue.deferConnection(work('new', 1))
-  for (let i = 0; i < 2 * sliceMaxMs; i++) queue.defer(work('ping', 1))
+  for (let i = 0; i < 2 * maxSliceMs; i++) queue.defer(work('ping', 1))
   const turns = [
     { socketsMs: afterMs, pings: afterMs },
     { socketsMs: 0, pings: sliceMs },
-    { socketsMs: sliceMaxMs + 1, pings: sliceMaxMs },
+    { socketsMs: maxSliceMs + 1, pings: maxSliceMs },
   ]
   for (const { socketsMs, pings } of turns) {
     clock.ms += socketsMs
@@ -146,7 +146,7 @@ test('a node refuses subscribers for a while after it has shed one, and during a
   await overload()
   t.notOk(queue.refusesSubscribers, 'the backlog of one user does not count')
   add('new', 'late')
-  clock.ms += delayMaxMs
+  clock.ms += maxDelayMs
   await drain()
   t.ok(queue.refusesSubscribers)
   clock.ms += windowMs
@@ -170,8 +170,8 @@ test('queued work yields to a burst of connections even in long turns, but still
     }
     return counts
   }
-  const { skippedTurnsMax, floodMs } = sheddingDefaults
-  t.strictSame(await accept(skippedTurnsMax + 2, 10), [...Array<number>(skippedTurnsMax).fill(0), 20, 0])
+  const { maxSkippedTurns, floodMs } = sheddingDefaults
+  t.strictSame(await accept(maxSkippedTurns + 2, 10), [...Array<number>(maxSkippedTurns).fill(0), 20, 0])
   queue.defer(() => log.push('ping'))
   t.strictSame(await accept(1, 10), [21], 'a ping waits for no burst')
   await accept(1, floodMs)

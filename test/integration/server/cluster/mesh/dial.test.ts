@@ -79,7 +79,7 @@ test('dialling a server that is not a peer takes limited time and bytes', async 
   // The node dials earlier addresses again, which must not expire the handshakes of later cases.
   let current: unknown
   const expireIfSilent = () => current === closeCodes.tooSlow && expireHandshake()
-  const node = await startPeer(t, { id: idOf(1), options: { closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 } })
+  const node = await startPeer(t, { id: idOf(1), options: { closeMs: 10, minDialMs: 1000, maxDialMs: 1000 } })
   const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32), false]
   const hello = (version: number, cluster: string) => (socket: WebSocket) =>
     socket.send(pack(['carillon', version, cluster, ...fields]))

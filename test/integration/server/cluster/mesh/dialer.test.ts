@@ -5,7 +5,7 @@ import { until } from '../../../../support/until.js'
 import { idOf } from '../../../../unit/server/cluster/mesh/support.js'
 import { startPeer, TestPeer } from './test-peer.js'
 
-const soon = { dialMinMs: 5, dialMaxMs: 10 }
+const soon = { minDialMs: 5, maxDialMs: 10 }
 
 test('a seed is dialled until a node listens there', async (t) => {
   const early = await startPeer(t, { id: idOf(1), options: soon })
@@ -82,7 +82,7 @@ test('if two nodes claim one address, the newer node gets it', async (t) => {
 })
 
 test('invalid addresses are not dialled, and the number of addresses is limited', async (t) => {
-  const node = await startPeer(t, { id: idOf(1), options: { addressesMax: 2 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxAddresses: 2 } })
   const nonsense = ['', 'host', 'a b:1', 'http://x/', '[fe80::1%eth0]:1', 'host:99999']
   for (const [i, address] of nonsense.entries()) node.links.dial(idOf(10 + i), address)
   t.strictSame(node.links.status().addresses, [])

@@ -169,7 +169,7 @@ test('a peer that violates the protocol is disconnected and blocked', async (t) 
 })
 
 test('a blocked peer may reconnect after blockedMs', async (t) => {
-  const { a, b } = await pairOf(t, { blockedMs: 20, dialMinMs: 5, dialMaxMs: 10 })
+  const { a, b } = await pairOf(t, { blockedMs: 20, minDialMs: 5, maxDialMs: 10 })
   a.links.dial(b.id, b.address)
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
   a.links.hangup(b.id, closeCodes.badFrame, 'invalid frame')
@@ -187,7 +187,7 @@ test('a peer that does not read is disconnected', async (t) => {
 })
 
 test('a frame that exceeds the size limit is not sent', async (t) => {
-  const { a, b } = await pairOf(t, { frameBytes: 100_000 })
+  const { a, b } = await pairOf(t, { maxPeerFrameBytes: 100_000 })
   a.links.dial(b.id, b.address)
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
   a.links.send([b.id], large(100_000))
@@ -198,7 +198,7 @@ test('a frame that exceeds the size limit is not sent', async (t) => {
 })
 
 test('limits the number of links, and still lets a linked peer reconnect', async (t) => {
-  const node = await startPeer(t, { id: idOf(1), options: { linksMax: 1 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxLinks: 1 } })
   await greet(await connectAsPeer(t, node), handshakeOf(idOf(2)))
   const more = await connectAsPeer(t, node)
   more.send(handshakeOf(idOf(3)).hello)

@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { idOf } from '../../../../unit/server/cluster/mesh/support.js'
 import { startPeer } from './test-peer.js'
 
-const soon = { dialMinMs: 5, dialMaxMs: 10, resolveMs: 10 }
+const soon = { minDialMs: 5, maxDialMs: 10, resolveMs: 10 }
 
 test('with one name for all nodes, each links with all others, also with later ones', async (t) => {
   const ips = ['127.0.0.1']

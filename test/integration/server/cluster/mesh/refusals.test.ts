@@ -8,7 +8,7 @@ import { until } from '../../../../support/until.js'
 import { idOf } from '../../../../unit/server/cluster/mesh/support.js'
 import { startPeer, TestPeer, type TestPeerOptions } from './test-peer.js'
 
-const soon = { dialMinMs: 5, dialMaxMs: 10 }
+const soon = { minDialMs: 5, maxDialMs: 10 }
 
 const serving = async (t: Test, server: Server): Promise<string> => {
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -37,7 +37,7 @@ test('a refused node reports the reason and the remedy', async (t) => {
 
 test('a refusal is cleared when the other node dials and is accepted', async (t) => {
   const other = await startPeer(t, { id: idOf(1), secrets: [Buffer.from('a secret of other nodes')] })
-  const options = { redialAgainMs: 60_000, dialMinMs: 60_000, dialMaxMs: 60_000 }
+  const options = { redialAgainMs: 60_000, minDialMs: 60_000, maxDialMs: 60_000 }
   const node = await startPeer(t, { id: idOf(2), options })
   node.links.seeds([other.address])
   await node.waitFor('refusal')

@@ -37,7 +37,7 @@ test('a request that is not the WebSocket upgrade of a peer gets an HTTP error',
 })
 
 test('a violation of the WebSocket protocol gets the standard close code', async (t) => {
-  const node = await startPeer(t, { options: { frameBytes: 64 * 1024, fragmentsMax: 4, closeMs: 10 } })
+  const node = await startPeer(t, { options: { maxPeerFrameBytes: 64 * 1024, maxFragments: 4, closeMs: 10 } })
   const cases: readonly (readonly [what: string, hex: string, code: number])[] = [
     ['unmasked', '82 01 00', 1002],
     ['a reserved bit', 'c2 80 00000000', 1002],
@@ -104,7 +104,7 @@ test('a proof is valid for its own handshake only', async (t) => {
 })
 
 test('if the secrets differ, both nodes report it once', async (t) => {
-  const options = { dialMinMs: 1, dialMaxMs: 5 }
+  const options = { minDialMs: 1, maxDialMs: 5 }
   const a = await startPeer(t, { id: idOf(1), options })
   const b = await startPeer(t, { id: idOf(2), options, secrets: [Buffer.from('another secret altogether')] })
   b.links.seeds([a.address])
@@ -132,7 +132,7 @@ test('an unauthenticated connection is closed after preauthMs, at any stage of t
 })
 
 test('limits unauthenticated connections, and does not count authenticated peers', async (t) => {
-  const node = await startPeer(t, { id: idOf(1), options: { unauthenticatedMax: 2 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxUnauthenticated: 2 } })
   const peer = await connectAsPeer(t, node)
   await greet(peer, handshakeOf(idOf(2)))
   const waiting = [await connectAsPeer(t, node), await connectAsPeer(t, node)]
@@ -148,7 +148,7 @@ test('limits unauthenticated connections, and does not count authenticated peers
 })
 
 test('silent connections do not keep a node from linking', async (t) => {
-  const node = await startPeer(t, { id: idOf(1), options: { unauthenticatedMax: 8 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxUnauthenticated: 8 } })
   const silent = Array.from({ length: 20 }, () => connect(node.port, '127.0.0.1'))
   t.teardown(() => {
     for (const each of silent) each.destroy()
@@ -188,7 +188,7 @@ test('an authenticated peer must still send valid messages', async (t) => {
     ['a bomb', Buffer.from('91'.repeat(1000), 'hex'), closeCodes.badFrame],
     ['a frame too large', Buffer.alloc(70_000), 1009],
   ]
-  const node = await startPeer(t, { id: idOf(1), options: { frameBytes: 65_536, linksMax: 1 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxPeerFrameBytes: 65_536, maxLinks: 1 } })
   for (const [i, [what, frame, code]] of frames.entries()) {
     const socket = await connectAsPeer(t, node)
     socket.on('error', () => {})

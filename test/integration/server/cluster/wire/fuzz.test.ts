@@ -47,7 +47,7 @@ const sendHandshake = async (node: TestPeer, prng: Prng): Promise<void> => {
 }
 
 test('a random handshake never gives a link, and does not disturb a linked peer', async (t) => {
-  const options = { closeMs: 100, unauthenticatedMax: 1000, reportMs: 0 }
+  const options = { closeMs: 100, maxUnauthenticated: 1000, reportMs: 0 }
   const [node, peer] = [await startPeer(t, { id: idOf(1), options }), await startPeer(t, { id: idOf(2), options })]
   node.links.dial(peer.id, peer.address)
   await Promise.all([node.linkedTo(peer), peer.linkedTo(node)])

@@ -41,7 +41,7 @@ test('a later release links with this one, whichever dials', async (t) => {
 })
 
 test('nodes without a common protocol do not link, and both report it until one is upgraded', async (t) => {
-  const soon = { dialMinMs: 5, dialMaxMs: 10 }
+  const soon = { minDialMs: 5, maxDialMs: 10 }
   const older = await startPeer(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
   const newer = await startPeer(t, { id: idOf(2), protocols: { min: 3, max: 4 }, options: soon })
   newer.links.seeds([older.address])

@@ -132,7 +132,7 @@ for (const encoding of encodings)
   })
 
 test('publishes beyond the limit in flight wait, and keep their order', async (t) => {
-  const [node] = await startNodes(t, 2, { limits: { http: { pipelineMax: 1 } } })
+  const [node] = await startNodes(t, 2, { limits: { http: { maxPipeline: 1 } } })
   const sdk = new Sdk(t, node?.url ?? '')
   const subscription = await sdk.subscribe('a')
   const numbers = Array.from({ length: 20 }, (_, n) => n)

@@ -187,7 +187,7 @@ for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, 
   test(`the node passes the Autobahn cases for ${title}`, async (t) => {
     const server = new NodeClient(
       t,
-      await startNode(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } }),
+      await startNode(t, { limits: { http: { maxClientFrameBytes: 2 ** 21, maxFragments: 100 } } }),
     )
     for (const [name, bytes, expected] of cases) {
       const whole = Buffer.concat(bytes)

@@ -22,7 +22,7 @@ test('the connection stays open for a moment after `end`, also after a refusal',
   const node = await startNode(t, {
     maxStreamingConnections: 1,
     maxTenantShare: 100,
-    limits: { http: { lingerMax: 0 } },
+    limits: { http: { maxLinger: 0 } },
   })
   const open = () => new EventReader(portOf(node), events, ['Accept: text/event-stream'])
   const reader = open()

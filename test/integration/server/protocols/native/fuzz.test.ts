@@ -147,7 +147,7 @@ test('any input on a WebSocket gets valid responses, or closes it with a documen
     t,
     await startNode(t, {
       retentionCount: 20,
-      limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
+      limits: { http: { maxClientFrameBytes: 65_536, maxFragments: 100, reportMs: 0 }, peer: { reportMs: 0 } },
     }),
   )
   const bystander = await startBystander(server)

@@ -169,7 +169,7 @@ test('a socket limits the channels of a subscription and the size of an incomple
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { channelsPerRequest: 2, pipelineMax: 1, inboundBytes: 2 ** 23, frameBytes: 2 ** 24 } },
+      limits: { http: { channelsPerRequest: 2, maxPipeline: 1, inboundBytes: 2 ** 23, maxClientFrameBytes: 2 ** 24 } },
     }),
   )
   const client = server.socket('?channel=a')
@@ -186,7 +186,7 @@ test('a socket limits the channels of a subscription and the size of an incomple
 })
 
 test('publishes that wait are counted, and more of them are refused', async (t) => {
-  const server = await TestServer.set(t, { pipelineMax: 1 })
+  const server = await TestServer.set(t, { maxPipeline: 1 })
   server.node.outcome = () => undefined
   const client = new SocketReader(server.port, '/main/bus/socket')
   t.teardown(() => client.close())

@@ -13,7 +13,7 @@ test('a lost link is redialled twice quickly, and then with exponential backoff 
   t.strictSame(delays(1), [10, 100, 150, 300, 600, 1000, 1000])
   compare(
     t,
-    peerDefaults.dialMaxMs,
+    peerDefaults.maxDialMs,
     '<=',
     coreDefaults.bootstrapMs / 2,
     'a restarted node is found while it still waits',

@@ -114,7 +114,7 @@ test('a value that exceeds its quota does not block the notifications behind it'
 })
 
 test('a full queue drops its oldest messages, and stale ones are dropped, too', (t) => {
-  const all = scene({ waitingMax: 3 })
+  const all = scene({ maxWaiting: 3 })
   all.add('1', '2', '3', '4', '5')
   t.match(all.pump, { size: 3, dropped: 2 })
   all.time.ms = publishQueueDefaults.staleMs + 1
