@@ -126,7 +126,7 @@ export class CentrifugoClient {
     if (isSilent) this.#subscription = undefined
     else this.#follow(host, backlog?.cursor)
     const subscription = this.#subscription
-    this.#run.world.schedule.after(this.#prng.scaled(20, 2000), () => {
+    this.#run.world.schedule.after(this.#prng.logUniform(20, 2000), () => {
       if (this.#subscription !== subscription) return
       if (host.incarnation !== incarnation || this.#prng.chance(0.3)) return this.#again()
       subscription?.cut()
@@ -146,7 +146,7 @@ export class CentrifugoClient {
     if (messages.length > this.#limits.recoveryMessages) throw new Violation('recovered', 'the reply is too large')
     this.#position = { epoch, offset: 0 }
     // An SDK may stop before it has processed the whole reply.
-    const taken = !this.#draining && this.#prng.chance(0.1) ? this.#prng.whole(0, messages.length) : messages.length
+    const taken = !this.#draining && this.#prng.chance(0.1) ? this.#prng.integer(0, messages.length) : messages.length
     if (messages.length === 0 || taken > 0) this.#take({ messages, cursor }, taken, this.#given.get(last) as Given)
     if (taken < messages.length) this.#again()
     else this.#follow(host, cursor)
@@ -197,7 +197,7 @@ export class CentrifugoClient {
     })
     this.#subscription = subscription
     if (this.#draining) return
-    world.schedule.after(this.#prng.scaled(20, 5000), () => {
+    world.schedule.after(this.#prng.logUniform(20, 5000), () => {
       if (this.#subscription === subscription) this.#again()
     })
   }
@@ -210,7 +210,8 @@ export class CentrifugoClient {
       if (this.#prng.chance(0.5)) this.#startOver()
       this.#again()
     } else if (messages.length > 0) {
-      const taken = !this.#draining && this.#prng.chance(0.05) ? this.#prng.whole(1, messages.length) : messages.length
+      const taken =
+        !this.#draining && this.#prng.chance(0.05) ? this.#prng.integer(1, messages.length) : messages.length
       this.#take(delivery, taken, given)
       if (taken < messages.length) this.#again()
     } else if (this.#draining || this.#prng.chance(0.2)) this.#take(delivery, 0, given)
@@ -228,6 +229,6 @@ export class CentrifugoClient {
   #again(): void {
     this.#subscription?.cut()
     this.#subscription = undefined
-    this.#run.world.schedule.after(this.#prng.scaled(1, this.#draining ? 100 : 3000), () => this.#connect())
+    this.#run.world.schedule.after(this.#prng.logUniform(1, this.#draining ? 100 : 3000), () => this.#connect())
   }
 }

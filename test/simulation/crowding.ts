@@ -52,7 +52,7 @@ export class Crowding {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.scaled(5, 40), () => this.#publish())
+    run.world.schedule.after(prng.logUniform(5, 40), () => this.#publish())
     const number = ++this.#count
     const isLight = number % 25 === 0 && number <= 25 * maxLight
     const channel = isLight || prng.chance(0.2) ? 'chat' : `${prng.pick(['job', 'run'])}.${number}`
@@ -76,7 +76,7 @@ export class Crowding {
   #check(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.scaled(20, 200), () => this.#check())
+    world.schedule.after(prng.logUniform(20, 200), () => this.#check())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
     if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return

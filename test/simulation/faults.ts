@@ -74,8 +74,12 @@ export interface FaultPlan {
 export const planFaults = (plan: FaultPlan, prng: Prng): Fault[] => {
   const faults: Fault[] = []
   if (plan.kinds.length === 0) return faults
-  for (let atMs = plan.fromMs + prng.wait(plan.everyMs); atMs < plan.untilMs; atMs += prng.wait(plan.everyMs))
-    faults.push(...make(prng.pick(plan.kinds), { atMs, forMs: prng.scaled(20, plan.longestMs) }, plan, prng))
+  for (
+    let atMs = plan.fromMs + prng.exponential(plan.everyMs);
+    atMs < plan.untilMs;
+    atMs += prng.exponential(plan.everyMs)
+  )
+    faults.push(...make(prng.pick(plan.kinds), { atMs, forMs: prng.logUniform(20, plan.longestMs) }, plan, prng))
   return faults
 }
 
@@ -91,19 +95,19 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
     case 'crash':
       return [crash(host, span, prng)]
     case 'twice': {
-      const laterMs = span.atMs + prng.scaled(1, 2000)
+      const laterMs = span.atMs + prng.logUniform(1, 2000)
       return [crash(host, span, prng), crash(other, { atMs: laterMs, forMs: span.forMs }, prng)]
     }
     case 'amnesia':
       return amnesia(span, plan, prng)
     case 'blackout':
       return Array.from({ length: plan.hosts }, (_, i) =>
-        crash(i, { atMs: span.atMs + prng.scaled(0.1, 50), forMs: span.forMs + prng.scaled(1, 500) }, prng),
+        crash(i, { atMs: span.atMs + prng.logUniform(0.1, 50), forMs: span.forMs + prng.logUniform(1, 500) }, prng),
       )
     case 'pause':
       return [{ kind, host, ...span }]
     case 'suspend':
-      return [{ kind, host, lagMs: prng.chance(0.5) ? 0 : prng.scaled(10, 10_000), ...span }]
+      return [{ kind, host, lagMs: prng.chance(0.5) ? 0 : prng.logUniform(10, 10_000), ...span }]
     case 'cut':
       return other === host ? [] : [{ kind, a: host, b: other, oneWay: prng.chance(0.4), ...span }]
     case 'reset':
@@ -115,22 +119,28 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
     case 'swizzle':
       return plan.hosts < 2 ? [] : swizzle(span, plan, prng)
     case 'slow':
-      return [{ kind, host, byMs: prng.scaled(5, 600), ...span }]
+      return [{ kind, host, byMs: prng.logUniform(5, 600), ...span }]
     case 'weak':
       return [{ kind, host, weakness: drawWeakness(prng), ...span }]
     case 'jump':
       return [
-        { kind, host, byMs: (prng.chance(0.5) ? 1 : -1) * prng.scaled(10, plan.maxJumpMs), atMs: span.atMs, forMs: 0 },
+        {
+          kind,
+          host,
+          byMs: (prng.chance(0.5) ? 1 : -1) * prng.logUniform(10, plan.maxJumpMs),
+          atMs: span.atMs,
+          forMs: 0,
+        },
       ]
     case 'ntp':
       return Array.from({ length: plan.hosts }, (_, i) => ({
         kind,
         host: i,
-        atMs: span.atMs + prng.scaled(1, 2000),
+        atMs: span.atMs + prng.logUniform(1, 2000),
         forMs: 0,
       }))
     case 'leave':
-      return [{ kind, host, drainMs: prng.scaled(1, 1000), ...span }]
+      return [{ kind, host, drainMs: prng.logUniform(1, 1000), ...span }]
   }
 }
 
@@ -171,18 +181,18 @@ export const pausesInARow = (hosts: number, untilMs: number, prng: Prng): Fault[
 }
 
 const drawWeakness = (prng: Prng): Weakness => ({
-  farMs: prng.scaled(1, 80),
-  bytesPerMs: prng.scaled(30, 3000),
-  recordMs: prng.chance(0.5) ? prng.scaled(0.5, 30) : 0,
+  farMs: prng.logUniform(1, 80),
+  bytesPerMs: prng.logUniform(30, 3000),
+  recordMs: prng.chance(0.5) ? prng.logUniform(0.5, 30) : 0,
 })
 
 /** One host is weak until everything heals. Now and then it dies, is restarted, or is paused. */
 export const weakIncarnation = (host: number, untilMs: number, prng: Prng): Fault[] => {
   const faults: Fault[] = [
-    { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.scaled(1, 8000), forMs: untilMs },
+    { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.logUniform(1, 8000), forMs: untilMs },
   ]
   for (let atMs = prng.between(4000, 10_000); atMs < untilMs; atMs += prng.between(12_000, 25_000)) {
-    const span = { atMs, forMs: prng.scaled(200, 8000) }
+    const span = { atMs, forMs: prng.logUniform(200, 8000) }
     faults.push(
       prng.pick<Fault>([
         crash(host, span, prng),
@@ -199,7 +209,7 @@ const crash = (host: number, span: Span, prng: Prng): Fault => ({
   host,
   silent: prng.chance(0.3),
   lost: prng.chance(0.6),
-  effects: prng.chance(0.5) ? 0 : prng.whole(1, 12),
+  effects: prng.chance(0.5) ? 0 : prng.integer(1, 12),
   ...span,
 })
 
@@ -210,13 +220,13 @@ const amnesia = ({ atMs, forMs }: Span, { hosts }: FaultPlan, prng: Prng): Fault
   const awayMs = prng.between(2000, 6000)
   return [
     { kind: 'partition', side, atMs, forMs: awayMs },
-    crash(restarted, { atMs: atMs + awayMs, forMs: prng.scaled(1, 500) }, prng),
+    crash(restarted, { atMs: atMs + awayMs, forMs: prng.logUniform(1, 500) }, prng),
     { kind: 'partition', side: [...side, restarted], atMs: atMs + awayMs, forMs: 2000 + forMs },
   ]
 }
 
 const someHosts = (hosts: number, prng: Prng): number[] =>
-  prng.some(
+  prng.sample(
     Array.from({ length: hosts }, (_, i) => i),
     1,
     hosts - 1,

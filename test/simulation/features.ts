@@ -64,9 +64,9 @@ export class Features {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.scaled(10, 300), () => this.#publish())
-    const channels = prng.some(names, 1, prng.chance(0.3) ? 4 : 1).toSorted()
-    const ttlMs = prng.chance(0.15) ? prng.whole(50, 2000) : undefined
+    run.world.schedule.after(prng.logUniform(10, 300), () => this.#publish())
+    const channels = prng.sample(names, 1, prng.chance(0.3) ? 4 : 1).toSorted()
+    const ttlMs = prng.chance(0.15) ? prng.integer(50, 2000) : undefined
     const tail = `"n":${this.#sent.size}}`
     const sent: Sent = { channels, ttlMs, sentMs: run.world.nowMs, acknowledgedMs: Number.POSITIVE_INFINITY }
     this.#sent.set(tail, sent)
@@ -104,13 +104,13 @@ export class Features {
   #compare(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.scaled(30, 600), () => this.#compare())
+    world.schedule.after(prng.logUniform(30, 600), () => this.#compare())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
     if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return
     const pattern = prng.pick(patterns)
     const own = names.filter((name) => matches(pattern, name))
-    const last = { last: prng.whole(1, 3) }
+    const last = { last: prng.integer(1, 3) }
     const from = prng.pick<From>(['earliest', last, ...this.#cursors.slice(-30).map((cursor) => ({ cursor }))])
     const byName = this.#read(incarnation, own, from, 10_000)
     const byPattern = this.#read(
@@ -202,7 +202,7 @@ class PatternStream {
       if (this.subscription !== subscription) return
       subscription.cut()
       this.subscription = undefined
-      world.schedule.after(prng.scaled(1, 2000), () => this.#connect())
+      world.schedule.after(prng.logUniform(1, 2000), () => this.#connect())
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
@@ -225,6 +225,6 @@ class PatternStream {
       ended: again,
     })
     this.subscription = subscription
-    if (run.publishing) world.schedule.after(prng.scaled(200, 6000), again)
+    if (run.publishing) world.schedule.after(prng.logUniform(200, 6000), again)
   }
 }

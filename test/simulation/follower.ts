@@ -30,7 +30,7 @@ export class Follower {
     this.#run = run
     this.#prng = prng
     // Few sets of channels, so that several stand alike.
-    this.#channels = prng.chance(0.5) ? run.channels : run.channels.slice(0, prng.whole(1, run.channels.length))
+    this.#channels = prng.chance(0.5) ? run.channels : run.channels.slice(0, prng.integer(1, run.channels.length))
     this.#limit = prng.pick([1, 3, 1000])
     this.#home = prng.pick(run.world.hosts)
     this.start = prng.pick(['now', 'earliest'])
@@ -68,7 +68,7 @@ export class Follower {
     })
     this.#subscription = subscription
     if (this.#draining) return
-    world.schedule.after(this.#prng.scaled(20, 10_000), () => {
+    world.schedule.after(this.#prng.logUniform(20, 10_000), () => {
       if (this.#subscription === subscription) this.#cut()
     })
   }
@@ -90,7 +90,7 @@ export class Follower {
     const { messages } = delivery
     // Cut off in the middle of an answer.
     const some = !this.#draining && messages.length > 0 && this.#prng.chance(0.05)
-    const taken = some ? this.#prng.whole(1, messages.length) : messages.length
+    const taken = some ? this.#prng.integer(1, messages.length) : messages.length
     const cursor = (some ? messages[taken - 1]?.id : undefined) ?? delivery.cursor
     this.chain.accept(delivery, { taken, cursor, ...given })
     if (some) this.#cut()
@@ -103,6 +103,6 @@ export class Follower {
 
   #again(): void {
     this.#subscription = undefined
-    this.#run.world.schedule.after(this.#prng.scaled(1, 500), () => this.#connect())
+    this.#run.world.schedule.after(this.#prng.logUniform(1, 500), () => this.#connect())
   }
 }

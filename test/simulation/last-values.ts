@@ -52,8 +52,8 @@ export class LastValue {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.chance(0.3) ? 0 : prng.scaled(50, 1500), () => this.#publish())
-    const channel = prng.pick(names.slice(0, prng.whole(1, names.length)))
+    run.world.schedule.after(prng.chance(0.3) ? 0 : prng.logUniform(50, 1500), () => this.#publish())
+    const channel = prng.pick(names.slice(0, prng.integer(1, names.length)))
     const write: Write = { channel, isDeletion: prng.chance(0.2), time: Number.POSITIVE_INFINITY }
     const tail = `"${channel}":${this.#writes.size}}`
     this.#writes.set(tail, write)
@@ -109,7 +109,7 @@ export class LastValue {
   #visit(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.scaled(10, 200), () => this.#visit())
+    world.schedule.after(prng.logUniform(10, 200), () => this.#visit())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (!incarnation || pausedUntilMs > world.nowMs) return
     world.input(incarnation, { type: 'tick' })

@@ -75,7 +75,7 @@ export class LongLived {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.scaled(20, 1000), () => this.#publish())
+    run.world.schedule.after(prng.logUniform(20, 1000), () => this.#publish())
     const sent = { channel: prng.pick(all), sentMs: run.world.nowMs, isAcknowledged: false }
     const tail = `"${sent.channel}":${this.#sent.size}}`
     this.#sent.set(tail, sent)
@@ -132,14 +132,14 @@ export class LongLived {
   #visit(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.scaled(10, 200), () => this.#visit())
+    world.schedule.after(prng.logUniform(10, 200), () => this.#visit())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     const reader = prng.pick(this.#readers)
     if (!incarnation || pausedUntilMs > world.nowMs || reader.awayUntilMs > world.nowMs) return
     world.input(incarnation, { type: 'tick' })
     if (!incarnation.alive || !incarnation.engine.ready) return
     if (!this.#turn(incarnation, reader) || prng.chance(0.05))
-      reader.awayUntilMs = world.nowMs + prng.scaled(100, 40_000)
+      reader.awayUntilMs = world.nowMs + prng.logUniform(100, 40_000)
   }
 
   /** Checks the healed cluster. */

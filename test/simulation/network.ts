@@ -72,7 +72,7 @@ export class Network {
     const { baseMs, jitterMs } = this.#conditions
     return (
       baseMs +
-      this.#prng.wait(jitterMs) +
+      this.#prng.exponential(jitterMs) +
       from.slowMs +
       to.slowMs +
       (from.weakness?.farMs ?? 0) +
@@ -100,7 +100,7 @@ export class Network {
     if (this.isSound) return { replicas: 1, delayMs: 0 }
     let replicas = 0
     if (!this.#prng.chance(drop)) replicas = this.#prng.chance(duplicate) ? 2 : 1
-    return { replicas, delayMs: this.#prng.chance(reorder) ? this.#prng.wait(4 * (jitterMs + baseMs)) : 0 }
+    return { replicas, delayMs: this.#prng.chance(reorder) ? this.#prng.exponential(4 * (jitterMs + baseMs)) : 0 }
   }
 
   /** No message is lost, doubled or out of order, but by cuts. */

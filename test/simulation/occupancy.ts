@@ -20,7 +20,7 @@ export class Occupants {
   #act(): void {
     const { world, prng } = this
     if (world.nowMs > this.untilMs) return
-    world.schedule.after(prng.scaled(10, 1000), () => this.#act())
+    world.schedule.after(prng.logUniform(10, 1000), () => this.#act())
     for (const each of this.#connections) if (prng.chance(0.1) && this.#connections.delete(each)) each.leave()
     const ready = world.incarnations.filter(({ engine }) => engine.ready)
     if (ready.length === 0) return

@@ -114,7 +114,7 @@ class Tab {
   update(): void {
     const { world, prng } = this.presence
     if (!this.isOpen) return
-    world.schedule.after(prng.scaled(500, 60_000), () => this.update())
+    world.schedule.after(prng.logUniform(500, 60_000), () => this.update())
     if (this.#isPublishing) return
     const update = this.presence.addUpdate(this.id)
     const name = joinPresenceName(channel, this.id, '', 'update')
@@ -287,7 +287,7 @@ class Watcher {
       subscription.cut()
       this.subscription = undefined
       this.sinceMs = notYet
-      world.schedule.after(prng.scaled(1, 300), () => this.#connect())
+      world.schedule.after(prng.logUniform(1, 300), () => this.#connect())
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
@@ -353,7 +353,7 @@ export class Presence {
         const tab = new Tab(this, id, `tab${i}`, prng.chance(0.7))
         this.#tabs.push(tab)
         world.schedule.after(prng.between(2000, 20_000), () => tab.reload())
-        if (prng.chance(0.7)) world.schedule.after(prng.scaled(1, 10_000), () => tab.update())
+        if (prng.chance(0.7)) world.schedule.after(prng.logUniform(1, 10_000), () => tab.update())
         if (id === 'ann') return
         world.schedule.after(prng.between(3000, 25_000), () => (prng.chance(0.5) ? tab.close() : tab.leave()))
       })

@@ -74,7 +74,7 @@ export class Publisher {
   #later(): void {
     const { load } = this.#run.scenario
     const { schedule } = this.#run.world
-    schedule.after(this.#prng.wait(load.publishEveryMs * load.publishers), () => {
+    schedule.after(this.#prng.exponential(load.publishEveryMs * load.publishers), () => {
       if (!this.#run.publishing) return
       if (load.hasProducers) this.#produce()
       else this.#attempt(this.#job())
@@ -128,7 +128,7 @@ export class Publisher {
     const { load } = this.#run.scenario
     const prng = this.#prng
     const keyed = prng.chance(0.6)
-    const count = load.batches && prng.chance(0.3) ? prng.whole(2, 6) : 1
+    const count = load.batches && prng.chance(0.3) ? prng.integer(2, 6) : 1
     const payloads = Array.from({ length: count }, () => this.#payload(keyed && prng.chance(0.9)))
     const local = load.localAck && prng.chance(0.5)
     const minReplicas = load.twoReplicas && !local && prng.chance(0.5) ? 2 : 1
@@ -148,7 +148,7 @@ export class Publisher {
     if (!key || !this.#run.scenario.load.hasConflicts) return truth.payload(channel, key)
     const contested = (this.#prng.chance(0.4) && this.#run.contested) || key
     this.#run.contested = contested
-    return truth.payload(contested.channel, contested, this.#prng.whole(1, 2))
+    return truth.payload(contested.channel, contested, this.#prng.integer(1, 2))
   }
 
   #attempt(job: Job): void {
@@ -162,7 +162,7 @@ export class Publisher {
     let attempts: Attempt[] = []
     new Request(world, {
       host: this.#home,
-      waitLimitMs: this.#prng.chance(0.3) ? this.#prng.scaled(200, 2000) : publishTimeoutMs + 3000,
+      waitLimitMs: this.#prng.chance(0.3) ? this.#prng.logUniform(200, 2000) : publishTimeoutMs + 3000,
       deadlineMs: publishTimeoutMs,
       lost: scenario.load.lostAnswers,
       input: (publisher, incarnation) => {
@@ -305,7 +305,7 @@ export class Publisher {
       throw new Violation('key', `the retry of ${job.payloads[0]} is refused as another message`)
     const isPatient = job.tries < maxTries && !(job.producer && this.#prng.chance(0.3))
     if (this.#again(job, result) && isPatient) {
-      this.#run.world.schedule.after(this.#prng.scaled(5, 600), () => this.#attempt(job))
+      this.#run.world.schedule.after(this.#prng.logUniform(5, 600), () => this.#attempt(job))
       return
     }
     if (!isStored) this.#retire(job)

@@ -15,7 +15,7 @@ const resumes = (seed: number): boolean => {
   const arrivals = new Map<string, number>()
   net.delay = (from, to) => {
     const link = from.id + to.id
-    const arrivalMs = Math.max(arrivals.get(link) ?? 0, net.ms + Math.floor(prng.scaled(1, 150)))
+    const arrivalMs = Math.max(arrivals.get(link) ?? 0, net.ms + Math.floor(prng.logUniform(1, 150)))
     arrivals.set(link, arrivalMs)
     return arrivalMs - net.ms
   }

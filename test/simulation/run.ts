@@ -150,12 +150,12 @@ export class Run {
     }
     const start = this.prng.fork('start')
     for (const host of this.world.hosts)
-      this.world.schedule.at(start.chance(0.7) ? start.scaled(1, 200) : start.scaled(1, 3000), () =>
+      this.world.schedule.at(start.chance(0.7) ? start.logUniform(1, 200) : start.logUniform(1, 3000), () =>
         this.world.start(host),
       )
     this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
-    const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').whole(1, 2) : 0
+    const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').integer(1, 2) : 0
     this.followers = scenario.load.hasCentrifugo
       ? Array.from({ length: 4 }, (_, i) => new CentrifugoClient(this, i))
       : Array.from({ length: followers }, (_, i) => new Follower(this, i))

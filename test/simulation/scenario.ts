@@ -117,27 +117,27 @@ interface Tuning {
 const usualHosts = (prng: Prng): number => prng.pick([1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5, 7])
 const swarm = (prng: Prng): readonly FaultKind[] => faultKinds.filter(() => prng.chance(0.4))
 const lossy = (prng: Prng): Partial<Conditions> => ({
-  drop: prng.chance(0.7) ? prng.scaled(0.002, 0.1) : 0,
-  duplicate: prng.chance(0.5) ? prng.scaled(0.002, 0.1) : 0,
-  reorder: prng.chance(0.7) ? prng.scaled(0.005, 0.2) : 0,
+  drop: prng.chance(0.7) ? prng.logUniform(0.002, 0.1) : 0,
+  duplicate: prng.chance(0.5) ? prng.logUniform(0.002, 0.1) : 0,
+  reorder: prng.chance(0.7) ? prng.logUniform(0.005, 0.2) : 0,
 })
-const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.whole(3, 30) })
-const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.scaled(300, 3000) })
+const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.integer(3, 30) })
+const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.logUniform(300, 3000) })
 const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
-  ...(prng.chance(0.5) ? { retentionBytes: prng.whole(2000, 20_000) } : {}),
-  ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.whole(1500, 6000) } : {}),
-  ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.whole(300, 3000) } : {}),
-  ...(prng.chance(0.4) ? { deliveryBytes: prng.whole(100, 2000) } : {}),
-  ...(prng.chance(0.3) ? { maxQueue: prng.whole(1, 8) } : {}),
+  ...(prng.chance(0.5) ? { retentionBytes: prng.integer(2000, 20_000) } : {}),
+  ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.integer(1500, 6000) } : {}),
+  ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
+  ...(prng.chance(0.4) ? { deliveryBytes: prng.integer(100, 2000) } : {}),
+  ...(prng.chance(0.3) ? { maxQueue: prng.integer(1, 8) } : {}),
 })
 
 const hourMs = 3_600_000
-const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.scaled(1, 60_000) : 0)
+const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.logUniform(1, 60_000) : 0)
 
 const lightLoad = (prng: Prng): Partial<Load> => ({
   publishers: 2,
   subscribers: 2,
-  publishEveryMs: prng.scaled(60, 400),
+  publishEveryMs: prng.logUniform(60, 400),
 })
 
 /** One thing at a time, for as long as it takes. */
@@ -154,15 +154,15 @@ const withObservers: Tuning = {
   hosts: (prng) => prng.pick([1, 2, 3, 3, 3]),
   observers: (prng) => prng.pick([1, 2, 2, 4]),
   // An observer learns of a new member late, and then tells it from one that is long dead by its clock.
-  skewMs: (prng) => (prng.chance(0.5) ? prng.scaled(1, 10_000) : 0),
+  skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(1, 10_000) : 0),
   faultyMs: (prng) => prng.between(3000, 10_000),
   core: (prng) => ({
     maxObserverLagMs: prng.pick([1500, 4000]),
     ...(prng.chance(0.4) ? tinyRings(prng) : {}),
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
-    ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.whole(300, 3000) } : {}),
+    ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
   }),
-  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
+  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.logUniform(30, 200) }),
 }
 
 const withCentrifugo: Tuning = {
@@ -173,7 +173,7 @@ const withCentrifugo: Tuning = {
     ...(prng.chance(0.2) ? tinyRings(prng) : {}),
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
   }),
-  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.scaled(10, 400), hasCentrifugo: true }),
+  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.logUniform(10, 400), hasCentrifugo: true }),
 }
 
 const withOccupancy: Tuning = {
@@ -210,7 +210,7 @@ const withLastValues: Tuning = {
   everyMs: (prng) => prng.between(1500, 5000),
   faultyMs: (prng) => prng.between(25_000, 50_000),
   core: (prng) => ({
-    retentionMs: prng.scaled(500, 2000),
+    retentionMs: prng.logUniform(500, 2000),
     maxObserverLagMs: 1500,
     maxPeerBatchBytes: prng.pick([200, 2 ** 18]),
     channelRetention: ['v.*=newest:30d'],
@@ -268,7 +268,7 @@ const withPresence: Tuning = {
 const heavyLoad = (prng: Prng): Partial<Load> => ({
   publishers: 3,
   subscribers: 2,
-  publishEveryMs: prng.scaled(40, 200),
+  publishEveryMs: prng.logUniform(40, 200),
   maxPadding: 3000,
 })
 
@@ -294,36 +294,36 @@ export const profiles: { readonly [name: string]: Tuning } = {
     conditions: (prng) => (prng.chance(0.25) ? lossy(prng) : {}),
   },
   calm: { kinds: () => [], hosts: usualHosts },
-  crashes: { kinds: () => ['crash', 'twice'], hosts: (prng) => prng.whole(2, 5) },
-  cuts: { kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'], hosts: (prng) => prng.whole(2, 5) },
+  crashes: { kinds: () => ['crash', 'twice'], hosts: (prng) => prng.integer(2, 5) },
+  cuts: { kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'], hosts: (prng) => prng.integer(2, 5) },
   /** One link after the other is cut for long, and all nodes stay reachable. */
   cables: {
     kinds: () => ['cut'],
-    hosts: (prng) => prng.whole(3, 5),
+    hosts: (prng) => prng.integer(3, 5),
     core: (prng) => ({ suspectTimeoutMs: prng.pick([2000, 3000]) }),
     ...seldom,
   },
   /** Nodes start and find each other by a name, while some of them refuse others. */
   names: {
     kinds: () => ['refuse', 'crash', 'leave', 'partition'],
-    hosts: (prng) => prng.whole(2, 5),
+    hosts: (prng) => prng.integer(2, 5),
     isNamed: true,
   },
   /** Machines that sleep or are moved, for longer than messages are kept. */
-  suspend: { kinds: () => ['suspend', 'crash'], hosts: (prng) => prng.whole(2, 4), core: shortRetention, ...seldom },
+  suspend: { kinds: () => ['suspend', 'crash'], hosts: (prng) => prng.integer(2, 4), core: shortRetention, ...seldom },
   /** Few keys, used again around the time for which they are known. */
   keys: {
     kinds: () => ['crash', 'partition', 'leave'],
-    hosts: (prng) => prng.whole(1, 3),
-    core: (prng) => ({ retentionMs: prng.whole(3000, 8000), publishTimeoutMs: 1500 }),
+    hosts: (prng) => prng.integer(1, 3),
+    core: (prng) => ({ retentionMs: prng.integer(3000, 8000), publishTimeoutMs: 1500 }),
     longerRetention: (prng) => prng.pick([1, 1, 3]),
     ...seldom,
-    load: (prng) => ({ ...lightLoad(prng), keys: prng.whole(1, 12) }),
+    load: (prng) => ({ ...lightLoad(prng), keys: prng.integer(1, 12) }),
   },
   /** Batches whose keys conflict with each other, with stored messages, and with concurrent batches. */
   conflicts: {
     kinds: () => ['crash', 'partition', 'leave'],
-    hosts: (prng) => prng.whole(2, 3),
+    hosts: (prng) => prng.integer(2, 3),
     faultyMs: () => 2000,
     load: () => ({ subscribers: 2, publishEveryMs: 5, publishers: 4, batches: true, hasConflicts: true }),
   },
@@ -331,12 +331,12 @@ export const profiles: { readonly [name: string]: Tuning } = {
   lives: {
     kinds: () => [],
     faults: (hosts, prng) => manyIncarnations(hosts, 70, prng),
-    hosts: (prng) => prng.whole(2, 4),
+    hosts: (prng) => prng.integer(2, 4),
     core: (prng) => ({
       bootstrapMs: 300,
       suspectTimeoutMs: 600,
       heartbeatMs: 100,
-      ...(prng.chance(0.7) ? { maxCursorOrigins: prng.whole(30, 120) } : {}),
+      ...(prng.chance(0.7) ? { maxCursorOrigins: prng.integer(30, 120) } : {}),
     }),
     faultyMs: () => 100_000,
     load: (prng) => ({ ...lightLoad(prng), publishers: 4, publishEveryMs: 100 }),
@@ -344,20 +344,20 @@ export const profiles: { readonly [name: string]: Tuning } = {
   /** Nodes die while they send many records together. */
   batches: {
     kinds: () => ['crash'],
-    hosts: (prng) => prng.whole(2, 4),
-    core: (prng) => ({ maxPeerBatchBytes: prng.whole(300, 3000) }),
+    hosts: (prng) => prng.integer(2, 4),
+    core: (prng) => ({ maxPeerBatchBytes: prng.integer(300, 3000) }),
     load: () => ({ batches: true, maxPadding: 1000 }),
   },
-  blackout: { kinds: () => ['blackout', 'crash'], hosts: (prng) => prng.whole(1, 3), everyMs: () => 2500 },
-  messages: { kinds: swarm, hosts: (prng) => prng.whole(2, 5), conditions: lossy },
-  clocks: { kinds: () => ['jump', 'crash', 'twice', 'pause', 'cut'], hosts: (prng) => prng.whole(2, 4) },
-  clocksback: { kinds: () => ['jump', 'crash', 'leave'], hosts: (prng) => prng.whole(2, 3), clockBack: true },
+  blackout: { kinds: () => ['blackout', 'crash'], hosts: (prng) => prng.integer(1, 3), everyMs: () => 2500 },
+  messages: { kinds: swarm, hosts: (prng) => prng.integer(2, 5), conditions: lossy },
+  clocks: { kinds: () => ['jump', 'crash', 'twice', 'pause', 'cut'], hosts: (prng) => prng.integer(2, 4) },
+  clocksback: { kinds: () => ['jump', 'crash', 'leave'], hosts: (prng) => prng.integer(2, 3), clockBack: true },
   /** Clocks that are hours off, as with a battery that is empty or a time zone in the hardware clock; NTP sets them right. */
   hours: {
     kinds: () => ['jump', 'ntp', 'crash', 'leave'],
-    hosts: (prng) => prng.whole(2, 4),
+    hosts: (prng) => prng.integer(2, 4),
     maxJumpMs: 6 * hourMs,
-    skewMs: (prng) => (prng.chance(0.5) ? prng.scaled(60_000, 6 * hourMs) : 0),
+    skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(60_000, 6 * hourMs) : 0),
     aheadMs: (prng) => (prng.chance(0.5) ? 2 * hourMs : 0),
     clockBack: true,
     everyMs: (prng) => prng.between(1500, 5000),
@@ -366,18 +366,18 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   tiny: {
     kinds: swarm,
-    hosts: (prng) => prng.whole(2, 5),
+    hosts: (prng) => prng.integer(2, 5),
     core: (prng) => ({ ...tinyRings(prng), ...smallCaps(prng) }),
   },
   retention: {
     kinds: swarm,
-    hosts: (prng) => prng.whole(2, 4),
+    hosts: (prng) => prng.integer(2, 4),
     core: shortRetention,
     faultyMs: (prng) => prng.between(15_000, 40_000),
-    load: (prng) => ({ publishEveryMs: prng.scaled(60, 400) }),
+    load: (prng) => ({ publishEveryMs: prng.logUniform(60, 400) }),
   },
   observers: withObservers,
-  manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.whole(5, 20) },
+  manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.integer(5, 20) },
   /** No member dies, so there is one order, and no message is late. */
   majority: {
     ...withObservers,
@@ -399,7 +399,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
     hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
     observers: (prng) => prng.pick([0, 0, 0, 1]),
-    everyMs: (prng) => prng.scaled(1000, 4000),
+    everyMs: (prng) => prng.logUniform(1000, 4000),
     longestMs: () => 12_000,
     faultyMs: (prng) => prng.between(10_000, 25_000),
     load: lightLoad,
@@ -443,8 +443,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
     observers: (prng) => prng.pick([0, 1]),
     core: (prng) => ({
       maxObserverLagMs: 4000,
-      retentionBytes: prng.whole(30_000, 90_000),
-      maxChannels: prng.whole(80, 200),
+      retentionBytes: prng.integer(30_000, 90_000),
+      maxChannels: prng.integer(80, 200),
       maxStepWork: prng.pick([3, 30, 10_000]),
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, maxPadding: 0, hasCrowding: true }),
@@ -483,15 +483,15 @@ export const profiles: { readonly [name: string]: Tuning } = {
     ...withObservers,
     kinds: (prng) => ['weak', 'weak', ...swarm(prng)],
     observers: (prng) => prng.pick([0, 0, 1]),
-    hosts: (prng) => prng.whole(2, 4),
+    hosts: (prng) => prng.integer(2, 4),
     longestMs: () => 12_000,
     load: (prng) => ({ ...heavyLoad(prng), hasProducers: true }),
   },
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
-    hosts: (prng) => prng.whole(2, 5),
-    everyMs: (prng) => prng.scaled(15, 130),
-    longestMs: (prng) => prng.scaled(200, 2000),
+    hosts: (prng) => prng.integer(2, 5),
+    everyMs: (prng) => prng.logUniform(15, 130),
+    longestMs: (prng) => prng.logUniform(200, 2000),
     faultyMs: (prng) => prng.between(3000, 8000),
   },
 }
@@ -504,10 +504,10 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
   const majority = tuning.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
   const core = { ...coreOf(tuning, prng.fork('core')), ...majority }
   const settleMs = 3000
-  const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').scaled(4000, 15_000))
+  const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').logUniform(4000, 15_000))
   const faults = prng.fork('faults')
-  const everyMs = tuning.everyMs?.(faults) ?? faults.scaled(250, 4000)
-  const longestMs = tuning.longestMs?.(faults) ?? faults.scaled(500, 9000)
+  const everyMs = tuning.everyMs?.(faults) ?? faults.logUniform(250, 4000)
+  const longestMs = tuning.longestMs?.(faults) ?? faults.logUniform(500, 9000)
   const maxJumpMs = tuning.maxJumpMs ?? 120_000
   const observers = tuning.observers?.(prng.fork('observers')) ?? 0
   const plan = {
@@ -545,7 +545,7 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
 }
 
 const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
-  bootstrapMs: prng.scaled(300, 2000),
+  bootstrapMs: prng.logUniform(300, 2000),
   heartbeatMs: prng.pick([100, 250, 250]),
   suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
   coalesceMs: prng.pick([0, 2, 2, 5]),
@@ -558,20 +558,20 @@ const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
 })
 
 const conditionsOf = (prng: Prng): Conditions => ({
-  baseMs: prng.scaled(0.1, 15),
-  jitterMs: prng.scaled(0.05, 10),
-  pingTimeoutMs: prng.scaled(500, 8000),
+  baseMs: prng.logUniform(0.1, 15),
+  jitterMs: prng.logUniform(0.05, 10),
+  pingTimeoutMs: prng.logUniform(500, 8000),
   drop: 0,
   duplicate: 0,
   reorder: 0,
 })
 
 const loadOf = (prng: Prng): Load => ({
-  channels: prng.whole(1, 4),
-  publishers: prng.whole(1, 4),
-  subscribers: prng.whole(2, 7),
-  publishEveryMs: prng.scaled(15, 200),
-  lostAnswers: prng.chance(0.4) ? prng.scaled(0.005, 0.1) : 0,
+  channels: prng.integer(1, 4),
+  publishers: prng.integer(1, 4),
+  subscribers: prng.integer(2, 7),
+  publishEveryMs: prng.logUniform(15, 200),
+  lostAnswers: prng.chance(0.4) ? prng.logUniform(0.005, 0.1) : 0,
   keys: 0,
   localAck: prng.chance(0.1),
   twoReplicas: prng.chance(0.15),

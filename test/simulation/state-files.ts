@@ -108,12 +108,12 @@ export class StateFiles {
   #saveLater(incarnation: Incarnation, member: Member): void {
     const { prng } = this
     const { world } = this.run
-    const delayMs = member.save || member.journal.isRewriting ? prng.scaled(0.1, 60) : prng.scaled(50, 1000)
+    const delayMs = member.save || member.journal.isRewriting ? prng.logUniform(0.1, 60) : prng.logUniform(50, 1000)
     const operate = (): void => {
       const isBusy = this.#operate(member) && this.#isFaulty
       if (isBusy && prng.chance(0.004)) {
         world.crash(incarnation.host, { silent: true, lost: true })
-        world.schedule.after(prng.scaled(100, 3000), () => world.start(incarnation.host))
+        world.schedule.after(prng.logUniform(100, 3000), () => world.start(incarnation.host))
       } else if (isBusy && prng.chance(0.01)) {
         member.volume.disk.crash(() => prng.chance(0.5))
         member.journal.reset()
@@ -127,8 +127,8 @@ export class StateFiles {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.scaled(20, 600), () => this.#publish())
-    const channel = prng.pick(names.slice(0, prng.whole(1, names.length)))
+    run.world.schedule.after(prng.logUniform(20, 600), () => this.#publish())
+    const channel = prng.pick(names.slice(0, prng.integer(1, names.length)))
     const tail = `"${channel}":${this.#writes.size}}`
     const write: Write = { channel, tail, isDeletion: prng.chance(0.2), time: Number.POSITIVE_INFINITY }
     this.#writes.set(tail, write)
@@ -169,7 +169,7 @@ export class StateFiles {
 
   #visit(): void {
     const { world } = this.run
-    world.schedule.after(this.prng.scaled(20, 300), () => this.#visit())
+    world.schedule.after(this.prng.logUniform(20, 300), () => this.#visit())
     const { incarnation, pausedUntilMs } = this.prng.pick(world.hosts)
     const member = incarnation && this.#members.get(incarnation)
     if (!member || pausedUntilMs > world.nowMs) return

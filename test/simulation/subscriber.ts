@@ -36,11 +36,11 @@ export class Subscriber {
     const prng = run.prng.fork(`reader:${index}`)
     this.#run = run
     this.#prng = prng
-    this.#channels = prng.some(run.channels, 1, run.channels.length)
+    this.#channels = prng.sample(run.channels, 1, run.channels.length)
     this.#hops = prng.chance(0.7)
     this.#tryton = prng.chance(0.15)
     this.#limit = this.#tryton ? 1 : prng.pick([1, 2, 3, 10, 1000])
-    this.#waitMs = prng.chance(0.15) ? 0 : prng.scaled(50, 5000)
+    this.#waitMs = prng.chance(0.15) ? 0 : prng.logUniform(50, 5000)
     this.#home = prng.pick(run.world.hosts)
     this.start = this.#tryton ? 'recent' : prng.pick(['now', 'now', 'earliest', 'recent', 'published', 'borrowed'])
     this.chain = new Chain(
@@ -67,7 +67,7 @@ export class Subscriber {
     const waitMs = this.#draining ? 0 : this.#waitMs
     new Request(world, {
       host: this.#home,
-      waitLimitMs: this.#prng.chance(0.1) ? this.#prng.scaled(20, 1000) : waitMs + 2000,
+      waitLimitMs: this.#prng.chance(0.1) ? this.#prng.logUniform(20, 1000) : waitMs + 2000,
       deadlineMs: waitMs,
       lost: this.#draining ? 0 : scenario.load.lostAnswers,
       input: (subscriber, incarnation) => this.#input(subscriber, incarnation, waitMs),
@@ -121,12 +121,12 @@ export class Subscriber {
   }
 
   #got(result: Result): void {
-    let pauseMs = this.#prng.scaled(1, 300)
+    let pauseMs = this.#prng.logUniform(1, 300)
     if (result === 'unreachable' && this.#prng.chance(0.3)) this.#home = this.#prng.pick(this.#run.world.hosts)
     if (typeof result !== 'string' && result.type === 'page') {
       this.#take(result.delivery)
       if (this.#draining) pauseMs = 1
-      else pauseMs = this.#prng.chance(0.5) ? 0 : this.#prng.scaled(1, 500)
+      else pauseMs = this.#prng.chance(0.5) ? 0 : this.#prng.logUniform(1, 500)
     } else if (typeof result !== 'string' && result.type === 'refuse') {
       if (!['not_ready', 'draining', 'overloaded'].includes(result.code))
         throw new Violation('C2', `${this.chain.name} is refused: ${result.code}, ${result.reason}`)
@@ -139,7 +139,7 @@ export class Subscriber {
     if (messages.length > this.#limit) throw new Violation('C2', `${messages.length} messages, ${this.#limit} wanted`)
     if (this.#tryton && messages.length === 0) return
     const some = messages.length > 0 && (this.#tryton || this.#prng.chance(0.15))
-    const taken = some ? this.#prng.whole(1, messages.length) : messages.length
+    const taken = some ? this.#prng.integer(1, messages.length) : messages.length
     const cursor = some ? messages[taken - 1]?.id : delivery.cursor
     const given = this.#given.get(delivery)
     if (!given) throw new Violation('simulator', 'an answer that nobody gave')

@@ -68,7 +68,7 @@ export class Subscription {
         break
       case 'page':
         if (!this.#missed) this.#give(incarnation, effect.delivery)
-        this.#world.schedule.after(this.#prng.scaled(0.1, 20), () => this.#poll())
+        this.#world.schedule.after(this.#prng.logUniform(0.1, 20), () => this.#poll())
         break
       case 'refuse':
         this.#end(effect.code)
@@ -93,7 +93,7 @@ export class Subscription {
     }
     this.#incarnation = incarnation
     this.#poll()
-    this.#world.schedule.after(this.#prng.scaled(50, 3000), () => this.#refreshCursors())
+    this.#world.schedule.after(this.#prng.logUniform(50, 3000), () => this.#refreshCursors())
   }
 
   #poll(): void {
@@ -122,7 +122,7 @@ export class Subscription {
     const incarnation = this.#incarnation
     if (!incarnation || this.#over) return
     this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'refreshCursors', subscribers: [this] }))
-    this.#world.schedule.after(this.#prng.scaled(50, 1000), () => this.#refreshCursors())
+    this.#world.schedule.after(this.#prng.logUniform(50, 1000), () => this.#refreshCursors())
   }
 
   #place(cursor: string, incarnation: Incarnation): void {
@@ -143,7 +143,7 @@ export class Subscription {
   #fill(): void {
     if (this.#full) return
     this.#full = true
-    this.#world.schedule.after(this.#prng.scaled(1, 500), () => {
+    this.#world.schedule.after(this.#prng.logUniform(1, 500), () => {
       this.#full = false
       if (this.#missed) this.#poll()
     })

@@ -120,7 +120,7 @@ export class World {
     const prng = new Prng(`seeds:${this.scenario.seed}:${host.index}`)
     if (host.index <= first || prng.chance(0.6)) return members
     const others = this.hosts.slice(first).filter((other) => other !== host && prng.chance(0.3))
-    const before = this.hosts[prng.whole(first, host.index - 1)]
+    const before = this.hosts[prng.integer(first, host.index - 1)]
     return before && !others.includes(before) ? [before, ...others] : others
   }
 

@@ -27,7 +27,7 @@ const change = (bytes: Buffer, prng: Prng, byte: (old: number) => number): Buffe
 const edits: readonly Edit[] = [
   (bytes, prng) => change(bytes, prng, (old) => old ^ (1 << prng.below(8))),
   (bytes, prng) => change(bytes, prng, () => prng.pick(edges)),
-  (bytes, prng) => change(bytes, prng, (old) => old + prng.whole(-2, 2)),
+  (bytes, prng) => change(bytes, prng, (old) => old + prng.integer(-2, 2)),
   (bytes, prng) => put(bytes, at(bytes, prng), Buffer.from([prng.below(256)])),
   (bytes, prng) => put(bytes, at(bytes, prng), new Uint8Array(), prng.below(prng.chance(0.8) ? 5 : bytes.length)),
   (bytes, prng) => put(bytes, at(bytes, prng), piece(bytes, prng)),
@@ -41,13 +41,14 @@ const edits: readonly Edit[] = [
 /** Edits the bytes in a few places, mostly one or two. `words` are tokens of the format. */
 export const mutated = (bytes: Uint8Array, prng: Prng, words: readonly (string | Uint8Array)[]): Buffer => {
   let result: Buffer = Buffer.from(bytes)
-  for (let left = 1 + Math.floor(prng.wait(0.8)); left > 0; left--) result = prng.pick(edits)(result, prng, words)
+  for (let left = 1 + Math.floor(prng.exponential(0.8)); left > 0; left--)
+    result = prng.pick(edits)(result, prng, words)
   return result
 }
 
 /** Where to cut the bytes, so that they arrive in pieces. */
 export const pieces = (bytes: Buffer, prng: Prng): Buffer[] => {
   if (prng.chance(0.4)) return [bytes]
-  const places = Array.from({ length: prng.whole(1, 4) }, () => at(bytes, prng)).sort((a, b) => a - b)
+  const places = Array.from({ length: prng.integer(1, 4) }, () => at(bytes, prng)).sort((a, b) => a - b)
   return [...places, bytes.length].map((end, i) => bytes.subarray(places[i - 1] ?? 0, end))
 }

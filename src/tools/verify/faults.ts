@@ -45,7 +45,7 @@ export const planFaults = <Node>(
 ): PlannedFault<Node>[] => {
   const canOverlap = mayOverlap !== false && nodes.length > 2
   const overlaps = canOverlap && random.chance(overlapChance)
-  const count = overlaps ? random.whole(2, nodes.length - 1) : 1
+  const count = overlaps ? random.integer(2, nodes.length - 1) : 1
 
   const faults: PlannedFault<Node>[] = []
   let allowedKinds = kinds

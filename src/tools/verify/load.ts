@@ -65,7 +65,7 @@ export class RunClients {
       const ownRandom = random.fork(`subscriber ${i}`)
       // The first subscriber reads all channels, the third reads only one, and each other reads a random subset.
       const maxChannels = i === 2 ? 1 : names.length
-      const channels = i === 0 ? names : ownRandom.some(names, 1, maxChannels)
+      const channels = i === 0 ? names : ownRandom.sample(names, 1, maxChannels)
       this.#startSubscriber(`s${i + 1}`, channels, ownRandom)
     }
 

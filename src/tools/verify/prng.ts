@@ -49,22 +49,22 @@ export class Prng {
     return Math.floor(this.next() * end)
   }
 
-  /** Returns a number in [least, most). */
-  between(least: number, most: number): number {
-    return least + this.next() * (most - least)
+  /** Returns a number in [min, max). */
+  between(min: number, max: number): number {
+    return min + this.next() * (max - min)
   }
 
   /**
-   * Returns a random number between `least` and `most` on a logarithmic scale, so that every order of magnitude is
+   * Returns a random number between `min` and `max` on a logarithmic scale, so that every order of magnitude is
    * equally likely.
    */
-  scaled(least: number, most: number): number {
-    return least * (most / least) ** this.next()
+  logUniform(min: number, max: number): number {
+    return min * (max / min) ** this.next()
   }
 
-  /** Returns a random integer from `least` to `most`, including both. */
-  whole(least: number, most: number): number {
-    return least + this.below(most - least + 1)
+  /** Returns a random integer from `min` to `max`, including both. */
+  integer(min: number, max: number): number {
+    return min + this.below(max - min + 1)
   }
 
   chance(probability: number): boolean {
@@ -77,9 +77,9 @@ export class Prng {
     return item
   }
 
-  /** Returns a random selection of `least` to `most` items. */
-  some<T>(list: readonly T[], least: number, most: number): T[] {
-    const count = Math.min(list.length, this.whole(least, most))
+  /** Returns a random selection of `min` to `max` items. */
+  sample<T>(list: readonly T[], min: number, max: number): T[] {
+    const count = Math.min(list.length, this.integer(min, max))
     return this.shuffled(list).slice(0, count)
   }
 
@@ -92,7 +92,7 @@ export class Prng {
   }
 
   /** Returns an exponentially distributed waiting time with this mean, as between the events of a Poisson process. */
-  wait(meanMs: number): number {
+  exponential(meanMs: number): number {
     return -Math.log(1 - this.next()) * meanMs
   }
 }

@@ -81,7 +81,7 @@ export class CheckedPublisher {
     while (!this.#stopped) {
       // Schedule the next publish. After a stall, the publisher makes up for at most one second of missed publishes, so
       // that it does not flood the nodes.
-      dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
+      dueMs = Math.max(dueMs + random.exponential(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
 
       const channel = random.pick(context.channels)

@@ -120,7 +120,7 @@ export class CheckedSubscriber {
    */
   #handleResponse(entries: readonly ReceivedEntry[], location: SubscriberLocation): boolean {
     const { random } = this.options
-    const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
+    const count = random.chance(0.05) ? random.integer(1, entries.length) : entries.length
 
     // An empty response to a poll from a cursor means that the node has no further messages for this subscriber.
     const cursor = entries[0]?.cursor

@@ -40,7 +40,7 @@ export class Assistant {
     const inputSchema = jsonSchema({ type: 'object' })
     const refund = async (_input: unknown, { toolCallId }: { toolCallId: string }): Promise<string> => {
       this.onRefund(toolCallId)
-      await clock.sleep(prng.scaled(50, 6000))
+      await clock.sleep(prng.logUniform(50, 6000))
       return 'refunded'
     }
     const tools = {
@@ -65,9 +65,9 @@ export class Assistant {
     const intent = last?.role === 'user' ? /"text":"(\w+)/.exec(JSON.stringify(last.content))?.[1] : 'text'
 
     yield { type: 'text-start', id: 't' }
-    const wordCount = intent === 'long' ? 40 : this.prng.whole(2, 6)
+    const wordCount = intent === 'long' ? 40 : this.prng.integer(2, 6)
     for (let i = 0; i < wordCount; i++) {
-      await this.clock.sleep(this.prng.scaled(50, 1200))
+      await this.clock.sleep(this.prng.logUniform(50, 1200))
       abortSignal?.throwIfAborted()
       yield { type: 'text-delta', id: 't', delta: `w${this.#next()}; ` }
     }
@@ -79,11 +79,11 @@ export class Assistant {
     for (const toolName of toolNames) {
       const id = `c${this.#next()}`
       yield { type: 'tool-input-start', id, toolName }
-      await this.clock.sleep(this.prng.scaled(20, 600))
+      await this.clock.sleep(this.prng.logUniform(20, 600))
       yield { type: 'tool-input-end', id }
       yield { type: 'tool-call', toolCallId: id, toolName, input: '{}' }
     }
-    await this.clock.sleep(this.prng.scaled(20, 600))
+    await this.clock.sleep(this.prng.logUniform(20, 600))
     yield { type: 'finish', finishReason: { unified: toolNames.length > 0 ? 'tool-calls' : 'stop' }, usage }
   }
 

@@ -61,7 +61,7 @@ export class Database {
   #query<Result>(execute: () => Result): Promise<Result> {
     const { clock, prng } = this
     const caller = clock.current
-    const delayMs = (): number => (prng.chance(0.1) ? prng.scaled(300, 3000) : prng.scaled(2, 200))
+    const delayMs = (): number => (prng.chance(0.1) ? prng.logUniform(300, 3000) : prng.logUniform(2, 200))
     return new Promise((resolve, reject) => {
       clock.after(delayMs(), clock.world, () => {
         const fails = this.isDown || prng.chance(this.errorRate)

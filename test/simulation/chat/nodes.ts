@@ -58,7 +58,7 @@ export class Nodes {
 
   /** Returns when a client's next request will reach a node. */
   nextArrivalMs(): number {
-    const latencyMs = this.prng.chance(0.03) ? this.prng.scaled(100, 1500) : this.prng.scaled(1, 40)
+    const latencyMs = this.prng.chance(0.03) ? this.prng.logUniform(100, 1500) : this.prng.logUniform(1, 40)
     if (this.clock.ms >= this.upMs) return this.clock.ms + latencyMs
     return this.upMs + latencyMs + this.prng.between(0, Math.min(this.#outageMs, maxBackoffMs))
   }
@@ -221,7 +221,7 @@ class Subscription {
 
   #deliver(run: () => void): void {
     const { clock, prng } = this.nodes
-    const latencyMs = prng.chance(0.02) ? prng.scaled(100, 1500) : prng.scaled(1, 40)
+    const latencyMs = prng.chance(0.02) ? prng.logUniform(100, 1500) : prng.logUniform(1, 40)
     this.#deliveryMs = Math.max(this.#deliveryMs, clock.ms + latencyMs)
     clock.after(this.#deliveryMs - clock.ms, this.process, () => {
       if (!this.#isClosed && this.nodes.unreachableFrom !== this.process) run()

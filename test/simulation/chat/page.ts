@@ -82,7 +82,7 @@ export class Page {
       onToolCall: ({ toolCall: { toolName, toolCallId } }) => {
         if (toolName !== 'locate') return
         checker.ranInBrowser(toolCallId)
-        void clock.sleep(prng.scaled(1, 3000)).then(() => {
+        void clock.sleep(prng.logUniform(1, 3000)).then(() => {
           this.results.add(toolCallId)
           return this.chat.addToolOutput({ tool: toolName, toolCallId, output: 'Ghent' })
         })

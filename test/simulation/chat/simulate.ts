@@ -64,7 +64,7 @@ class Run {
     const actions = this.#chooseActions()
     for (let step = 0; step < 70 && !hasFailed(); step++) {
       prng.pick(actions)()
-      await clock.pass(prng.scaled(100, 15_000), hasFailed)
+      await clock.pass(prng.logUniform(100, 15_000), hasFailed)
     }
 
     database.errorRate = 0
@@ -131,7 +131,7 @@ class Run {
 
   #askInTwoTabs(): void {
     const { prng } = this.site
-    for (const page of prng.some(this.#pages, 2, 2)) page.act(() => this.#ask(page, 'text'), prng.scaled(1, 300))
+    for (const page of prng.sample(this.#pages, 2, 2)) page.act(() => this.#ask(page, 'text'), prng.logUniform(1, 300))
   }
 
   /** Notes that the user has seen the messages from this index on, and has chosen to drop them. */
@@ -177,7 +177,7 @@ class Run {
   }
 
   #decideInAllTabs(): void {
-    for (const page of this.#pages) page.act(() => this.#decide(page), this.site.prng.scaled(1, 1000))
+    for (const page of this.#pages) page.act(() => this.#decide(page), this.site.prng.logUniform(1, 1000))
   }
 
   #stop(page: Page): Promise<void> {
@@ -199,7 +199,7 @@ class Run {
     page.unfollow()
     page.hasInterrupted = true
     if (this.site.prng.chance(0.5)) void page.chat.stop()
-    page.act(() => page.follow(), this.site.prng.scaled(1, 10_000))
+    page.act(() => page.follow(), this.site.prng.logUniform(1, 10_000))
   }
 
   #reload(): void {
@@ -209,7 +209,7 @@ class Run {
     this.#log(`${old.process.name} reloads`)
     old.process.isKilled = true
     const page = new Page(this.site, old.process.name, prng.chance(0.7) ? database.messages : [])
-    page.process.pausedUntilMs = clock.ms + prng.scaled(10, 3000)
+    page.process.pausedUntilMs = clock.ms + prng.logUniform(10, 3000)
     this.#pages[index] = page
   }
 

@@ -43,7 +43,7 @@ export class Site {
   readonly fetch = (url: string, init: RequestInit): Promise<Response> => {
     const { clock, prng } = this
     const caller = clock.current
-    const delayMs = (): number => (prng.chance(0.05) ? prng.scaled(300, 3000) : prng.scaled(5, 150))
+    const delayMs = (): number => (prng.chance(0.05) ? prng.logUniform(300, 3000) : prng.logUniform(5, 150))
 
     return new Promise((resolve, reject) => {
       init.signal?.addEventListener('abort', () => reject(init.signal?.reason))

@@ -122,7 +122,7 @@ test('clients that come and go by themselves do not keep a node from backing off
   const prng = new Prng('noise')
   const crowd = new Crowd([1890, 1110, 300], sticky)
   crowd.run(120)
-  const moves = crowd.run(3600, () => prng.whole(-20, 20))
+  const moves = crowd.run(3600, () => prng.integer(-20, 20))
   t.ok(moves / 60 < 33, `${moves} in an hour`)
   t.end()
 })

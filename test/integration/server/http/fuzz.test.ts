@@ -159,7 +159,7 @@ const requestOf = (prng: Prng): string => {
 }
 
 const bytesOf = (prng: Prng): Buffer => {
-  const whole = Array.from({ length: prng.whole(1, 3) }, () => requestOf(prng)).join('')
+  const whole = Array.from({ length: prng.integer(1, 3) }, () => requestOf(prng)).join('')
   const bytes = Buffer.from(whole, prng.chance(0.8) ? 'latin1' : 'utf8')
   return prng.chance(0.8) ? mutated(bytes, prng, words) : bytes
 }

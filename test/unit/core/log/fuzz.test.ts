@@ -46,7 +46,7 @@ const twin = (text: string): Cursor | undefined => {
 }
 
 const wide = (prng: Prng): number =>
-  prng.chance(0.1) ? Number.MAX_SAFE_INTEGER - prng.below(2) : Math.floor(prng.scaled(1, 2 ** 53)) - 1
+  prng.chance(0.1) ? Number.MAX_SAFE_INTEGER - prng.below(2) : Math.floor(prng.logUniform(1, 2 ** 53)) - 1
 
 const anyId = (prng: Prng): NodeId => Array.from({ length: 14 }, () => prng.pick([...alphabet])).join('') as NodeId
 
@@ -112,7 +112,7 @@ test('every text is read as a cursor or refused, like the reference does', async
 
 /** A node on its own with a few messages on two channels. Some may be evicted. */
 const nodeOf = (prng: Prng): SingleNode => {
-  const node = new SingleNode({ retentionCount: prng.whole(1, 6), maxCursorOrigins: prng.whole(1, 8) })
+  const node = new SingleNode({ retentionCount: prng.integer(1, 6), maxCursorOrigins: prng.integer(1, 8) })
   for (let n = prng.below(12); n > 0; n--) {
     node.publish(message(prng.pick(['a', 'b']), n))
     if (prng.chance(0.2)) node.pass(prng.below(2000))
@@ -136,7 +136,7 @@ const cursorFor = (node: SingleNode, prng: Prng): string => {
 /** All messages that a subscriber gets from this cursor on. */
 const chain = (node: SingleNode, from: From, prng: Prng): readonly Delivery[] => {
   const deliveries: Delivery[] = []
-  const limit = prng.whole(1, 5)
+  const limit = prng.integer(1, 5)
   for (let at = from; ; ) {
     node.effects = []
     const asked = node.poll(at, ['a', 'b'], { waitMs: 0, limit })

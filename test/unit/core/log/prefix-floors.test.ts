@@ -4,9 +4,9 @@ import { Prng } from '../../../../src/tools/verify/prng.js'
 
 test('merging never lowers the floor of a channel, or of a prefix of its name', (t) => {
   const prng = new Prng('prefixes')
-  const word = (): string => Array.from({ length: prng.whole(1, 6) }, () => prng.pick([...'abc:'])).join('')
+  const word = (): string => Array.from({ length: prng.integer(1, 6) }, () => prng.pick([...'abc:'])).join('')
   const floors = new PrefixFloors()
-  const added = Array.from({ length: 2000 }, () => ({ tenant: word(), name: word(), seq: prng.whole(1, 1e6) }))
+  const added = Array.from({ length: 2000 }, () => ({ tenant: word(), name: word(), seq: prng.integer(1, 1e6) }))
   for (const { tenant, name, seq } of added) floors.add(tenant, name, seq, 0)
   const lowered = added.filter(
     ({ tenant, name, seq }) => Math.min(floors.of(tenant, name, false), floors.of(tenant, '', true)) < seq,

@@ -12,7 +12,7 @@ test('the largest holder of the largest part is found after any series of change
   for (let i = 0; i < 20_000; i++) {
     const leaf = prng.chance(0.3) ? (leaves[whole.largest ?? 0] as Share<number>) : prng.pick(leaves)
     const released = prng.chance(0.5) ? leaf.amount : Math.ceil(leaf.amount / 3)
-    leaf.add(released > 0 && prng.chance(0.6) ? -released : prng.whole(1, 100))
+    leaf.add(released > 0 && prng.chance(0.6) ? -released : prng.integer(1, 100))
     const found = leaves[whole.largest ?? 0]
     if (found?.whole?.amount !== most(parts)) wrong++
     if (found?.amount !== most(leaves.filter((each) => each.whole === found?.whole))) wrong++

@@ -38,15 +38,15 @@ interface Chain {
 const plan = (world: World, prng: Prng, chains: Chain[], sent: Sent[], isOn: () => boolean): void => {
   let n = 0
   const often = (most: number, act: (prng: Prng) => void): void => {
-    for (let count = prng.whole(0, most); count > 0; count--) {
+    for (let count = prng.integer(0, most); count > 0; count--) {
       const own = prng.fork(`${prng.next()}`)
-      world.after(prng.whole(0, faultyMs), () => isOn() && act(own))
+      world.after(prng.integer(0, faultyMs), () => isOn() && act(own))
     }
   }
   const subscribe = (own: Prng): void => {
-    const start = own.whole(0, world.log.length)
+    const start = own.integer(0, world.log.length)
     const terms = { from: `c${start}`, eventMs: own.pick([0, 0, 30, 900]), backlog: own.pick([1, 4, 1000]) }
-    chains.push({ start, parts: [world.subscribe(own.some(channels, 1, 3), terms)], isGivenUp: false })
+    chains.push({ start, parts: [world.subscribe(own.sample(channels, 1, 3), terms)], isGivenUp: false })
   }
   subscribe(prng)
   often(6, subscribe)
@@ -55,9 +55,9 @@ const plan = (world: World, prng: Prng, chains: Chain[], sent: Sent[], isOn: () 
     chain.isGivenUp = true
     chain.parts[0]?.close()
   })
-  often(25, (own) => world.append(...own.some(channels, 1, 4).map((channel) => ({ channel, n: n++ }))))
+  often(25, (own) => world.append(...own.sample(channels, 1, 4).map((channel) => ({ channel, n: n++ }))))
   often(12, (own) => {
-    for (const channel of own.some([...channels, 'secret'], 1, 5)) {
+    for (const channel of own.sample([...channels, 'secret'], 1, 5)) {
       const key = own.chance(0.15) ? `key-${n}` : undefined
       sent.push(world.publish(channel, n++, { key, timeoutMs: own.pick([30, 500, 8000, 30_000]) }))
     }
@@ -65,14 +65,14 @@ const plan = (world: World, prng: Prng, chains: Chain[], sent: Sent[], isOn: () 
   often(6, (own) => {
     const server = own.pick(servers)
     world.set(server, own.pick(illnesses))
-    world.after(own.scaled(10, 15_000), () => world.set(server, 'up'))
+    world.after(own.logUniform(10, 15_000), () => world.set(server, 'up'))
   })
   often(4, (own) => {
     world.tokenFunction = own.pick(['fails', 'hangs', 'slow', 'forges'])
-    world.after(own.scaled(100, 8000), () => Object.assign(world, { tokenFunction: 'works' }))
+    world.after(own.logUniform(100, 8000), () => Object.assign(world, { tokenFunction: 'works' }))
   })
   often(1, (own) => world.blocked.set(own.pick(['ws', 'sse']), own.pick(['hangs', 'fails'])))
-  often(1, (own) => Object.assign(world, { floor: own.whole(world.floor, world.log.length) }))
+  often(1, (own) => Object.assign(world, { floor: own.integer(world.floor, world.log.length) }))
 }
 
 const checkChain = (world: World, { start, parts, isGivenUp }: Chain): void => {
@@ -134,7 +134,7 @@ const play = (prng: Prng, stopStep: number): number => {
     skewMs: prng.pick([0, 0, -1e7, 1e7]),
     forbidden: ['secret'],
   })
-  if (prng.chance(0.5)) world.loads = new Map(servers.map((server) => [server, prng.whole(0, 100)]))
+  if (prng.chance(0.5)) world.loads = new Map(servers.map((server) => [server, prng.integer(0, 100)]))
   const chains: Chain[] = []
   const sent: Sent[] = []
   let steps = 0

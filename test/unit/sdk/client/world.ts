@@ -306,7 +306,7 @@ export class World {
 
   /** Keeps the order on a wire. */
   #later(connection: Wire, run: () => void): void {
-    connection.lastMs = Math.max(connection.lastMs, this.ms + this.prng.whole(1, 20))
+    connection.lastMs = Math.max(connection.lastMs, this.ms + this.prng.integer(1, 20))
     this.after(connection.lastMs - this.ms, run)
   }
 

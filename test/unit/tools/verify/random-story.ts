@@ -25,10 +25,10 @@ const publish = (story: Story, name: string, prng: Prng): Course => {
 /** A correct history: every subscriber gets all messages of its channel, in one order. */
 export const randomStory = (prng: Prng): readonly HistoryRecord[] => {
   const story = new Story(true, channels).whole()
-  const subscribers = Array.from({ length: prng.whole(2, 6) }, (_, i) => ({
+  const subscribers = Array.from({ length: prng.integer(2, 6) }, (_, i) => ({
     name: `r${i}`,
     // At least two subscribers get everything. Messages with one subscriber can't be compared.
-    channels: i < 2 ? channels : prng.some(channels, 1, channels.length),
+    channels: i < 2 ? channels : prng.sample(channels, 1, channels.length),
     next: 0,
   }))
   for (const { name, channels: own } of subscribers) story.subscriber(name, ...own)
@@ -41,7 +41,7 @@ export const randomStory = (prng: Prng): readonly HistoryRecord[] => {
     }
     subscriber.next = Math.min(delivered.length, subscriber.next + count)
   }
-  const count = prng.whole(5, 40)
+  const count = prng.integer(5, 40)
   for (let i = 0; i < count; i++) {
     const course = publish(story, `p${prng.below(3)}-${i}`, prng)
     if (course.isShown) delivered.push(course)

@@ -23,7 +23,7 @@ const randomHandshake = (prng: Prng): Buffer => {
     'Sec-WebSocket-Version: 13',
   ]
   const head = Buffer.from(`${lines.join('\r\n')}\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n`)
-  const handshake = handshakeOf(idOf(prng.whole(2, 9)))
+  const handshake = handshakeOf(idOf(prng.integer(2, 9)))
   const toFrame = (bytes: Uint8Array): Buffer => frame(2, bytes)
   const proof = pack([Buffer.alloc(prng.pick([0, 31, 32, 33]), 1)])
   const whole = Buffer.concat([head, toFrame(handshake.hello), toFrame(proof), toFrame(encode(heartbeat))])

@@ -76,10 +76,10 @@ const idOf = (reply: Buffer | { id?: number }): number | undefined => {
 }
 
 const damage = (bytes: Buffer, prng: Prng): Buffer => {
-  const at = prng.whole(0, bytes.length - 1)
+  const at = prng.integer(0, bytes.length - 1)
   if (prng.chance(0.3)) return bytes.subarray(0, at)
-  if (prng.chance(0.3)) return Buffer.concat([bytes.subarray(0, at), bytes.subarray(prng.whole(0, bytes.length))])
-  return bytes.fill(prng.whole(0, 255), at, at + 1)
+  if (prng.chance(0.3)) return Buffer.concat([bytes.subarray(0, at), bytes.subarray(prng.integer(0, bytes.length))])
+  return bytes.fill(prng.integer(0, 255), at, at + 1)
 }
 
 for (const encoding of encodings)
@@ -87,7 +87,7 @@ for (const encoding of encodings)
     const server = new NodeClient(t, await startNode(t, { retentionCount: 20 }))
     await fuzz(t, { short: 80, long: 1500 }, async (prng) => {
       const client = new PlainClient({ teardown() {} }, server.url, [`centrifuge-${encoding}`])
-      const drawn = Array.from({ length: prng.whole(1, 12) }, () => drawCommand(prng))
+      const drawn = Array.from({ length: prng.integer(1, 12) }, () => drawCommand(prng))
       const commands = [
         { method: 'connect', params: [] },
         ...drawn.filter(({ method }) => method !== 'connect' || prng.chance(0.2)),

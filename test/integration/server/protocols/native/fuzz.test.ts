@@ -64,7 +64,7 @@ const oddRequest = (prng: Prng): string => {
     `"from":${prng.pick(froms)}`,
     `"key":${prng.pick(channels)}`,
   ]
-  return `{${prng.some(members, 1, members.length).join(',')}}`
+  return `{${prng.sample(members, 1, members.length).join(',')}}`
 }
 
 /** A text as one frame, or in fragments with control frames between them. */
@@ -83,7 +83,7 @@ const oddFrame = (prng: Prng): Buffer => {
   const kind = prng.below(10)
   if (kind < 5) return framed(oddRequest(prng), prng)
   if (kind === 5) return frame(prng.below(16), 'x'.repeat(prng.below(200)), { fin: prng.chance(0.7) })
-  if (kind === 6) return frame(opcode.text, 'x', { length: BigInt(Math.floor(prng.scaled(1, 2 ** 62))) })
+  if (kind === 6) return frame(opcode.text, 'x', { length: BigInt(Math.floor(prng.logUniform(1, 2 ** 62))) })
   if (kind === 7)
     return closing(prng.pick([999, 1000, 1005, 3000, 4400, 65_535]), prng.chance(0.3) ? Buffer.from([0xc0]) : '')
   if (kind === 8) return frame(opcode.text, '{}', { rsv: prng.below(8), masked: prng.chance(0.5) })
@@ -153,7 +153,7 @@ test('any input on a WebSocket gets valid responses, or closes it with a documen
   const bystander = await startBystander(server)
   let closed = 0
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
-    const frames = Buffer.concat(Array.from({ length: prng.whole(1, 6) }, () => oddFrame(prng)))
+    const frames = Buffer.concat(Array.from({ length: prng.integer(1, 6) }, () => oddFrame(prng)))
     const bytes = prng.chance(0.6) ? mutated(frames, prng, words) : frames
     const socket = new RawSocket(server.port)
     await writeChunks(socket, bytes, prng)
@@ -185,7 +185,7 @@ const planOf = (prng: Prng, name: string): Plan => {
   const published: number[] = []
   const texts = [`{"type":"subscribe","subscription":0,"channels":["a ${name}"],"from":"now"}`]
   const all = [0]
-  for (let id = 1; id <= prng.whole(1, 8); id++) {
+  for (let id = 1; id <= prng.integer(1, 8); id++) {
     all.push(id)
     const kind = prng.below(4)
     if (kind === 0) texts.push(`{"type":"subscribe","subscription":${id},"channels":["b","c"]}`)

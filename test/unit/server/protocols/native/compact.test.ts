@@ -29,7 +29,7 @@ const randomDelivery = (prng: Prng): Delivery => {
     { attributes: ',"sender":"x"' },
     { head: '{"message_id":', tail: '}' },
   ]
-  const messages = Array.from({ length: prng.whole(0, 3) }, () => ({
+  const messages = Array.from({ length: prng.integer(0, 3) }, () => ({
     ...messageOf(prng.pick(['a', 'a', 'a', 'b', '"é $1\\']), `1.${part()}.${part()}`),
     ...(prng.chance(0.2) && prng.pick(oddities)),
   }))
@@ -49,7 +49,7 @@ test('random compact frames expand to the same bytes as plain ones', (t) => {
   for (let round = 0; round < 3000; round++) {
     const delivery = randomDelivery(prng)
     if (prng.chance(0.1)) subscribers[prng.below(5)] = subscribe()
-    for (const each of prng.some(subscribers, 1, 5)) {
+    for (const each of prng.sample(subscribers, 1, 5)) {
       const isHeartbeat = prng.chance(0.05)
       const [expected, sent = []] = each.formats
         .map((format) => (isHeartbeat ? format.heartbeat('c', true) : format.answer(delivery, 'at')))
