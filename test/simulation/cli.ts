@@ -1,10 +1,10 @@
 import { parseArgs } from 'node:util'
-import { faultText } from './faults.js'
 import { type Done, runAll, tasksFor } from './jobs.js'
 import { loadSubject } from './load-subject.js'
 import { mutants } from './mutants/index.js'
-import { profiles } from './scenario.js'
+import { profiles } from './settings.js'
 import type { Verdict } from './simulate.js'
+import { faultText } from './world/faults.js'
 
 const usage = `Runs seeded clusters in virtual time, and checks every promise.
 

@@ -1,6 +1,6 @@
-import type { Fault } from './faults.js'
-import { scenarioOf } from './scenario.js'
+import { scenarioOf } from './settings.js'
 import { type Options, simulate, type Verdict } from './simulate.js'
+import type { Fault } from './world/faults.js'
 
 /** Maximum runs, so that the result comes soon. */
 const maxRuns = 400

@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { message } from '../support/single-node.js'
-import { scenarioOf } from './scenario.js'
-import { Trace } from './trace.js'
-import { World } from './world.js'
+import { scenarioOf } from './settings.js'
+import { Trace } from './world/trace.js'
+import { World } from './world/world.js'
 
 const publishEveryMs = 50
 /** After its return a node takes part again within this time. */

@@ -1,11 +1,11 @@
 import { coreDefaults } from '../../src/core/options.js'
-import { keptByAll, stillKept, unsettled } from './final-checks.js'
-import { askEveryNode } from './final-publishes.js'
-import { vectorOf } from './model.js'
+import { keptByAll, stillKept, unsettled } from './checkers/final-checks.js'
+import { askEveryNode } from './checkers/final-publishes.js'
+import { vectorOf } from './checkers/model.js'
+import { Violation } from './checkers/violation.js'
 import { Run } from './run.js'
-import { type Scenario, scenarioOf } from './scenario.js'
-import { Trace } from './trace.js'
-import { Violation } from './violation.js'
+import { type Scenario, scenarioOf } from './settings.js'
+import { Trace } from './world/trace.js'
 
 export interface Options {
   readonly seed: number

@@ -1,5 +1,5 @@
 // The endpoint of the guides through the faults of real processes, with the default timeouts. It is nearly idle, and
-// takes about nine minutes. test/simulation/webhooks.test.ts has the same faults in virtual time.
+// takes about nine minutes. test/slow-unit/core/occupancy/webhooks.test.ts has the same faults in virtual time.
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'

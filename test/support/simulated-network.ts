@@ -9,7 +9,7 @@ import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Status } from '../../src/core/status.js'
 import type { Delivery, Effect, From, Input, Outcome, Publish, Subscribe, Subscriber } from '../../src/core/step.js'
 import type { Report } from '../../src/shared/report.js'
-import { copy } from '../simulation/copy.js'
+import { copy } from '../simulation/world/copy.js'
 import { textsOf } from './single-node.js'
 
 const delayMs = 1

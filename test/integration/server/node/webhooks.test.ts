@@ -1,5 +1,5 @@
 // The requests of webhooks: their signatures, their configuration, and endpoints that misbehave.
-// test/simulation/webhooks.test.ts checks which events are sent.
+// test/slow-unit/core/occupancy/webhooks.test.ts checks which events are sent.
 import dns from 'node:dns'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'

@@ -1,0 +1,23 @@
+// Compares each answer of the direct push with the one that the general way builds from all channels of the subscriber.
+// Importing this file turns the comparison on for the whole process. A difference fails the subscriber's request.
+import { deepStrictEqual } from 'node:assert'
+import { DirectPush } from '../../../src/core/delivery/direct-push.js'
+
+export const differs = 'the direct push differs from the general way'
+
+const { answer } = DirectPush.prototype
+
+DirectPush.prototype.answer = function (channel) {
+  const direct = answer.call(this, channel)
+  const { builder, before } = this
+  const { work } = builder.context.results
+  for (const subscription of direct ? channel.subscribers : []) {
+    const { isPush, channels } = subscription
+    const general = isPush
+      ? [...builder.pages(subscription, channels, before)]
+      : builder.offer(subscription, channels, before)
+    deepStrictEqual([direct], general, differs)
+  }
+  builder.context.results.work = work
+  return direct
+}

@@ -1,0 +1,580 @@
+import type { CoreOptions } from '../../src/core/options.js'
+import { Prng } from '../../src/tools/verify/prng.js'
+import { longLivedRules } from './clients/long-lived.js'
+import {
+  type Fault,
+  type FaultKind,
+  faultKinds,
+  manyIncarnations,
+  pausesInARow,
+  planFaults,
+  weakIncarnation,
+} from './world/faults.js'
+
+/** Delays and faults of the network. */
+export interface Conditions {
+  /** One way. */
+  readonly baseMs: number
+  readonly jitterMs: number
+  /** A connection over which nothing came for about so long is given up by its ends. */
+  readonly pingTimeoutMs: number
+  /** Of each message apart; none with FIFO connections, which is what nodes really have. */
+  readonly drop: number
+  readonly duplicate: number
+  readonly reorder: number
+}
+
+/** What the clients do. */
+export interface Load {
+  readonly channels: number
+  readonly publishers: number
+  readonly subscribers: number
+  readonly publishEveryMs: number
+  /** Share of responses that get lost between node and client. */
+  readonly lostAnswers: number
+  /** Number of idempotency keys that publishers reuse. With 0 each message has its own. */
+  readonly keys: number
+  /** True if publishers reuse keys for other content, and race for each new key. */
+  readonly hasConflicts?: boolean
+  readonly localAck: boolean
+  readonly twoReplicas: boolean
+  readonly batches: boolean
+  readonly maxPadding: number
+  /** Subscribers use patterns, and further clients use the other features. See `Features`. */
+  readonly hasFeatures?: true
+  /** One publisher floods the nodes with messages and channels. See `Crowding`. */
+  readonly hasCrowding?: true
+  /** Publishers number their messages, as the libraries do. */
+  readonly hasProducers?: true
+  /** Members come and go. See `Presence`. */
+  readonly hasPresence?: true
+  /** Further clients write and read last values. See `LastValue`. */
+  readonly hasLastValues?: true
+  /** Members save their last values, and restore them. See `StateFiles`. */
+  readonly hasStateFiles?: true
+  /** Further clients resume by the positions of Centrifugo's protocol. See `CentrifugoClient`. */
+  readonly hasCentrifugo?: true
+  /** Those clients sometimes time out, discard a subscribe reply, and subscribe again. */
+  readonly hasTimeouts?: true
+  /** Further clients use channels with this age. See `LongLived`. */
+  readonly ageSeconds?: number
+}
+
+/** Everything that a run is made of; all of it follows from the seed and the profile. */
+export interface Scenario {
+  readonly seed: number
+  readonly profile: string
+  readonly hosts: number
+  /** Nodes that follow the others. */
+  readonly observers: number
+  /** True if the first host starts without `--join`. */
+  readonly founder: boolean
+  /** All nodes join by one name, which leads to some of the hosts at a time. Nodes learn of refusals in such runs only. */
+  readonly isNamed: boolean
+  readonly core: Partial<CoreOptions>
+  /** Every second host keeps messages and keys this many times as long: as while an option is changed node by node. */
+  readonly longerRetention: number
+  readonly conditions: Conditions
+  /** Wall clocks are apart by up to twice so much at the start, and all of them ahead by `aheadMs`. */
+  readonly skewMs: number
+  readonly aheadMs: number
+  /** May a host start again with a wall clock that shows less than at its former start? */
+  readonly clockBack: boolean
+  readonly load: Load
+  /** When all faults end. */
+  readonly healMs: number
+  /** Hosts that are down then and stay so. */
+  readonly abandon: number
+  readonly faults: readonly Fault[]
+  /** The index of the one host that has faults, if all others are healthy. See `WeakHostRules`. */
+  readonly weakHost: number | undefined
+}
+
+interface Tuning {
+  readonly kinds: (prng: Prng) => readonly FaultKind[]
+  readonly hosts: (prng: Prng) => number
+  readonly observers?: (prng: Prng) => number
+  readonly core?: (prng: Prng) => Partial<CoreOptions>
+  readonly conditions?: (prng: Prng) => Partial<Conditions>
+  readonly load?: (prng: Prng) => Partial<Load>
+  readonly everyMs?: (prng: Prng) => number
+  readonly longestMs?: (prng: Prng) => number
+  readonly faultyMs?: (prng: Prng) => number
+  /** Besides what follows from the kinds. */
+  readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
+  readonly longerRetention?: (prng: Prng) => number
+  readonly maxJumpMs?: number
+  /** A view needs more than half of the hosts. */
+  readonly hasMajority?: true
+  /** Instead of up to a minute: how far wall clocks are off at the start. */
+  readonly skewMs?: (prng: Prng) => number
+  readonly aheadMs?: (prng: Prng) => number
+  readonly clockBack?: true
+  readonly isNamed?: true
+  readonly hasWeakHost?: true
+}
+
+const usualHosts = (prng: Prng): number => prng.pick([1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5, 7])
+const swarm = (prng: Prng): readonly FaultKind[] => faultKinds.filter(() => prng.chance(0.4))
+const lossy = (prng: Prng): Partial<Conditions> => ({
+  drop: prng.chance(0.7) ? prng.logUniform(0.002, 0.1) : 0,
+  duplicate: prng.chance(0.5) ? prng.logUniform(0.002, 0.1) : 0,
+  reorder: prng.chance(0.7) ? prng.logUniform(0.005, 0.2) : 0,
+})
+const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.integer(3, 30) })
+const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.logUniform(300, 3000) })
+const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
+  ...(prng.chance(0.5) ? { retentionBytes: prng.integer(2000, 20_000) } : {}),
+  ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.integer(1500, 6000) } : {}),
+  ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
+  ...(prng.chance(0.4) ? { deliveryBytes: prng.integer(100, 2000) } : {}),
+  ...(prng.chance(0.3) ? { maxQueue: prng.integer(1, 8) } : {}),
+})
+
+const hourMs = 3_600_000
+const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.logUniform(1, 60_000) : 0)
+
+const lightLoad = (prng: Prng): Partial<Load> => ({
+  publishers: 2,
+  subscribers: 2,
+  publishEveryMs: prng.logUniform(60, 400),
+})
+
+/** One thing at a time, for as long as it takes. */
+const seldom: Partial<Tuning> = {
+  everyMs: (prng) => prng.between(4000, 12_000),
+  longestMs: () => 12_000,
+  faultyMs: (prng) => prng.between(10_000, 40_000),
+  load: lightLoad,
+}
+
+/** Members with nodes that follow them, or follow each other. */
+const withObservers: Tuning = {
+  kinds: swarm,
+  hosts: (prng) => prng.pick([1, 2, 3, 3, 3]),
+  observers: (prng) => prng.pick([1, 2, 2, 4]),
+  // An observer learns of a new member late, and then tells it from one that is long dead by its clock.
+  skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(1, 10_000) : 0),
+  faultyMs: (prng) => prng.between(3000, 10_000),
+  core: (prng) => ({
+    maxObserverLagMs: prng.pick([1500, 4000]),
+    ...(prng.chance(0.4) ? tinyRings(prng) : {}),
+    ...(prng.chance(0.2) ? shortRetention(prng) : {}),
+    ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
+  }),
+  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.logUniform(30, 200) }),
+}
+
+const withCentrifugo: Tuning = {
+  ...withObservers,
+  hosts: (prng) => prng.pick([2, 3, 3, 5]),
+  observers: (prng) => prng.pick([0, 0, 1]),
+  core: (prng) => ({
+    ...(prng.chance(0.2) ? tinyRings(prng) : {}),
+    ...(prng.chance(0.2) ? shortRetention(prng) : {}),
+  }),
+  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.logUniform(10, 400), hasCentrifugo: true }),
+}
+
+const withOccupancy: Tuning = {
+  ...withObservers,
+  observers: (prng) => prng.pick([0, 1]),
+  core: () => ({ maxObserverLagMs: 4000, trackUsers: true, presenceTimeoutMs: 8000, presenceGraceMs: 2000 }),
+  load: () => ({ subscribers: 2, publishers: 1, publishEveryMs: 600 }),
+}
+
+const withFeatures: Tuning = {
+  ...withObservers,
+  // The age of a message does not grow while its machine is suspended.
+  kinds: (prng) => swarm(prng).filter((kind) => kind !== 'suspend'),
+  observers: (prng) => prng.pick([0, 1, 2]),
+  core: (prng) => ({
+    ...withObservers.core?.(prng),
+    channelRetention: prng.chance(0.5) ? ['state.*=newest', 'b.*=2'] : [],
+    maxPatternChannels: prng.pick([0, 2, 256]),
+    maxStepWork: prng.pick([1, 15, 10_000]),
+  }),
+  load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
+}
+
+/** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
+const withLastValues: Tuning = {
+  ...withObservers,
+  kinds: (prng) => [
+    'crash',
+    'leave',
+    ...(['partition', 'pause', 'cut', 'swizzle'] as const).filter(() => prng.chance(0.6)),
+  ],
+  hosts: (prng) => prng.pick([2, 3, 3, 4]),
+  observers: (prng) => prng.pick([0, 1, 2]),
+  everyMs: (prng) => prng.between(1500, 5000),
+  faultyMs: (prng) => prng.between(25_000, 50_000),
+  core: (prng) => ({
+    retentionMs: prng.logUniform(500, 2000),
+    maxObserverLagMs: 1500,
+    maxPeerBatchBytes: prng.pick([200, 2 ** 18]),
+    channelRetention: ['v.*=newest:30d'],
+    maxPatternChannels: prng.pick([0, 256]),
+    maxStepWork: prng.pick([15, 10_000]),
+  }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLastValues: true }),
+}
+
+/** All nodes stop again and again, and their clocks may go back meanwhile. */
+const withStateFiles: Tuning = {
+  ...withLastValues,
+  kinds: (prng) => [
+    'blackout',
+    'crash',
+    'leave',
+    ...(['partition', 'pause', 'jump'] as const).filter(() => prng.chance(0.5)),
+  ],
+  hosts: (prng) => prng.pick([1, 2, 3, 3]),
+  observers: () => 0,
+  clockBack: true,
+  faultyMs: (prng) => prng.between(15_000, 30_000),
+  longestMs: () => 4000,
+  load: () => ({ publishers: 0, subscribers: 0, hasLastValues: true, hasStateFiles: true }),
+}
+
+/** Dead origins are retired within seconds. With a short age they are also forgotten while further faults happen. */
+const withAge = (ageSeconds: number): Tuning => ({
+  ...withLastValues,
+  core: (prng) => ({
+    ...withLastValues.core?.(prng),
+    channelRetention: ['v.*=newest:30d', ...longLivedRules(ageSeconds)],
+  }),
+  load: () => ({ publishers: 1, subscribers: 2, publishEveryMs: 400, hasLastValues: true, ageSeconds }),
+})
+
+const withPresence: Tuning = {
+  kinds: () => ['crash', 'leave', 'pause'],
+  hosts: () => 3,
+  observers: (prng) => prng.pick([0, 0, 1]),
+  everyMs: (prng) => prng.between(4000, 15_000),
+  longestMs: (prng) => prng.pick([2000, 8000, 30_000]),
+  faultyMs: (prng) => prng.between(5000, 30_000),
+  core: (prng) => ({
+    bootstrapMs: 2000,
+    heartbeatMs: 250,
+    suspectTimeoutMs: prng.pick([2000, 3000]),
+    presenceTimeoutMs: 24_000,
+    ...(prng.chance(0.3) && { retentionBytes: 2000 }),
+  }),
+  load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 600, maxPadding: 1000, hasPresence: true }),
+}
+
+/** Publishers send 20 to 300 kB a second, so some weak hosts keep up with them and others never do. */
+const heavyLoad = (prng: Prng): Partial<Load> => ({
+  publishers: 3,
+  subscribers: 2,
+  publishEveryMs: prng.logUniform(40, 200),
+  maxPadding: 3000,
+})
+
+const withWeakHost: Tuning = {
+  kinds: () => [],
+  hosts: (prng) => prng.pick([3, 3, 4]),
+  hasWeakHost: true,
+  core: (prng) => ({ suspectTimeoutMs: prng.pick([2000, 3000]), proposeMs: 1000, publishTimeoutMs: 10_000 }),
+  faultyMs: (prng) => prng.between(12_000, 25_000),
+  load: heavyLoad,
+}
+
+/** Every profile draws its own mix for each seed; `swarm` may draw anything. */
+export const profiles: { readonly [name: string]: Tuning } = {
+  swarm: {
+    kinds: swarm,
+    hosts: usualHosts,
+    core: (prng) => ({
+      ...(prng.chance(0.3) ? tinyRings(prng) : {}),
+      ...(prng.chance(0.15) ? shortRetention(prng) : {}),
+      ...(prng.chance(0.2) ? smallCaps(prng) : {}),
+    }),
+    conditions: (prng) => (prng.chance(0.25) ? lossy(prng) : {}),
+  },
+  calm: { kinds: () => [], hosts: usualHosts },
+  crashes: { kinds: () => ['crash', 'twice'], hosts: (prng) => prng.integer(2, 5) },
+  cuts: { kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'], hosts: (prng) => prng.integer(2, 5) },
+  /** One link after the other is cut for long, and all nodes stay reachable. */
+  cables: {
+    kinds: () => ['cut'],
+    hosts: (prng) => prng.integer(3, 5),
+    core: (prng) => ({ suspectTimeoutMs: prng.pick([2000, 3000]) }),
+    ...seldom,
+  },
+  /** Nodes start and find each other by a name, while some of them refuse others. */
+  names: {
+    kinds: () => ['refuse', 'crash', 'leave', 'partition'],
+    hosts: (prng) => prng.integer(2, 5),
+    isNamed: true,
+  },
+  /** Machines that sleep or are moved, for longer than messages are kept. */
+  suspend: { kinds: () => ['suspend', 'crash'], hosts: (prng) => prng.integer(2, 4), core: shortRetention, ...seldom },
+  /** Few keys, used again around the time for which they are known. */
+  keys: {
+    kinds: () => ['crash', 'partition', 'leave'],
+    hosts: (prng) => prng.integer(1, 3),
+    core: (prng) => ({ retentionMs: prng.integer(3000, 8000), publishTimeoutMs: 1500 }),
+    longerRetention: (prng) => prng.pick([1, 1, 3]),
+    ...seldom,
+    load: (prng) => ({ ...lightLoad(prng), keys: prng.integer(1, 12) }),
+  },
+  /** Batches whose keys conflict with each other, with stored messages, and with concurrent batches. */
+  conflicts: {
+    kinds: () => ['crash', 'partition', 'leave'],
+    hosts: (prng) => prng.integer(2, 3),
+    faultyMs: () => 2000,
+    load: () => ({ subscribers: 2, publishEveryMs: 5, publishers: 4, batches: true, hasConflicts: true }),
+  },
+  /** A node restarts more often than a cursor can name. */
+  lives: {
+    kinds: () => [],
+    faults: (hosts, prng) => manyIncarnations(hosts, 70, prng),
+    hosts: (prng) => prng.integer(2, 4),
+    core: (prng) => ({
+      bootstrapMs: 300,
+      suspectTimeoutMs: 600,
+      heartbeatMs: 100,
+      ...(prng.chance(0.7) ? { maxCursorOrigins: prng.integer(30, 120) } : {}),
+    }),
+    faultyMs: () => 100_000,
+    load: (prng) => ({ ...lightLoad(prng), publishers: 4, publishEveryMs: 100 }),
+  },
+  /** Nodes die while they send many records together. */
+  batches: {
+    kinds: () => ['crash'],
+    hosts: (prng) => prng.integer(2, 4),
+    core: (prng) => ({ maxPeerBatchBytes: prng.integer(300, 3000) }),
+    load: () => ({ batches: true, maxPadding: 1000 }),
+  },
+  blackout: { kinds: () => ['blackout', 'crash'], hosts: (prng) => prng.integer(1, 3), everyMs: () => 2500 },
+  messages: { kinds: swarm, hosts: (prng) => prng.integer(2, 5), conditions: lossy },
+  clocks: { kinds: () => ['jump', 'crash', 'twice', 'pause', 'cut'], hosts: (prng) => prng.integer(2, 4) },
+  clocksback: { kinds: () => ['jump', 'crash', 'leave'], hosts: (prng) => prng.integer(2, 3), clockBack: true },
+  /** Clocks that are hours off, as with a battery that is empty or a time zone in the hardware clock; NTP sets them right. */
+  hours: {
+    kinds: () => ['jump', 'ntp', 'crash', 'leave'],
+    hosts: (prng) => prng.integer(2, 4),
+    maxJumpMs: 6 * hourMs,
+    skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(60_000, 6 * hourMs) : 0),
+    aheadMs: (prng) => (prng.chance(0.5) ? 2 * hourMs : 0),
+    clockBack: true,
+    everyMs: (prng) => prng.between(1500, 5000),
+    faultyMs: (prng) => prng.between(10_000, 30_000),
+    load: lightLoad,
+  },
+  tiny: {
+    kinds: swarm,
+    hosts: (prng) => prng.integer(2, 5),
+    core: (prng) => ({ ...tinyRings(prng), ...smallCaps(prng) }),
+  },
+  retention: {
+    kinds: swarm,
+    hosts: (prng) => prng.integer(2, 4),
+    core: shortRetention,
+    faultyMs: (prng) => prng.between(15_000, 40_000),
+    load: (prng) => ({ publishEveryMs: prng.logUniform(60, 400) }),
+  },
+  observers: withObservers,
+  manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.integer(5, 20) },
+  /** No member dies, so there is one order, and no message is late. */
+  majority: {
+    ...withObservers,
+    kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 1, 2]),
+    faultyMs: (prng) => prng.between(5000, 20_000),
+    hasMajority: true,
+  },
+  majorityswarm: {
+    ...withObservers,
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 1, 2]),
+    hasMajority: true,
+  },
+  /** Members restart while others are cut off. A restarted member must not complete a majority. */
+  majorityrestarts: {
+    ...withObservers,
+    kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 0, 1]),
+    everyMs: (prng) => prng.logUniform(1000, 4000),
+    longestMs: () => 12_000,
+    faultyMs: (prng) => prng.between(10_000, 25_000),
+    load: lightLoad,
+    hasMajority: true,
+  },
+  producers: {
+    ...withObservers,
+    kinds: () => ['pause', 'pause', 'partition', 'partition', 'cut', 'crash', 'leave', 'swizzle'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4]),
+    observers: (prng) => prng.pick([0, 0, 1]),
+    load: (prng) => ({ ...lightLoad(prng), publishers: 3, batches: true, hasProducers: true }),
+  },
+  features: withFeatures,
+  featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
+  lasting: withLastValues,
+  /**
+   * Partitions outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that
+   * live.
+   */
+  lastingsplits: {
+    ...withLastValues,
+    kinds: () => ['partition', 'partition', 'pause', 'crash', 'leave'],
+    longestMs: () => 30_000,
+    core: (prng) => ({
+      ...withLastValues.core?.(prng),
+      deadNodeTimeoutMs: 2000,
+      retentionMs: 400,
+      suspectTimeoutMs: 600,
+    }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLastValues: true }),
+  },
+  lastingmajority: { ...withLastValues, hosts: () => 3, hasMajority: true },
+  statefiles: withStateFiles,
+  statefilesmajority: { ...withStateFiles, hosts: () => 3, hasMajority: true },
+  ages: withAge(3600),
+  agesshort: withAge(15),
+  agesrestarts: { ...withAge(3600), kinds: () => ['leave'], hosts: () => 3 },
+  agesmajority: { ...withAge(3600), hosts: () => 3, hasMajority: true },
+  crowded: {
+    ...withObservers,
+    observers: (prng) => prng.pick([0, 1]),
+    core: (prng) => ({
+      maxObserverLagMs: 4000,
+      retentionBytes: prng.integer(30_000, 90_000),
+      maxChannels: prng.integer(80, 200),
+      maxStepWork: prng.pick([3, 30, 10_000]),
+    }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, maxPadding: 0, hasCrowding: true }),
+  },
+  centrifugo: withCentrifugo,
+  centrifugocalm: { ...withCentrifugo, kinds: () => [] },
+  centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
+  centrifugolate: {
+    ...withCentrifugo,
+    load: (prng) => ({ ...withCentrifugo.load?.(prng), hasTimeouts: true }),
+  },
+  centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
+  occupancy: withOccupancy,
+  occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
+  presence: withPresence,
+  presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
+  /**
+   * Short pauses follow each other beside partitions and long pauses. Leases are short, so that a seed costs little.
+   */
+  ghosts: {
+    ...withPresence,
+    kinds: (prng) => prng.pick([['pause'], ['partition'], ['pause', 'partition', 'crash', 'leave']] as const),
+    faults: (hosts, prng) => pausesInARow(hosts, 45_000, prng),
+    hosts: (prng) => prng.pick([1, 2, 3, 3]),
+    observers: (prng) => prng.pick([0, 1]),
+    everyMs: (prng) => prng.between(12_000, 40_000),
+    longestMs: (prng) => prng.pick([8000, 40_000]),
+    faultyMs: () => 42_000,
+    core: (prng) => ({ ...withPresence.core?.(prng), presenceTimeoutMs: 16_000, presenceGraceMs: 7000 }),
+    load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, maxPadding: 0, hasPresence: true }),
+  },
+  weak: withWeakHost,
+  weakmajority: { ...withWeakHost, hasMajority: true },
+  /** Copies take long, and all other faults meet them. */
+  weakswarm: {
+    ...withObservers,
+    kinds: (prng) => ['weak', 'weak', ...swarm(prng)],
+    observers: (prng) => prng.pick([0, 0, 1]),
+    hosts: (prng) => prng.integer(2, 4),
+    longestMs: () => 12_000,
+    load: (prng) => ({ ...heavyLoad(prng), hasProducers: true }),
+  },
+  dense: {
+    kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
+    hosts: (prng) => prng.integer(2, 5),
+    everyMs: (prng) => prng.logUniform(15, 130),
+    longestMs: (prng) => prng.logUniform(200, 2000),
+    faultyMs: (prng) => prng.between(3000, 8000),
+  },
+}
+
+export const scenarioOf = (seed: number, profile: string): Scenario => {
+  const tuning = profiles[profile]
+  if (!tuning) throw new RangeError(`no profile ${profile}; there are: ${Object.keys(profiles).join(', ')}`)
+  const prng = new Prng(`${profile}:${seed}`)
+  const hosts = tuning.hosts(prng.fork('hosts'))
+  const majority = tuning.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
+  const core = { ...coreOf(tuning, prng.fork('core')), ...majority }
+  const settleMs = 3000
+  const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').logUniform(4000, 15_000))
+  const faults = prng.fork('faults')
+  const everyMs = tuning.everyMs?.(faults) ?? faults.logUniform(250, 4000)
+  const longestMs = tuning.longestMs?.(faults) ?? faults.logUniform(500, 9000)
+  const maxJumpMs = tuning.maxJumpMs ?? 120_000
+  const observers = tuning.observers?.(prng.fork('observers')) ?? 0
+  const plan = {
+    hosts: hosts + observers,
+    everyMs,
+    longestMs,
+    maxJumpMs,
+    fromMs: faults.chance(0.3) ? 0 : settleMs,
+    untilMs: healMs,
+  }
+  const weakHost = tuning.hasWeakHost && prng.fork('weak').below(hosts)
+  return {
+    seed,
+    weakHost,
+    profile,
+    hosts,
+    observers,
+    core,
+    longerRetention: tuning.longerRetention?.(prng.fork('longer')) ?? 1,
+    healMs,
+    founder: prng.fork('founder').chance(0.5),
+    isNamed: tuning.isNamed === true,
+    skewMs: (tuning.skewMs ?? usualSkew)(prng.fork('skew')),
+    aheadMs: tuning.aheadMs?.(prng.fork('ahead')) ?? 0,
+    clockBack: tuning.clockBack === true,
+    abandon: prng.fork('abandon').chance(0.3) ? prng.fork('abandon').below(hosts) : 0,
+    conditions: { ...conditionsOf(prng.fork('conditions')), ...tuning.conditions?.(prng.fork('lossy')) },
+    load: { ...loadOf(prng.fork('load')), ...tuning.load?.(prng.fork('load')) },
+    faults: [
+      ...(tuning.faults?.(hosts, prng.fork('plan')) ?? []),
+      ...(weakHost === undefined ? [] : weakIncarnation(weakHost, healMs, prng.fork('weak life'))),
+      ...planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
+    ],
+  }
+}
+
+const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
+  bootstrapMs: prng.logUniform(300, 2000),
+  heartbeatMs: prng.pick([100, 250, 250]),
+  suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
+  coalesceMs: prng.pick([0, 2, 2, 5]),
+  retransmitMs: prng.pick([50, 100, 100]),
+  proposeMs: prng.pick([400, 1000, 1000]),
+  publishTimeoutMs: prng.pick([1500, 4000, 10_000]),
+  retentionCount: 1000,
+  retentionMs: 300_000,
+  ...tuning.core?.(prng),
+})
+
+const conditionsOf = (prng: Prng): Conditions => ({
+  baseMs: prng.logUniform(0.1, 15),
+  jitterMs: prng.logUniform(0.05, 10),
+  pingTimeoutMs: prng.logUniform(500, 8000),
+  drop: 0,
+  duplicate: 0,
+  reorder: 0,
+})
+
+const loadOf = (prng: Prng): Load => ({
+  channels: prng.integer(1, 4),
+  publishers: prng.integer(1, 4),
+  subscribers: prng.integer(2, 7),
+  publishEveryMs: prng.logUniform(15, 200),
+  lostAnswers: prng.chance(0.4) ? prng.logUniform(0.005, 0.1) : 0,
+  keys: 0,
+  localAck: prng.chance(0.1),
+  twoReplicas: prng.chance(0.15),
+  batches: prng.chance(0.4),
+  maxPadding: prng.pick([0, 0, 60, 3000]),
+})
