@@ -115,30 +115,14 @@ const bundleExecutable = async () => {
   )
 }
 
-/**
- * Leaves publishing, presence and watchers out of the client library. The status page only subscribes, but a bundler
- * cannot tell which methods of a class are unused.
- */
-const onlyForSubscribing = {
-  name: 'only-for-subscribing',
-  setup(plugin) {
-    plugin.initialOptions.logOverride = { 'import-is-undefined': 'silent' }
-    plugin.onLoad({ filter: /sdk[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
-    const emptyOutbox = `export class Outbox { isEmpty = true; evaluate() {} cancel() {} }
-      export let PublishCall, checkJson, encodeMessage`
-    plugin.onLoad({ filter: /sdk[\\/]client[\\/]core[\\/]outbox\.ts$/ }, () => ({ contents: emptyOutbox }))
-  },
-}
-
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
   const client = { entryPoints: ['src/sdk/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
   await emit({ ...options, ...client })
 
   const pageOptions = { ...options, loader: { '.html': 'copy' }, outdir: 'dist/page' }
-  const names = ['page.css', 'page.html', 'example.ts', 'example.css', 'example.html', 'report.css']
+  const names = ['page.ts', 'page.css', 'page.html', 'example.ts', 'example.css', 'example.html', 'report.css']
   await emit({ ...pageOptions, entryPoints: names.map((name) => join(pages, name)) })
-  await emit({ ...pageOptions, entryPoints: [join(pages, 'page.ts')], plugins: [onlyForSubscribing] })
 }
 
 const declareTypes = () => {

@@ -10,7 +10,8 @@ import { jsonOf } from '../../../support/raw-connection.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 
-const maxSize = 34 * 1024
+/** The size of the gzipped status page, which includes the whole client library. */
+const maxSize = 39_330
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
