@@ -1,92 +1,144 @@
 // The rules of the chat route and of its tabs, each with the text replacement that removes it. The simulation must fail
 // without any one of them.
-import { readdirSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import { fromRoot } from '../../support/paths.js'
 import type { Subject } from './site.js'
 
 export interface ChatMutant {
-  /** Each replaces a text that occurs exactly once in `src/sdk/ai-sdk`. */
+  /** The path below `src/sdk/ai-sdk/`. */
+  readonly file: string
+  /** Each replaces a text that occurs exactly once in `file`. */
   readonly edits: readonly (readonly [from: string, to: string])[]
   /** A seed that fails without the rule. If the simulation changes, the test searches the other seeds. */
   readonly seed: number
 }
-
-const without = (text: string, seed: number): ChatMutant => ({ edits: [[text, '']], seed })
-const replacing = (from: string, to: string, seed: number): ChatMutant => ({ edits: [[from, to]], seed })
 
 /** Each comment states the rule that the mutant breaks. */
 export const chatMutants: Readonly<Record<string, ChatMutant>> = {
   // The route
 
   /** A change must follow the saved version. */
-  staleVersion: without('if (version !== loaded.version) throw staleChat()', 37),
+  staleVersion: {
+    file: 'route/route.ts',
+    edits: [['if (version !== loaded.version) throw staleChat()', '']],
+    seed: 37,
+  },
   /** No turn begins while another is running. */
-  oneTurn: replacing('if (findRunningTurn(saved)) throw', 'if (false) throw', 1),
+  oneTurn: { file: 'route/history.ts', edits: [['if (findRunningTurn(saved)) throw', 'if (false) throw']], seed: 1 },
   /** A turn whose claim has lost the compare-and-set does not run. */
-  fence: without('if (!isSaved) throw staleChat()', 3),
+  fence: { file: 'route/producer.ts', edits: [['if (!isSaved) throw staleChat()', '']], seed: 3 },
   /** The question and the used approval are saved before `respond` runs. */
-  saveFirst: replacing('await producer.claim(loaded)', 'producer.claim(loaded).catch(() => {})', 1),
+  saveFirst: {
+    file: 'route/route.ts',
+    edits: [['await producer.claim(loaded)', 'producer.claim(loaded).catch(() => {})']],
+    seed: 1,
+  },
   /** The next question closes the open tool calls. */
-  closeCalls: without('.map((each) => closeOpenCalls(each))', 9),
+  closeCalls: { file: 'route/history.ts', edits: [['.map((each) => closeOpenCalls(each))', '']], seed: 9 },
   /** A turn that is interrupted leaves no call open, so an approved tool is never repeated. */
-  closeInterrupted: replacing('call.approval.approved ? unknown :', 'call.approval.approved ? call :', 1),
+  closeInterrupted: {
+    file: 'route/history.ts',
+    edits: [['call.approval.approved ? unknown :', 'call.approval.approved ? call :']],
+    seed: 1,
+  },
   /** A claim lasts as long as its heartbeats. */
-  heartbeats: without("if (types.has('heartbeat')) return false", 1),
+  heartbeats: { file: 'route/notices.ts', edits: [["if (types.has('heartbeat')) return false", '']], seed: 1 },
   /** A claim ends when its heartbeats stop. */
-  claimEnds: without("if (types.has('began')) return true", 4),
+  claimEnds: { file: 'route/notices.ts', edits: [["if (types.has('began')) return true", '']], seed: 4 },
   /** A purge or a restart of all nodes ends no claim. */
-  forgottenClaim: replacing('Date.now() - turn.startedMs > lookupLimits.forgottenMs', 'true', 10),
+  forgottenClaim: {
+    file: 'route/notices.ts',
+    edits: [['Date.now() - turn.startedMs > lookupLimits.forgottenMs', 'true']],
+    seed: 10,
+  },
   /** No claim ends while the nodes are unreachable. */
-  unreachableNodes: replacing('if (!types) return false', 'if (!types) return true', 10),
+  unreachableNodes: {
+    file: 'route/notices.ts',
+    edits: [['if (!types) return false', 'if (!types) return true']],
+    seed: 10,
+  },
   /** An answer goes into the current history, so a paused producer cannot save over later turns. */
-  rebase: replacing(
-    'return saved.with(index, { ...current, ...closed })',
-    'return [...saved.slice(0, index), closed]',
-    1,
-  ),
+  rebase: {
+    file: 'route/history.ts',
+    edits: [['return saved.with(index, { ...current, ...closed })', 'return [...saved.slice(0, index), closed]']],
+    seed: 1,
+  },
   /** A paused producer still saves its answer. */
-  lateAnswer: without(' || hasSameContent(current, toLost(start))', 1),
+  lateAnswer: { file: 'route/history.ts', edits: [[' || hasSameContent(current, toLost(start))', '']], seed: 1 },
   /** An answer does not bring a deleted message back. */
-  deletion: replacing('if (!current) return undefined', 'if (!current) return [...saved, answer]', 2),
+  deletion: {
+    file: 'route/history.ts',
+    edits: [['if (!current) return undefined', 'if (!current) return [...saved, answer]']],
+    seed: 2,
+  },
   /** An answer does not replace a redacted message. */
-  redaction: replacing('if (!isUnchanged) {', 'if (false) {', 21),
+  redaction: { file: 'route/history.ts', edits: [['if (!isUnchanged) {', 'if (false) {']], seed: 21 },
   /** A stopped or failed response is saved, too. */
-  saveInterrupted: replacing(
-    'await this.#save(answer.message)',
-    'if (answer.isComplete) await this.#save(answer.message)',
-    1,
-  ),
+  saveInterrupted: {
+    file: 'route/producer.ts',
+    edits: [['await this.#save(answer.message)', 'if (answer.isComplete) await this.#save(answer.message)']],
+    seed: 1,
+  },
   /** A response that ends early is not saved as complete. */
-  earlyEnd: without(' && !hasEndedEarly', 2),
+  earlyEnd: { file: 'route/answer.ts', edits: [[' && !hasEndedEarly', '']], seed: 2 },
   /** `waitUntil` waits for the save. */
-  waitUntil: replacing('this.#waitUntil(ended)', 'this.#waitUntil(Promise.resolve())', 1),
+  waitUntil: {
+    file: 'route/route.ts',
+    edits: [['this.#waitUntil(ended)', 'this.#waitUntil(Promise.resolve())']],
+    seed: 1,
+  },
   /** Tabs are told of a turn as soon as it is accepted. */
-  announceTurn: without("void this.#notify({ type: 'changed' })", 1),
+  announceTurn: { file: 'route/producer.ts', edits: [["void this.#notify({ type: 'changed' })", '']], seed: 1 },
 
   // The tabs
 
   /** A tab loads the chat when its notices stop, in case a backend has died. */
-  quietReload: replacing('quietMs: claimLimits.ttlMs + 1000', 'quietMs: 1e9', 5),
+  quietReload: { file: 'tab/saved-copy.ts', edits: [['quietMs: claimLimits.ttlMs + 1000', 'quietMs: 1e9']], seed: 5 },
   /** A tab loads the chat whenever it has connected. */
-  reloadOnConnect: replacing("if (status.type !== 'connected') return", 'return', 4),
+  reloadOnConnect: {
+    file: 'tab/saved-copy.ts',
+    edits: [["if (status.type !== 'connected') return", 'return']],
+    seed: 4,
+  },
   /** A failed load is repeated. */
-  retryLoad: without('this.#loadFailed(error as Error)', 14),
+  retryLoad: { file: 'tab/saved-copy.ts', edits: [['this.#loadFailed(error as Error)', '']], seed: 14 },
   /** A load from before the tab's own turn is discarded. */
-  discardOldLoad: replacing('if (generation === this.#generation) this.#take', 'this.#take', 8),
+  discardOldLoad: {
+    file: 'tab/saved-copy.ts',
+    edits: [['if (generation === this.#generation) this.#take', 'this.#take']],
+    seed: 8,
+  },
   /** A tab shows the turns of other tabs as they happen. */
-  watch: replacing('this.#watch(shouldWatch ? running : undefined)', 'this.#watch(undefined)', 1),
+  watch: {
+    file: 'tab/tab.ts',
+    edits: [['this.#watch(shouldWatch ? running : undefined)', 'this.#watch(undefined)']],
+    seed: 1,
+  },
   /** The saved message replaces the replayed one. */
-  savedWins: replacing('this.#watched?.close()\n    this.#watched = undefined', 'if (!running) return', 1),
+  savedWins: {
+    file: 'tab/tab.ts',
+    edits: [['this.#watched?.close()\n    this.#watched = undefined', 'if (!running) return']],
+    seed: 1,
+  },
   /** The SDK's request ends only after the save. */
-  endAfterSave: replacing('const error = await this.#outcome', 'const error = undefined', 1),
+  endAfterSave: {
+    file: 'tab/own-turn.ts',
+    edits: [['const error = await this.#outcome', 'const error = undefined']],
+    seed: 1,
+  },
   /** A message that was not saved goes back to the user. */
-  unsent: without('this.onUnsent(message)', 1),
+  unsent: { file: 'tab/tab.ts', edits: [['this.onUnsent(message)', '']], seed: 1 },
   /** A question waits for the stop before it. */
-  queue: replacing('const result = this.#queue.then(operation)', 'const result = operation()', 1),
+  queue: {
+    file: 'tab/tab.ts',
+    edits: [['const result = this.#queue.then(operation)', 'const result = operation()']],
+    seed: 1,
+  },
   /** Only the tab that has begun a turn sends automatically. */
   automatic: {
+    file: 'tab/tab.ts',
     edits: [
       ['last?.id !== this.#ownMessageId || ', ''],
       [
@@ -97,55 +149,56 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
     seed: 1,
   },
   /** Only the tab that has begun a turn runs browser tools. */
-  browserTools: replacing(
-    'grew: () => this.#renderMessages()',
-    `grew: () => {
+  browserTools: {
+    file: 'tab/tab.ts',
+    edits: [
+      [
+        'grew: () => this.#renderMessages()',
+        `grew: () => {
       const call = this.#watched.message.parts.find(({ state }) => state === 'input-available')
       if (call) this.chat.onToolCall({ toolCall: { ...call, toolName: call.type.slice(5) } })
       this.#renderMessages()
     }`,
-    1,
-  ),
+      ],
+    ],
+    seed: 1,
+  },
   /** Leaving a page never stops a response. */
-  leave: replacing(
-    "signal?.addEventListener('abort', () => own.release())",
-    "signal?.addEventListener('abort', () => void this.route.stop(start.turn.id).catch(() => {}))",
-    4,
-  ),
+  leave: {
+    file: 'tab/tab.ts',
+    edits: [
+      [
+        "signal?.addEventListener('abort', () => own.release())",
+        "signal?.addEventListener('abort', () => void this.route.stop(start.turn.id).catch(() => {}))",
+      ],
+    ],
+    seed: 4,
+  },
 }
 
-const readSources = (): Map<string, string> => {
-  const names = readdirSync(fromRoot('src/sdk/ai-sdk'), { recursive: true, encoding: 'utf8' })
-  const paths = names.filter((name) => name.endsWith('.ts')).map((name) => fromRoot('src/sdk/ai-sdk', name))
-  return new Map(paths.map((path) => [path, readFileSync(path, 'utf8')]))
-}
-
-/** Returns the sources of `src/sdk/ai-sdk` by path, with a mutant's edits. */
-export const mutateChat = (name: string): ReadonlyMap<string, string> => {
+/** Returns the path of the file that a mutant changes, and the text of that file with the mutant's edits. */
+export const mutateChat = (name: string): { readonly path: string; readonly text: string } => {
   const mutant = chatMutants[name]
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)
-  const sources = readSources()
+  const path = fromRoot('src/sdk/ai-sdk', mutant.file)
+  let text = readFileSync(path, 'utf8')
   for (const [from, to] of mutant.edits) {
-    let count = 0
-    for (const [path, text] of sources) {
-      const parts = text.split(from)
-      count += parts.length - 1
-      sources.set(path, parts.join(to))
-    }
-    if (count !== 1) throw new Error(`the mutant ${name} replaces a text that occurs ${count} times: ${from}`)
+    const parts = text.split(from)
+    const count = parts.length - 1
+    if (count !== 1)
+      throw new Error(`the mutant ${name} replaces a text that occurs ${count} times in ${mutant.file}: ${from}`)
+    text = parts.join(to)
   }
-  return sources
+  return { path, text }
 }
 
 /** Returns the chat's code: as it is, or as this mutant changes it. */
 export const loadChat = async (mutant?: string): Promise<Subject> => {
   if (mutant === undefined) return await import('./subject.js')
-  const sources = mutateChat(mutant)
+  const mutated = mutateChat(mutant)
   const outfile = fromRoot('dist/mutants', `chat-${mutant}.js`)
-  const load = ({ path }: { path: string }) => {
-    const contents = sources.get(path)
-    return contents === undefined ? undefined : { contents, loader: 'ts' as const }
-  }
+  const load = ({ path }: { path: string }) =>
+    path === mutated.path ? { contents: mutated.text, loader: 'ts' as const } : undefined
   await build({
     entryPoints: [fromRoot('test/simulation/chat/subject.ts')],
     outfile,
