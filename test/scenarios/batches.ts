@@ -1,6 +1,6 @@
 // A node dies in the middle of a batch.
 
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 

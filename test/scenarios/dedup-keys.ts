@@ -1,7 +1,7 @@
 // Scenarios of idempotency keys and of the sequence numbers of producers.
 
 import type { Owned } from '../../src/core/log/record.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 

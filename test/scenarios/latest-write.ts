@@ -3,7 +3,7 @@
 import { barrierMs } from '../../src/core/cluster/read-barrier.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Subscriber } from '../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'

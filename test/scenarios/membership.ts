@@ -2,7 +2,7 @@
 // went wrong, or undefined.
 
 import { coreDefaults } from '../../src/core/options.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'

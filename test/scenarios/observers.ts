@@ -3,7 +3,7 @@
 import { maxRememberedObservers, observerLagSetting } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { expectAll } from './support/purge-cluster.js'
 import { scenario } from './support/scenario.js'

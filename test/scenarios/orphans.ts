@@ -3,7 +3,7 @@
 
 import type { CoreOptions } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'

@@ -3,7 +3,7 @@
 import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
 import type { Owned } from '../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message, SingleNode } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 

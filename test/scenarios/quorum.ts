@@ -3,7 +3,7 @@
 import { quorumSetting } from '../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'

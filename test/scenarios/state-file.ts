@@ -3,7 +3,7 @@
 import type { CoreOptions } from '../../src/core/options.js'
 import { type journalLimits, StateJournal } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
-import type { SimulatedNode } from '../support/simulated-network.js'
+import type { SimulatedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'

@@ -2,7 +2,7 @@
 
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 

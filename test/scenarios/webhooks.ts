@@ -1,6 +1,6 @@
 // Scenarios for the rules by which webhooks catch up, in src/core/occupancy/README.md. Their mutants must fail them.
 import { type WebhookBatch, type WebhookFeed, webhookLimits } from '../../src/core/occupancy/webhook-feed.js'
-import type { SimulatedNode } from '../support/simulated-network.js'
+import type { SimulatedNode } from '../support/scripted-network.js'
 import { scenario } from './support/scenario.js'
 import { type Cluster, enter, start } from './support/webhook-cluster.js'
 

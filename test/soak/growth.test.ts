@@ -13,7 +13,7 @@ profiler.connect()
 await profiler.post('Profiler.enable')
 await profiler.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
 const { encode } = await import('../../src/server/cluster/wire/codec.js')
-const { SimulatedNetwork } = await import('../support/simulated-network.js')
+const { SimulatedNetwork } = await import('../support/scripted-network.js')
 
 /** Returns how often the code in `src` has entered a function, a branch or a loop body since the last call. */
 const takeBlocks = async (): Promise<number> => {

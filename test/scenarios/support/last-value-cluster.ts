@@ -4,7 +4,7 @@ import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Delivery, From } from '../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
 export class LastValueCluster {

@@ -3,7 +3,7 @@ import { patternName } from '../../../src/core/channels/names.js'
 import { toPublishes } from '../../../src/core/channels/purges.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Delivery, From, Outcome, Publish } from '../../../src/core/step.js'
-import type { SimulatedNode } from '../../support/simulated-network.js'
+import type { SimulatedNode } from '../../support/scripted-network.js'
 
 /** A name that ends in a star stands for a pattern. */
 export const toNames = (names: readonly string[]): string[] =>

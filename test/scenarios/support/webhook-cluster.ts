@@ -1,7 +1,7 @@
 // A simulated cluster that sends webhooks to an endpoint, in virtual time with the default timeouts.
 import type { OccupancyTracker } from '../../../src/core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed, type WebhookResponse } from '../../../src/core/occupancy/webhook-feed.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
 import { StoredState } from '../../support/stored-state.js'
 
 export const tracking = { trackUsers: true, trackChannels: ['feed:*'] }

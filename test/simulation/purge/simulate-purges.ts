@@ -9,7 +9,7 @@ import { journalOf } from '../../scenarios/state-file.js'
 import { LastValueCluster } from '../../scenarios/support/last-value-cluster.js'
 import { now, pagesOf, purge, send, toNames } from '../../scenarios/support/purge-cluster.js'
 import { MemoryDisk } from '../../support/memory-disk.js'
-import type { SimulatedNode } from '../../support/simulated-network.js'
+import type { SimulatedNode } from '../../support/scripted-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
 const channels = ['u:1', 'u:2', 'u:20', 'v:1', 'v:2', 'other']

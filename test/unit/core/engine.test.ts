@@ -5,7 +5,7 @@ import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Subscribe } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
-import { SimulatedNetwork } from '../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../support/scripted-network.js'
 import { message, nodeId, type PollResult, SingleNode } from '../../support/single-node.js'
 
 const wait = (node: SingleNode, principal: string | undefined, ...channels: string[]): PollResult =>

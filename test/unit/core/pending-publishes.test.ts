@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { earlyLimits, PendingPublish, PendingPublishes } from '../../../src/core/admission.js'
 import type { Results } from '../../../src/core/results.js'
 import type { Outcome } from '../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 test('a publish that has waited for its predecessor times out before the younger ones in front of it', (t) => {

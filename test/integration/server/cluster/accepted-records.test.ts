@@ -21,7 +21,7 @@ import { awaitReady, fileOf, startFrom } from '../../../scenarios/state-file.js'
 import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { copy } from '../../../simulation/world/copy.js'
 import { fuzz, must } from '../../../support/fuzz.js'
-import type { SimulatedNode } from '../../../support/simulated-network.js'
+import type { SimulatedNode } from '../../../support/scripted-network.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { nameOf, traceparent } from '../../../unit/server/cluster/long-fields.js'
 

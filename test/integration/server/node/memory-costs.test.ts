@@ -8,7 +8,7 @@ import type { CoreOptions } from '../../../../src/core/options.js'
 import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { compare } from '../../../support/compare.js'
 import { heapUsed } from '../../../support/fuzz.js'
-import { SimulatedNetwork } from '../../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
 /** A charge must be at least the measured memory, and at most this many times as much. */

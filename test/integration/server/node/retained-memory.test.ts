@@ -14,7 +14,7 @@ import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { readNewMessage } from '../../../../src/server/protocols/tryton/database-bridge.js'
 import { compare } from '../../../support/compare.js'
 import { heapUsed } from '../../../support/fuzz.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode, wallMs } from '../../../support/single-node.js'
 
 const count = 200

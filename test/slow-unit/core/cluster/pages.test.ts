@@ -7,7 +7,7 @@ import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Page } from '../../../../src/core/peer-messages.js'
 import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]

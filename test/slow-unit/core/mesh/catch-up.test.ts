@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { countAll } from '../../../../src/core/log/block.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 test('a new node commits what it copies before it joins, so members wait for it only briefly', (t) => {

@@ -9,8 +9,8 @@ import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
 import { readSample } from '../../../support/recorded.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { fc } from '../../../support/seed.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
 
 const { awaitReady, fileOf, journalOf, startFrom, stoppedCluster } = scenarios

@@ -3,7 +3,7 @@ import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { PeerError } from '../../../../src/server/cluster/wire/peer-error.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 const broken = (net: SimulatedNetwork): unknown[] =>

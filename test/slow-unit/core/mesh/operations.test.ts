@@ -1,7 +1,7 @@
 // Ordinary operations lose nothing, so they must give no subscriber a gap, and no node may log a loss.
 import { test } from 'tap'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 /** A cluster in which every ready node publishes. Only the node `a` starts without `--join`. */

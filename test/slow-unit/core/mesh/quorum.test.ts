@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import * as scenarios from '../../../scenarios/quorum.js'
 import { playAll } from '../../../scenarios/support/play.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 
 playAll(scenarios)
 

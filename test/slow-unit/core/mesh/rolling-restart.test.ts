@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { fileOf, journalOf } from '../../../scenarios/state-file.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
-import { SimulatedNetwork } from '../../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 const options = { quorum: 2, trackUsers: true, channelRetention: ['user:*=1000:24h', 'metric:*=newest:30d'] }

@@ -6,7 +6,7 @@ import { type OccupancyTracker, trackingLimits } from '../../../../src/core/occu
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { writeBudget } from '../../../../src/core/presence/own-publishes.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 
 const tracking = { trackUsers: true, trackChannels: ['feed:*'] }
 

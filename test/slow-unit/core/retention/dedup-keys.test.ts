@@ -9,7 +9,7 @@ import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../../../
 import { play } from '../../../scenarios/support/play.js'
 import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 import { blockOn, TestStore, times } from '../../../unit/core/channels/test-store.js'
 

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../../src/core/log/node-id.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Committed, Fetch, Forward, ObserverState, PeerMessage } from '../../../../src/core/peer-messages.js'
 import { flattenInfo, noInfo } from '../../../../src/core/status.js'
-import { SimulatedNetwork } from '../../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const stateOf = (name: string): ObserverState => ({

@@ -7,7 +7,7 @@ import { Entry } from '../../../../src/core/log/record-store.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Fetch, Page } from '../../../../src/core/peer-messages.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const request: Fetch = { type: 'fetch', transfer: 5, taken: 0, purpose: 'join', have: [], until: [] }

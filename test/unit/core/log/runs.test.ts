@@ -7,7 +7,7 @@ import { Arena } from '../../../../src/core/log/arena.js'
 import { Entry, OriginLog } from '../../../../src/core/log/record-store.js'
 import type { From, Outcome } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
 
 const range = (from: number, end: number): number[] => Array.from({ length: end - from }, (_, i) => from + i)

@@ -12,7 +12,7 @@ import { leaveOf } from '../../../scenarios/presence.js'
 import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)

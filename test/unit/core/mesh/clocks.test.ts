@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import type { Outcome } from '../../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 const minute = 60_000

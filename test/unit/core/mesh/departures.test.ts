@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 

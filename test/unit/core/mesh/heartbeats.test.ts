@@ -1,6 +1,6 @@
 // Heartbeats keep their own pace, however often other work wakes a node.
 import { test } from 'tap'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 
 test('further ticks at the same moment send no further heartbeat', (t) => {
   const net = new SimulatedNetwork()

@@ -3,7 +3,7 @@ import { joinMessages, sizeOf } from '../../../../src/core/log/block.js'
 import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { StampedBlock } from '../../../../src/core/log/record.js'
 import type { Page, PeerMessage, RecordBatch, Sync } from '../../../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 /** Two nodes in a view; `b` says what the test makes it say. */

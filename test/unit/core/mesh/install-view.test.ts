@@ -1,7 +1,7 @@
 // What a new view makes of the records that its members have accepted, committed or evicted while they were apart.
 import { test } from 'tap'
 import type { CoreOptions } from '../../../../src/core/options.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]

@@ -4,7 +4,7 @@ import type { Outcome } from '../../../../src/core/step.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { useKeyAgain } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
 const retentionMs = 15_000

@@ -2,7 +2,7 @@ import { test } from 'tap'
 import * as scenarios from '../../../scenarios/membership.js'
 import { playAll } from '../../../scenarios/support/play.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 playAll(scenarios)

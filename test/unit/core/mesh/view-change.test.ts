@@ -5,7 +5,7 @@ import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Direct, PeerMessage, ViewId } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 type Step = Extract<Direct, { id: ViewId }>

@@ -9,7 +9,7 @@ import {
   read,
   wrongClock,
 } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 play(oldestNodeJoins)

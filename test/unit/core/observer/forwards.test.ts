@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { countAll } from '../../../../src/core/log/block.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Forward } from '../../../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 /** Starts two members, and an observer that follows `a`. */

@@ -6,7 +6,7 @@ import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import type { Input } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 const { suspectTimeoutMs, maxObserverLagMs } = coreDefaults

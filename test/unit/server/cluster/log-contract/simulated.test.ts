@@ -1,7 +1,7 @@
 // Runs the contract of the log on both backends, in virtual time.
 import { test } from 'tap'
 import { SimulatedCluster } from '../../../../scenarios/support/jetstream-cluster.js'
-import { SimulatedNetwork } from '../../../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../../../support/scripted-network.js'
 import { checkLog } from './contract.js'
 import { ofAnotherMesh, ofAStream } from './live.js'
 import { fromOf, pageOf, publishedOf, refused, toNewMessages } from './simulated.js'

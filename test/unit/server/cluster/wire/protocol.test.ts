@@ -6,7 +6,7 @@ import { closeCodes, PeerError } from '../../../../../src/server/cluster/wire/pe
 import { agree, announce, protocols } from '../../../../../src/server/cluster/wire/versions.js'
 import { refusalCodes, refusalLimits } from '../../../../../src/shared/errors.js'
 import { compare } from '../../../../support/compare.js'
-import { SimulatedNetwork } from '../../../../support/simulated-network.js'
+import { SimulatedNetwork } from '../../../../support/scripted-network.js'
 import { idOf } from '../mesh/support.js'
 
 test('two nodes speak the highest protocol that both know', (t) => {

@@ -4,7 +4,7 @@ import { historyLimits } from '../../../../../src/core/jetstream/history/limits.
 import type { Delivery, From, Subscribe } from '../../../../../src/core/step.js'
 import { computeOffset, recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
 import { SimulatedCluster } from '../../../../scenarios/support/jetstream-cluster.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../../support/scripted-network.js'
 import { message } from '../../../../support/single-node.js'
 
 type Ask = (from: From, more: Partial<Subscribe>) => Delivery | undefined
