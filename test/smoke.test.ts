@@ -2,12 +2,12 @@
 import { test } from 'tap'
 import { connect } from '../src/sdk/client/index.js'
 import { run } from './support/cli.js'
-import { type TestProcess, TestProcesses } from './support/node-processes.js'
+import { ProcessCluster, type TestProcess } from './support/node-processes.js'
 import { unhurried } from './support/unhurried.js'
 import { until } from './support/until.js'
 
 test('a subscriber gets each message once and in order, although its node is killed', async (t) => {
-  const cluster = await TestProcesses.launch(3)
+  const cluster = await ProcessCluster.launch(3)
   const [first, second, third] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
   const bus = connect({ ...unhurried, servers: [first.url], onError: () => {} })
   t.teardown(() => bus.close().finally(() => cluster.stop()))

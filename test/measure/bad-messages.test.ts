@@ -6,7 +6,7 @@ import { median } from '../../bench/histogram.js'
 import { type Client, connect } from '../../src/sdk/client/index.js'
 import { mint, secret } from '../support/auth-server.js'
 import { host } from '../support/free-port.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 
 const seconds = 4
 const goodEveryMs = 7
@@ -63,7 +63,7 @@ const measure = async (url: string, publishBad?: (bus: Client) => Promise<unknow
 }
 
 test('the other messages of a client are stored beside its bad messages', async (t) => {
-  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
+  const cluster = await ProcessCluster.launch(1, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
   t.teardown(() => cluster.stop())
   const [node] = cluster.nodes as [TestProcess]
   for (const roundTripMs of [0, 100]) {

@@ -7,7 +7,7 @@ import { type Test, test } from 'tap'
 import { upTo } from '../../bench/plan.js'
 import { brief, startDelayer, unwrap } from '../support/bench.js'
 import { run } from '../support/cli.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { fromRoot } from '../support/paths.js'
 
 const trials = upTo(10)
@@ -32,7 +32,7 @@ test('a baseline can be saved and compared with runs of a higher latency', async
   const outputs = new Map<string, string[]>()
   for (const trial of trials)
     await t.test(`trial ${trial}`, async (t) => {
-      const cluster = await TestProcesses.launch(3)
+      const cluster = await ProcessCluster.launch(3)
       t.teardown(() => cluster.stop())
       // The nodes and the proxy add up to 6 ms, so the median latency doubles from 16 to 32 ms.
       const delaysMs = [0, 10, 10, 10]

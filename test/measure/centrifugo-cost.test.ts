@@ -10,7 +10,7 @@ import { connect } from '../../src/sdk/client/index.js'
 import { endpointOf } from '../support/centrifugo.js'
 import { compare } from '../support/compare.js'
 import { Inspector, inspectOption } from '../support/inspector.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 
 const [clients, broadcasts, rounds] = [1000, 100, 5]
@@ -58,7 +58,7 @@ const readCpuNs = (pid: number): number =>
 
 const startKind = async (t: Test, open: (typeof kinds)[keyof typeof kinds]) => {
   const env = { CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey, NODE_OPTIONS: inspectOption }
-  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt', '--heartbeat-interval', '3000'], [], env)
+  const cluster = await ProcessCluster.launch(1, ['--auth', 'jwt', '--heartbeat-interval', '3000'], [], env)
   t.teardown(() => cluster.stop())
   const [node] = cluster.nodes as [TestProcess]
   const { url } = node

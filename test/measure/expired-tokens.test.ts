@@ -5,11 +5,11 @@ import { test } from 'tap'
 import { median } from '../../bench/histogram.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { host } from '../support/free-port.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { poll } from '../unit/server/http/in-memory.js'
 
 test('a node responds to every pipelined poll, with an expired token and with a valid one', async (t) => {
-  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
+  const cluster = await ProcessCluster.launch(1, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
   t.teardown(() => cluster.stop())
   const [node] = cluster.nodes as [TestProcess]
   let unfinished = 0

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { Tally, UsersPlan } from './lean-users.js'
 
@@ -40,7 +40,7 @@ for (const { users, workers, rate } of [
 ])
   test(`${users} users fail over between nodes with ${workers} workers`, async (t) => {
     const flags = ['--auth', 'jwt', '--workers', `${workers}`, '--max-streaming-connections', '60000']
-    const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey })
+    const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey })
     t.teardown(() => cluster.stop())
     const ports = cluster.nodes.map(({ port }) => port)
     const { count, delays, stop } = startUsers(users, ports)

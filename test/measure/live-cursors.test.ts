@@ -8,7 +8,7 @@ import { blockWith } from '../interop/docs/markdown.js'
 import { projectWith, toJavaScript } from '../interop/docs/project.js'
 import { run } from '../support/cli.js'
 import { jwtSecret, secrets } from '../support/kinds-of-nodes.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import type { Plan } from './cursor-users.js'
 
 const printed = (text: string): string => blockWith('docs/guides/live-cursors.md', text)
@@ -20,7 +20,7 @@ for (const boardSize of [5, 20, 50]) {
       'sender.js': toJavaScript(printed('export function createCursorSender')),
     })
     const flags = ['--auth', 'jwt', '--quorum', '2', '--config', join(folder, 'carillon.toml')]
-    const cluster = await TestProcesses.launch(3, flags, [], secrets)
+    const cluster = await ProcessCluster.launch(3, flags, [], secrets)
     t.teardown(() => cluster.stop())
 
     const nodes = cluster.nodes.map(({ url, pid }) => ({ url, pid }))

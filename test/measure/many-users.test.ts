@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { type Client, connect } from '../../src/sdk/client/index.js'
 import { signToken } from '../../src/server/auth/sign-token.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 
 const secret = 'a secret that signs the tokens of this test'
@@ -18,7 +18,7 @@ const wave = 100
 test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', async (t) => {
   // All users of this test share one address, as they would behind a proxy.
   const flags = ['--auth', 'jwt', '--trust-proxy', '127.0.0.0/8']
-  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret })
+  const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: secret })
   t.teardown(() => cluster.stop())
   const clients: Client[] = []
   // Closing a client takes a moment for its leaves, so they are not closed one after the other.

@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
 import { Site } from '../interop/tryton/site.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { readText } from '../support/paths.js'
 import { until } from '../support/until.js'
 
@@ -13,7 +13,7 @@ const users = 10_000
 const wave = 100
 
 test('the documented nginx holds 10,000 users, also through a restart of a node', async (t) => {
-  const cluster = await TestProcesses.launch(3, ['--trust-proxy', '127.0.0.1'])
+  const cluster = await ProcessCluster.launch(3, ['--trust-proxy', '127.0.0.1'])
   t.teardown(() => cluster.stop())
   const site = Site.bare(t)
   const limits = /^worker_rlimit_nofile[^`]*/m.exec(readText('docs/operations/load-balancing.md'))?.[0]

@@ -9,7 +9,7 @@ import { type Client, connect, type PresenceOptions, type SubscriptionStatus } f
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { suspectFlags } from '../support/limits.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { ask, expectStatus } from '../support/request.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
@@ -148,7 +148,7 @@ test('close() leaves without any grace, also behind a proxy, and a room that is 
 })
 
 test('a state outlasts a rolling restart, and returns after a restart of all nodes', async (t) => {
-  const cluster = await TestProcesses.launch(2, ['--presence-timeout', '8'])
+  const cluster = await ProcessCluster.launch(2, ['--presence-timeout', '8'])
   t.teardown(() => cluster.stop())
   const watcher = watch(open(t, cluster.urls), 'room')
   // This client cannot set the state again, so only the nodes can keep it.
@@ -185,9 +185,9 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
 })
 
 test('a watcher does not keep the list of a node that has crashed during a partition', async (t) => {
-  const cluster = await TestProcesses.launch(2, suspectFlags)
+  const cluster = await ProcessCluster.launch(2, suspectFlags)
   t.teardown(() => cluster.stop())
-  const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
+  const [a, b] = cluster.nodes as [ProcessCluster['nodes'][0], ProcessCluster['nodes'][0]]
   // The cursors must name both nodes, or the watchers would get a gap.
   for (const { url } of [a, b]) await open(t, [url], { discover: false }).publish('news', {})
   // Behind this proxy, a client cannot tell that its node has changed.
@@ -211,9 +211,9 @@ test('a watcher does not keep the list of a node that has crashed during a parti
 })
 
 test('an update that was lost with a partitioned node is repeated, and a repeat replaces no later update', async (t) => {
-  const cluster = await TestProcesses.launch(2, suspectFlags)
+  const cluster = await ProcessCluster.launch(2, suspectFlags)
   t.teardown(() => cluster.stop())
-  const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
+  const [a, b] = cluster.nodes as [ProcessCluster['nodes'][0], ProcessCluster['nodes'][0]]
   const proxy = await TcpProxy.open(t)
   proxy.lay(Number(new URL(b.url).port))
   const watcher = watch(open(t, [a.url], { discover: false }), 'room')
@@ -300,7 +300,7 @@ test('invalid states and leaves are explained, and valid ones count towards the 
 })
 
 test('a member stays when its node is killed', async (t) => {
-  const cluster = await TestProcesses.launch(3, ['--presence-grace', '2'])
+  const cluster = await ProcessCluster.launch(3, ['--presence-grace', '2'])
   t.teardown(() => cluster.stop())
   const [first, ...others] = cluster.nodes
   const watcher = watch(open(t, [others[0]?.url ?? ''], { discover: false }), 'room')

@@ -1,12 +1,12 @@
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { run } from '../support/cli.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { publish, startNodes } from '../support/test-nodes.js'
 
 test('through a rolling restart of all nodes, clients lose nothing, get nothing twice, and see no error', async (t) => {
-  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
+  const cluster = await ProcessCluster.launch(3, ['--retention-count', '100000'])
   t.teardown(() => cluster.stop())
   const course = await roll({
     cluster,

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
-import { TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, TestProcess } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
 import { ask, hangUp, type Reply } from '../support/request.js'
 import { until } from '../support/until.js'
@@ -44,7 +44,7 @@ const keptAt = async (node: TestProcess): Promise<readonly string[]> => {
 }
 
 test('observers serve clients, and go on when the member that they follow is killed', async (t) => {
-  const cluster = await TestProcesses.launch(memberCount, [], Array<string>(memberCount).fill(program))
+  const cluster = await ProcessCluster.launch(memberCount, [], Array<string>(memberCount).fill(program))
   const near = await observerOf('near', cluster.nodes)
   const far = await observerOf('far', [near])
   t.teardown(async () => {

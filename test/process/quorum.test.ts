@@ -1,13 +1,13 @@
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { suspectFlags } from '../support/limits.js'
-import { TestCluster, TestProcesses } from '../support/node-processes.js'
+import { ClusterCommand, ProcessCluster } from '../support/node-processes.js'
 import { Inbox } from '../support/push-clients.js'
 import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
 
 test('a node with too few members says so, also through its workers, and serves again with a majority', async (t) => {
-  const cluster = await TestProcesses.launch(2, ['--quorum', '2', '--workers', '1'])
+  const cluster = await ProcessCluster.launch(2, ['--quorum', '2', '--workers', '1'])
   t.teardown(() => cluster.stop())
   const [first, second] = cluster.nodes
   if (!first || !second) return
@@ -28,13 +28,13 @@ test('a trial cluster of three or more has a quorum, unless the user sets anothe
     [2, [], 1],
   ] as const)
     await t.test(`${size} nodes ${flags.join(' ')}`, async (t) => {
-      const { urls } = await TestCluster.start(t, size, undefined, flags)
+      const { urls } = await ClusterCommand.start(t, size, undefined, flags)
       t.match(JSON.parse((await ask(urls[0] ?? '', 'GET', '/cluster')).text), { quorum, ready: true })
     })
 })
 
 test('a subscriber that has had no message gets a gap after a restart of its only node, through a worker', async (t) => {
-  const cluster = await TestProcesses.launch(1, ['--workers', '1', ...suspectFlags])
+  const cluster = await ProcessCluster.launch(1, ['--workers', '1', ...suspectFlags])
   t.teardown(() => cluster.stop())
   const bus = connect({ servers: cluster.urls })
   t.teardown(() => bus.close())

@@ -5,7 +5,7 @@ import { test } from 'tap'
 import { signToken } from '../../src/index.js'
 import { connect } from '../../src/sdk/client/index.js'
 import { run } from '../support/cli.js'
-import { startProcess, TestCluster } from '../support/node-processes.js'
+import { ClusterCommand, startProcess } from '../support/node-processes.js'
 import { askAnew } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
 import { agreed, secret, startNode } from '../support/test-nodes.js'
@@ -58,13 +58,13 @@ test('revoke warns if no node has a state file, and names the nodes that could n
 test('carillon cluster gives each node a file, and nothing is missing after SIGTERM', async (t) => {
   const folder = scratchFolder()
   const flags = ['--state-file', join(folder, 'state'), '--channel-retention', 'v=newest:1d']
-  const first = await TestCluster.start(t, 2, undefined, flags)
+  const first = await ClusterCommand.start(t, 2, undefined, flags)
   const writer = connect({ servers: first.urls, onError: () => {} })
   await writer.publish('v', { n: 1 })
   first.cli.process.kill('SIGTERM')
   await Promise.all([writer.close(), first.ended()])
   t.strictSame(readdirSync(folder).sort().join(' '), 'state.node-1 state.node-1.lock state.node-2 state.node-2.lock')
-  const reader = connect({ servers: (await TestCluster.start(t, 2, undefined, flags)).urls, onError: () => {} })
+  const reader = connect({ servers: (await ClusterCommand.start(t, 2, undefined, flags)).urls, onError: () => {} })
   const { messages } = await reader.history('v', { from: 'last' }).finally(() => reader.close())
   t.match(messages, [{ message: { n: 1 } }])
 })

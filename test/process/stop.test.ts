@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
 import { EventReader, SocketReader } from '../support/push-clients.js'
 import { ask, hangUp } from '../support/request.js'
@@ -10,7 +10,7 @@ const program = carillon
 /** Two nodes that never suspect each other. While one is paused, no publish of the other is acknowledged. */
 const pair = async (t: Test, drainTimeout: number): Promise<readonly [TestProcess, TestProcess]> => {
   const flags = ['--suspect-timeout', '300', '--publish-timeout', '300', '--drain-timeout', `${drainTimeout}`]
-  const cluster = await TestProcesses.launch(2, flags, [program, program])
+  const cluster = await ProcessCluster.launch(2, flags, [program, program])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

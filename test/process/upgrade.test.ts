@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import tap, { type Test, test } from 'tap'
 import { type Protocols, protocols } from '../../src/server/cluster/wire/versions.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { carillon, fromRoot } from '../support/paths.js'
 import { ask, hangUp } from '../support/request.js'
 import { check, roll } from '../support/rolling-restart.js'
@@ -36,8 +36,8 @@ const newer = buildWith({ min: protocols.max, max: protocols.max + 1 })
 
 const flags = ['--retention-count', '100000']
 
-const launch = async (t: Test, programs: readonly string[]): Promise<TestProcesses> => {
-  const cluster = await TestProcesses.launch(3, flags, programs)
+const launch = async (t: Test, programs: readonly string[]): Promise<ProcessCluster> => {
+  const cluster = await ProcessCluster.launch(3, flags, programs)
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

@@ -1,15 +1,15 @@
 // A node dies in the middle of a batch.
 
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 
 export const size = 20
 
 /** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
-export const sendHalf = (): { net: SimulatedNetwork; nodes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
-  const net = new SimulatedNetwork()
-  const nodes = net.start(['a', 'b', 'c'], { maxPeerBatchBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+export const sendHalf = (): { net: ScriptedNetwork; nodes: [ScriptedNode, ScriptedNode, ScriptedNode] } => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start(['a', 'b', 'c'], { maxPeerBatchBytes: 1000 }) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const [, , c] = nodes
   let first: number | undefined
   net.lose = (from, _, message) => {

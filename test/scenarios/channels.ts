@@ -38,7 +38,7 @@ export const batchOverrunsRing = scenario('a waiting subscriber gets a gap if on
   return expect([waiting.delivery?.gap && 'gap', ...waiting.texts].join(' '), 'gap 2 3')
 })
 
-export const beginningIsGone = scenario(
+export const beginningIsEvicted = scenario(
   'a read from the earliest message gets a gap if the beginning was evicted',
   () => {
     const node = new SingleNode({ retentionCount: 2 })

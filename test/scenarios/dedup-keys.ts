@@ -1,13 +1,13 @@
 // Scenarios of idempotency keys and of the sequence numbers of producers.
 
 import type { Owned } from '../../src/core/log/record.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 
 const keyed = message('a', 1, { key: 'k', digest: '1' })
 
-const publish = (net: SimulatedNetwork, node: SimulatedNode): boolean | undefined => {
+const publish = (net: ScriptedNetwork, node: ScriptedNode): boolean | undefined => {
   const publisher = node.publish(keyed)
   net.until(() => node.outcomes.has(publisher))
   net.pass(50)
@@ -17,7 +17,7 @@ const publish = (net: SimulatedNetwork, node: SimulatedNode): boolean | undefine
 
 /** A key is used again after the retention time of its node. The other node keeps messages for longer. */
 export const useKeyAgain = scenario('a key that is used again is shown on a node with a longer retention time', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const a = net.add('a', { retentionMs: 5000 })
   const b = net.add('b', { retentionMs: 60_000, founder: false })
   net.link(a, b)
@@ -39,8 +39,8 @@ export const retried = (number: number) => [message('a', number, { dedupKey: { u
 
 /** Sends the requests to one node in turn, and says if it then has other messages than these. */
 const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly number[]): string | undefined => {
-  const net = new SimulatedNetwork()
-  const [node] = net.start(['a']) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [node] = net.start(['a']) as [ScriptedNode]
   for (const messages of requests) {
     node.publish(messages)
     net.pass(20)
@@ -54,7 +54,7 @@ export const retrySkippedNumber = scenario("a producer's number that was never s
 )
 
 /** An old attempt wakes up in a paused node, long after its producer has settled it. */
-export const wakeOldAttempt = scenario(
+export const retrySettledNumber = scenario(
   "a producer's number remains a duplicate after the producer has settled it",
   () => expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4]),
 )

@@ -19,7 +19,7 @@ export const valuesOutliveTheirOrigin = scenario('last values remain readable af
   return expect(cluster.read('a'), numbers.join(' ')) ?? expect(cluster.read('o', { last: 1 }, 7), numbers.join(' '))
 })
 
-export const copyIsNoNews = scenario(
+export const copyIsNotRedelivered = scenario(
   'a carried value is not delivered again to a subscriber that has passed it',
   () => {
     const cluster = new LastValueCluster('ab')
@@ -71,7 +71,7 @@ export const copyMeetsNewerValue = scenario('a carried value never replaces a ne
 })
 
 /** A machine sleeps until the deletion has been carried over, or until even its tombstone has ended. */
-export const sleeperKeepsDeletedValue = scenario(
+export const suspendedNodeHasDeletedValue = scenario(
   'a machine that resumes from suspension does not bring a deleted value back',
   () => {
     for (const age of ['30d', '15s']) {
@@ -82,7 +82,7 @@ export const sleeperKeepsDeletedValue = scenario(
       cluster.publish('a', deletion('v:1'))
       cluster.forget('b', cluster.restart('a', 'b'))
       net.pass(5000)
-      net.wake(cluster.node('c'))
+      net.resume(cluster.node('c'))
       net.until(() => net.nodes.every(({ view, state }) => view === 'abc' && state === 'ready'))
       const fault = expect(cluster.read('a') + cluster.read('c'), '')
       if (fault) return fault

@@ -3,22 +3,22 @@
 import { barrierMs } from '../../src/core/cluster/read-barrier.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Subscriber } from '../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const dayMs = 86_400_000
 
-const pause = (node: SimulatedNode, ms: number): void => {
+const pause = (node: ScriptedNode, ms: number): void => {
   node.up = false
   node.net.pass(ms)
   node.up = true
 }
 
-const resultOf = (node: SimulatedNode, publisher: object): string => {
+const resultOf = (node: ScriptedNode, publisher: object): string => {
   node.net.until(() => node.outcomes.has(publisher))
   const outcome = node.outcomes.get(publisher)
   if (outcome?.ok) return 'stored'
@@ -35,7 +35,7 @@ export const pausedNodeRefuses = scenario(
         [700, false, 'stored'],
         [1500, true, paused === asked ? 'stored' : 'refused'],
       ] as const) {
-        const net = new SimulatedNetwork()
+        const net = new ScriptedNetwork()
         const [a] = net.start(['a', 'b']) as Three
         const observer = net.observe('o', [a])
         net.until(() => observer.engine.ready)
@@ -58,7 +58,7 @@ export const pausedNodeRefuses = scenario(
 export const queuedWriteIsStale = scenario(
   'a write that has waited for a view change since before a pause is refused',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [, b, c] = net.start(['a', 'b', 'c']) as Three
     net.lose = (_from, _to, { type }) => type === 'sync'
     net.kill(c)
@@ -111,13 +111,13 @@ export const valueExpiresDuringSuspension = scenario('a value expires although i
   net.pass(10)
   net.suspend(cluster.node('b'))
   net.pass(40_000)
-  net.wake(cluster.node('b'))
+  net.resume(cluster.node('b'))
   net.until(() => net.nodes.every(({ view, state }) => view === 'ab' && state === 'ready'))
   return cluster.read('b') === '' ? undefined : 'the value has outlived its age'
 })
 
 /** Starts a read as the client port does. The returned function waits for its end, and returns the newest message. */
-const startRead = (node: SimulatedNode): (() => unknown) => {
+const startRead = (node: ScriptedNode): (() => unknown) => {
   const subscriber: Subscriber = { needsBarrier: true }
   const poll = () => node.poll({ last: 1 }, ['a'], { subscriber })
   poll()
@@ -135,7 +135,7 @@ const startRead = (node: SimulatedNode): (() => unknown) => {
 export const readsIncludeAcknowledged = scenario(
   'a read at any node includes every message that was acknowledged before it',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as Three
     const observer = net.observe('o', [b])
     net.until(() => observer.engine.ready)
@@ -154,7 +154,7 @@ export const readsIncludeAcknowledged = scenario(
 export const earlierPongDoesNotCount = scenario(
   'a read at an observer waits for a pong that was requested after the read began',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a']) as Three
     const observer = net.observe('o', [a])
     net.until(() => observer.engine.ready)
@@ -175,7 +175,7 @@ export const earlierPongDoesNotCount = scenario(
 export const stalledMemberDelaysReadsBriefly = scenario(
   'a paused member delays reads only until the read barrier times out',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as Three
     const observer = net.observe('o', [b])
     resultOf(a, a.publish(message('a', 'acknowledged')))

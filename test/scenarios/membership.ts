@@ -2,18 +2,18 @@
 // went wrong, or undefined.
 
 import { coreDefaults } from '../../src/core/options.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'
 
-type Two = [SimulatedNode, SimulatedNode]
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Two = [ScriptedNode, ScriptedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const majority = { quorum: 2 }
 const joining = { ...majority, founder: false }
 
-const stopCleanly = (node: SimulatedNode): void => {
+const stopCleanly = (node: ScriptedNode): void => {
   for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
   node.net.pass(500)
   node.net.kill(node)
@@ -22,7 +22,7 @@ const stopCleanly = (node: SimulatedNode): void => {
 /** New nodes reach each other 1.7 s before they reach the cluster. With three, they outnumber its members. */
 export const startTogether = scenario('new nodes that meet each other first join the cluster, and cause no gap', () => {
   for (const names of ['de', 'def']) {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a', 'b'], majority) as Two
     a.publish(message('a', 'kept'))
     net.pass(100)
@@ -39,7 +39,7 @@ export const startTogether = scenario('new nodes that meet each other first join
 
 /** All members die while the oldest new node is frozen in their proposal. The new nodes must found a cluster. */
 export const frozenNodeFounds = scenario('new nodes found a cluster if all members die while admitting them', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'], majority) as Two
   const c = net.add('c', joining)
   net.lose = (_, __, { type }) => type === 'sync'
@@ -58,7 +58,7 @@ export const forgetAcrossRestarts = scenario(
   'a crashed node is forgotten after --dead-node-timeout, although the others restart in between',
   () => {
     const deadNodeTimeoutMs = 35_000
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], { ...majority, deadNodeTimeoutMs }) as Three
     let [older, younger] = [a, b]
     net.kill(c)
@@ -82,7 +82,7 @@ export const forgetAcrossRestarts = scenario(
 
 /** Stops a, which has no `--join`, and starts it again after b has taken a further message. */
 const restartFirstNode = () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [old, b] = net.start(['a', 'b']) as Two
   old.publish(message('a', 'read'))
   net.pass(100)
@@ -131,7 +131,7 @@ export const onlyNodeRestarts = scenario(
 export const incompatibleNodeYields = scenario(
   "of two members that cannot read each other's frames, only the older one serves",
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b] = net.start(['a', 'b']) as Two
     net.cut(a, b)
     for (const [node, { id }] of [[a, b] as const, [b, a] as const]) {

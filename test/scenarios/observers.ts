@@ -3,28 +3,28 @@
 import { maxRememberedObservers, observerLagSetting } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { expectAll } from './support/purge-cluster.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const { maxObserverLagMs, suspectTimeoutMs } = coreDefaults
 
-const isolate = (net: SimulatedNetwork, node: SimulatedNode, others: readonly SimulatedNode[]): void => {
+const isolate = (net: ScriptedNetwork, node: ScriptedNode, others: readonly ScriptedNode[]): void => {
   for (const other of others) net.cut(node, other)
 }
 
-const sourceOf = ({ status }: SimulatedNode): string | undefined => status.observer?.source
+const sourceOf = ({ status }: ScriptedNode): string | undefined => status.observer?.source
 
 /** The source is cut off from the other members. The observer reaches all, or only the others. */
 export const sourceIsCutOff = scenario(
   'an observer leaves a source that is cut off from the majority, and loses nothing',
   () => {
     for (const isReached of [true, false]) {
-      const net = new SimulatedNetwork()
+      const net = new ScriptedNetwork()
       const members = net.start(['a', 'b', 'c'])
       const observer = net.observe('o', members)
       net.pass(2000)
@@ -50,7 +50,7 @@ export const sourceIsCutOff = scenario(
 
 /** A chain of five observers, whose first two also form a ring, is cut off from the member. */
 export const observersLoseMembers = scenario('observers that reach only each other are not ready', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [member] = net.start(['a']) as Three
   const chain = [net.observe('o0', [member])]
   for (let i = 1; i < 5; i++) chain.push(net.observe(`o${i}`, chain.slice(-1)))
@@ -69,7 +69,7 @@ export const observersLoseMembers = scenario('observers that reach only each oth
 
 /** Frames keep arriving, each later than the one before. */
 export const linkIsSlow = scenario('an observer that falls ever further behind is not ready', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [member] = net.start(['a']) as Three
   const observer = net.observe('o', [member])
   net.pass(1000)
@@ -81,7 +81,7 @@ export const linkIsSlow = scenario('an observer that falls ever further behind i
 
 /** The observer may follow a member or another observer. */
 export const observerPrefersMembers = scenario('an observer follows a member rather than another observer', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   const others = ['p', 'q', 'r'].map((name) => net.observe(name, [a]))
   const observer = net.observe('o', others)
@@ -100,7 +100,7 @@ export const observerPrefersMembers = scenario('an observer follows a member rat
 export const restartBeforeFirstCursorMoves = scenario(
   'a cursor from before the first message gets one gap for each restart of the cluster',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a']) as Three
     const observer = net.observe('o', [a])
     net.pass(1000)
@@ -133,7 +133,7 @@ export const restartBeforeFirstCursorMoves = scenario(
 export const cursorVisitsOldObserver = scenario(
   'a visit to an observer of the former cluster does not hide the gap of a restart',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a']) as Three
     const observer = net.observe('o', [a])
     a.publish(message('a', 'seen'))
@@ -158,7 +158,7 @@ export const cursorVisitsOldObserver = scenario(
 export const observerMissesRestart = scenario(
   "an observer that has missed a member's restart reports no false gap",
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = { retentionMs: 1000 }
     const [a, b] = net.start(['a', 'b'], options) as Three
     const observer = net.observe('o', [b], options)
@@ -181,7 +181,7 @@ export const observerMissesRestart = scenario(
 export const observerMissesQuietRestart = scenario(
   "an observer that has missed a member's restart in a quiet cluster reports no false gap",
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = { retentionMs: 1000 }
     const [a, b] = net.start(['a', 'b'], options) as Three
     const observer = net.observe('o', [b], options)
@@ -201,7 +201,7 @@ const majority = { quorum: 2 }
 export const memberIsCutOff = scenario(
   'with a quorum, a member that is cut off acknowledges nothing, and its observer leaves it',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
     const observer = net.observe('o', [c])
     net.pass(1000)
@@ -229,7 +229,7 @@ export const memberIsCutOff = scenario(
 export const memberReturnsDuringPublish = scenario(
   'a message has one id at all nodes, although a member returns while it is published',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const members = net.start(['a', 'b', 'c'], majority)
     const [a, b, c] = members as Three
     isolate(net, c, [a, b])
@@ -250,7 +250,7 @@ export const memberReturnsDuringPublish = scenario(
 export const emptyNodeCompletesMajority = scenario(
   'no acknowledged message is lost if an operator removes a node that is only cut off',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
     isolate(net, c, [a, b])
     net.pass(suspectTimeoutMs + 1500)
@@ -275,7 +275,7 @@ export const emptyNodeCompletesMajority = scenario(
 
 /** The source of an observer answers its pings, but sends nothing else. */
 export const sourceFallsSilent = scenario('an observer leaves a source that answers pings but sends no records', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'])
   const observer = net.observe('o', members)
   net.until(() => observer.engine.ready)
@@ -286,12 +286,12 @@ export const sourceFallsSilent = scenario('an observer leaves a source that answ
   return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
 })
 
-const absentAt = ({ status }: SimulatedNode): string =>
+const absentAt = ({ status }: ScriptedNode): string =>
   (status.absent_observers ?? []).map(({ name, hasLeft }) => (hasLeft ? `${name} left` : name)).join()
 
 /** Starts the members a and b, and an observer of b that may lag by this many seconds. */
 const observeSecond = (lagSeconds: number) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   const observer = net.observe('o', [b], { maxObserverLagMs: 1000 * lagSeconds })
   const settings = Array(observerLagSetting + 1).fill(lagSeconds)

@@ -3,26 +3,26 @@
 
 import type { CoreOptions } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'
 
-type Two = [SimulatedNode, SimulatedNode]
+type Two = [ScriptedNode, ScriptedNode]
 type Options = Partial<CoreOptions>
 
 const majority = { quorum: 2 }
 
 /** Starts a and b, which acknowledge a first message. The cursors lie before and after that message. */
 const startOldCluster = (options: Options) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'], options) as Two
   const cursors = [tipOf(members[0])]
   members[0].publish(message('a', 'copied'))
   net.pass(100)
   cursors.push(tipOf(members[0]))
   /** Cuts `holder` off. The members then acknowledge two more messages, and die. */
-  const dieWithout = (holder: SimulatedNode): void => {
+  const dieWithout = (holder: ScriptedNode): void => {
     for (const member of members) net.cut(member, holder)
     net.lose = () => false
     net.pass(10_000)
@@ -52,12 +52,12 @@ const leaveOrphans = (options: Options, lost: 'propose' | 'install', founder = f
   return { net, holder, cursors }
 }
 
-const join = (node: SimulatedNode, others: readonly SimulatedNode[]): void => {
+const join = (node: ScriptedNode, others: readonly ScriptedNode[]): void => {
   for (const other of others) node.net.heal(node, other)
   node.net.until(() => [node, ...others].every((each) => each.engine.ready && each.view.length > others.length))
 }
 
-const expectOneGap = (nodes: readonly SimulatedNode[], cursors: readonly string[]): string | undefined => {
+const expectOneGap = (nodes: readonly ScriptedNode[], cursors: readonly string[]): string | undefined => {
   nodes[0]?.net.pass(3000)
   for (const node of nodes)
     for (const [i, cursor] of cursors.entries()) {
@@ -147,7 +147,7 @@ export const copyIsInterrupted = scenario('an interrupted copy from a cluster th
   return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
 })
 
-const hasReportedLoss = ({ nodes }: SimulatedNetwork): boolean =>
+const hasReportedLoss = ({ nodes }: ScriptedNetwork): boolean =>
   nodes.some(({ reports }) => reports.some(({ event }) => event === 'memory_lost'))
 
 /** The connections of a node without `--join` are reset while it copies, and return after a moment or a while. */
@@ -177,8 +177,8 @@ export const founderCopyIsInterrupted = scenario('an interrupted copy by a node 
 export const staleMemberMeetsFounder = scenario(
   'no loss is reported if a restarted node has copied what a stale member lacks',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as [...Two, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as [...Two, ScriptedNode]
     for (const other of [a, c]) net.cut(b, other)
     net.pass(5000)
     c.publish(message('a', 'news'))
@@ -272,14 +272,14 @@ export const observersHoldOrphans = scenario(
   },
 )
 
-type Three = [...Two, SimulatedNode]
+type Three = [...Two, ScriptedNode]
 
 /**
  * c is cut off while a and b acknowledge 100 messages. It then returns, and gets only the first page of them. Without
  * `hearsEnds`, only that page tells it that there are more.
  */
 const fallBehind = (hearsEnds = true) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as Three
   const cursor = tipOf(a)
   const publishAll = (): void => {
@@ -304,7 +304,7 @@ const fallBehind = (hearsEnds = true) => {
   return { net, a, b, c, cursor }
 }
 
-const expectDataLost = (node: SimulatedNode, cursor: string): string | undefined => {
+const expectDataLost = (node: ScriptedNode, cursor: string): string | undefined => {
   node.net.until(() => node.engine.ready && node.state === 'ready')
   const { texts, gap } = read(node, cursor)
   if (gap !== 'data_lost') return `${texts.length} messages are served with the gap ${gap}`
@@ -354,7 +354,7 @@ export const laggingMemberGoesOn = scenario('a member whose catching up is only 
 export const otherSideDiesUncopied = scenario(
   'a known message from the other side of a partition counts as lost only when that side dies',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as Three
     const cursor = tipOf(a)
     for (const other of [a, b]) net.cut(c, other)
@@ -376,7 +376,7 @@ export const otherSideDiesUncopied = scenario(
 export const unsentRecordIsNoLoss = scenario(
   'a record that was announced but never sent or acknowledged is no loss',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as Three
     net.lose = (from, _to, { type }) => from === c && type === 'batch'
     a.publish(message('a', 'stalled'))
@@ -394,7 +394,7 @@ export const unsentRecordIsNoLoss = scenario(
 export const lossIsAnnouncedOnce = scenario(
   'the loss of another view causes one gap, even if the link to its dead member stays open',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c']) as Three
     const cursor = tipOf(a)
     for (const other of [a, b]) net.cut(c, other)

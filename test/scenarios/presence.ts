@@ -3,7 +3,7 @@
 import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
 import type { Owned } from '../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, SingleNode } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 
@@ -67,7 +67,7 @@ export const connectionStaysOpen = scenario('a member stays in the room while it
   stays(withAnn()[0], 120_000),
 )
 
-export const pageReloads = scenario('a member stays in the room during a reload', () => {
+export const tabReloads = scenario('a member stays in the room during a reload', () => {
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
   const left = stays(node, 8000)
@@ -75,7 +75,7 @@ export const pageReloads = scenario('a member stays in the room during a reload'
   return left ?? stays(node, 20_000)
 })
 
-export const pageCloses = scenario('a member leaves the room after its connection has closed', () => {
+export const tabCloses = scenario('a member leaves the room after its connection has closed', () => {
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
@@ -132,7 +132,7 @@ export const pausesInARow = scenario(
 )
 
 /** A poll has waited in its socket, and its client has given up long ago. */
-export const oldPollWakesUp = scenario("a poll that has waited through a node's pause adds no member", () => {
+export const pollWaitsThroughPause = scenario("a poll that has waited through a node's pause adds no member", () => {
   const node = new SingleNode()
   node.pass(12_000)
   node.ms += 30_000
@@ -255,9 +255,9 @@ export const repeatIsOutdated = scenario('a repeated older state does not replac
  * Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her.
  */
 const clusterWithAnn = () => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const enterAt = (node: SimulatedNode) => node.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  const enterAt = (node: ScriptedNode) => node.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
   const subscriber = enterAt(c)
   net.pass(12_000)
   let hasLeft = false
@@ -301,8 +301,8 @@ export const viewChanges = scenario('the member list is published again after a 
 export const founderRestarts = scenario(
   'a restarted first node publishes no member list before its cluster has found it',
   () => {
-    const net = new SimulatedNetwork()
-    const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [old, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
     b.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
     net.pass(12_000)
     net.kill(old)

@@ -6,7 +6,7 @@ import { sliceValues } from '../../src/core/mesh/durable-state.js'
 import type { CoreOptions } from '../../src/core/options.js'
 import { purgeRewriteMs } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
-import type { SimulatedNode } from '../support/scripted-network.js'
+import type { ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { awaitReady, fileOf, journalOf, startFrom } from './state-file.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
@@ -15,17 +15,17 @@ import { scenario } from './support/scenario.js'
 
 const begin = (names: string, options: Partial<CoreOptions> = {}) => {
   const cluster = new LastValueCluster(names, { retentionMs: 300_000, ...options })
-  const [a, b] = cluster.net.nodes as [SimulatedNode, SimulatedNode]
+  const [a, b] = cluster.net.nodes as [ScriptedNode, ScriptedNode]
   return { cluster, net: cluster.net, a, b }
 }
 
-const publish = (node: SimulatedNode, ...channels: string[]) =>
+const publish = (node: ScriptedNode, ...channels: string[]) =>
   send(
     node,
     channels.map((channel) => message(channel, channel)),
   )
 
-export const purgeTakesOnlyEarlier = scenario(
+export const purgeRemovesOnlyEarlier = scenario(
   'a purge removes only the earlier messages of its channels, and gives their readers a gap',
   () => {
     const { a, b, net } = begin('ab')
@@ -355,7 +355,7 @@ const removeRule = (age = '30d') => {
   publish(a, 'v:1', 'v:2')
   const stale = fileOf(a)
   net.kill(a)
-  const start = (name: string, file?: Buffer): SimulatedNode => {
+  const start = (name: string, file?: Buffer): ScriptedNode => {
     const node = startFrom(cluster, name, file, withoutRules)
     awaitReady(cluster)
     return node
@@ -363,7 +363,7 @@ const removeRule = (age = '30d') => {
   return { net, stale, start }
 }
 
-const valuesAt = (node: SimulatedNode): string => read(node, ['v:*'], { last: 1 })
+const valuesAt = (node: ScriptedNode): string => read(node, ['v:*'], { last: 1 })
 
 export const markerOutlivesFormerRule = scenario(
   'a marker lasts as long as the value that it has purged, and no longer, although their rule is gone',

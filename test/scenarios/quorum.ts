@@ -3,18 +3,18 @@
 import { quorumSetting } from '../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const majority = { quorum: 2 }
 const noticeMs = coreDefaults.suspectTimeoutMs + 1500
 
 /** Starts a new incarnation that reaches all running nodes except `cutOff`. */
-const restart = (old: SimulatedNode, quorum = 2, cutOff?: SimulatedNode): SimulatedNode => {
+const restart = (old: ScriptedNode, quorum = 2, cutOff?: ScriptedNode): ScriptedNode => {
   const { net } = old
   const node = net.add(old.name, { quorum, founder: false })
   if (cutOff) net.cut(node, cutOff)
@@ -22,7 +22,7 @@ const restart = (old: SimulatedNode, quorum = 2, cutOff?: SimulatedNode): Simula
   return node
 }
 
-const stopCleanly = (node: SimulatedNode): void => {
+const stopCleanly = (node: ScriptedNode): void => {
   for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
   node.net.pass(100)
   node.net.kill(node)
@@ -30,7 +30,7 @@ const stopCleanly = (node: SimulatedNode): void => {
 
 /** c is cut off while a and b acknowledge a message. Then b crashes, and its next incarnation reaches only c. */
 const hideMessageFromC = () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   const cursor = tipOf(c)
   for (const other of [a, b]) net.cut(c, other)
@@ -85,7 +85,7 @@ export const holderDiesToo = scenario(
 export const separateFoundersMeet = scenario(
   'subscribers get a gap if a member of the old cluster meets a newly founded one',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
     a.publish(message('a', 'old'))
     net.pass(100)
@@ -103,7 +103,7 @@ export const separateFoundersMeet = scenario(
 
 /** Two clusters of the same size meet, so that neither steps out to copy the other. */
 export const equalFoundersMeet = scenario('subscribers get a gap if two clusters of the same size meet', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a] = net.start(['a', 'b'], majority) as Three
   const [c] = net.start(['c', 'd'], majority) as Three
   const cursor = tipOf(a)
@@ -115,7 +115,7 @@ export const equalFoundersMeet = scenario('subscribers get a gap if two clusters
 export const plannedRestartWhileOneIsDown = scenario(
   'a planned restart while another node is down causes no outage and no gap',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
     const cursor = tipOf(a)
     net.kill(c)
@@ -140,10 +140,10 @@ export const plannedRestartWhileOneIsDown = scenario(
 /** In 2 of 2 and 3 of 4, every view overlaps the survivors, so the cluster goes on without a gap. */
 export const evenClustersRecover = scenario('clusters of two and four recover from a restart without a gap', () => {
   for (const names of ['ab', 'abcd']) {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const quorum = names.length / 2 + 1
     const nodes = net.start([...names], { quorum })
-    const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [SimulatedNode, SimulatedNode]
+    const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [ScriptedNode, ScriptedNode]
     const cursor = tipOf(survivor)
     for (const node of nodes.slice(0, quorum - 1)) net.kill(node)
     net.pass(1000)
@@ -156,7 +156,7 @@ export const evenClustersRecover = scenario('clusters of two and four recover fr
 })
 
 export const removalKeepsQuorum = scenario('removing a dead node lets no node serve below the quorum', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
   const cursor = tipOf(a)
   net.kill(c)
@@ -177,7 +177,7 @@ export const removalKeepsQuorum = scenario('removing a dead node lets no node se
 export const droppedRecordMeetsOldView = scenario(
   'a message has one id at all nodes, although one of them has dropped a record',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
     for (const other of [a, c]) net.cut(b, other)
     b.publish(message('a', 'dropped'))
@@ -213,7 +213,7 @@ export const droppedRecordMeetsOldView = scenario(
 export const partitionWhileGrowing = scenario(
   'only the majority serves in a partition while the cluster grows from three nodes to five',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const old = net.start(['a', 'b'], majority)
     const grown = [...'cde'].map((name) => net.add(name, { quorum: 3, founder: false }))
     for (const node of net.nodes) {

@@ -3,7 +3,7 @@
 import type { CoreOptions } from '../../src/core/options.js'
 import { type journalLimits, StateJournal } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
-import type { SimulatedNode } from '../support/scripted-network.js'
+import type { ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'
@@ -13,11 +13,11 @@ const dayMs = 86_400_000
 const expect = (got: unknown, wanted: unknown): string | undefined =>
   got === wanted ? undefined : `got "${got}" instead of "${wanted}"`
 
-export const journalOf = ({ engine }: SimulatedNode, disk: MemoryDisk, limits?: typeof journalLimits) =>
+export const journalOf = ({ engine }: ScriptedNode, disk: MemoryDisk, limits?: typeof journalLimits) =>
   new StateJournal(engine.durable as NonNullable<typeof engine.durable>, 'test', disk, limits)
 
 /** Returns a state file with the values of this node. */
-export const fileOf = (node: SimulatedNode): Buffer => {
+export const fileOf = (node: ScriptedNode): Buffer => {
   const disk = new MemoryDisk()
   Array.from(journalOf(node, disk).save())
   return disk.content as Buffer
@@ -39,7 +39,7 @@ export const startFrom = (
   file: Buffer | undefined,
   options: Partial<CoreOptions> = {},
   aheadMs = 0,
-): SimulatedNode => {
+): ScriptedNode => {
   const node = net.add(name, { ...shared, founder: false, ...options }, aheadMs)
   try {
     if (file) journalOf(node, new MemoryDisk()).load(file)

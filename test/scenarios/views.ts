@@ -2,30 +2,30 @@
 
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 
 const publishEveryMs = 300
 
 /** Lets time pass while every node publishes. */
-export const busy = (net: SimulatedNetwork, ms: number): void => {
+export const busy = (net: ScriptedNetwork, ms: number): void => {
   for (const end = net.ms + ms; net.ms < end; net.pass(publishEveryMs))
     for (const node of net.nodes) if (node.up) node.publish(message('a', net.ms))
 }
 
-const viewsOf = (node: SimulatedNode): number => node.engine.status(node.net.now).counters['views'] ?? 0
+const viewsOf = (node: ScriptedNode): number => node.engine.status(node.net.now).counters['views'] ?? 0
 
-const viewsOfAll = (net: SimulatedNetwork): number => net.nodes.reduce((sum, node) => sum + viewsOf(node), 0)
+const viewsOfAll = (net: ScriptedNetwork): number => net.nodes.reduce((sum, node) => sum + viewsOf(node), 0)
 
 type Cut = 'silent' | 'one way' | 'refused'
 
 /** One of three links is cut, then healed, while all publish. */
 const cutOneCable = (cable: readonly [number, number], how: Cut): string | undefined => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'])
   busy(net, 2000)
-  const [from, to] = cable.map((i) => nodes[i]) as [SimulatedNode, SimulatedNode]
+  const [from, to] = cable.map((i) => nodes[i]) as [ScriptedNode, ScriptedNode]
   const before = viewsOfAll(net)
   const cutMs = net.ms
   if (how === 'one way') net.lose = (sender, receiver) => sender === from && receiver === to
@@ -46,19 +46,22 @@ const cables = [
   [1, 2],
 ] as const
 
-export const cutCable = scenario('one cut link of three changes no view, whichever it is and however it is cut', () => {
-  for (const cable of cables)
-    for (const how of ['silent', 'one way', 'refused'] as const) {
-      const wrong = cutOneCable(cable, how)
-      if (wrong) return `link ${cable}, ${how}: ${wrong}`
-    }
-  return undefined
-})
+export const oneLinkIsCut = scenario(
+  'one cut link of three changes no view, whichever it is and however it is cut',
+  () => {
+    for (const cable of cables)
+      for (const how of ['silent', 'one way', 'refused'] as const) {
+        const wrong = cutOneCable(cable, how)
+        if (wrong) return `link ${cable}, ${how}: ${wrong}`
+      }
+    return undefined
+  },
+)
 
 /** A member that could not keep up for a while can again. */
 export const memberReturns = scenario('a member that catches up stays in the view', () => {
-  const net = new SimulatedNetwork()
-  const [c, a] = net.start(['c', 'a', 'b']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [c, a] = net.start(['c', 'a', 'b']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
   busy(net, 40_000)
   net.lose = () => false
@@ -70,12 +73,12 @@ export const memberReturns = scenario('a member that catches up stays in the vie
 })
 
 /** Reads on from a cursor, and says what came. */
-export const read = (node: SimulatedNode, cursor: string, channels = ['a']) => {
+export const read = (node: ScriptedNode, cursor: string, channels = ['a']) => {
   const delivery = node.deliveries.get(node.poll({ cursor }, channels))
   return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
 }
 
-export const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
+export const tipOf = (node: ScriptedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
 
 const retentionMs = 1000
 
@@ -89,8 +92,8 @@ const forgottenMs = 40_000
 export const silentNodeReturns = scenario(
   'a forgotten node returns without a gap, and its messages are read once',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [ScriptedNode, ScriptedNode, ScriptedNode]
     c.publish(message('a', 'old'))
     net.pass(30_000)
     for (const node of [a, b]) net.cut(node, c)
@@ -118,11 +121,11 @@ export const silentNodeReturns = scenario(
 )
 
 /** A subscriber has read everything. It changes sides after a partition that was longer than messages are kept. */
-export const splitOutlastsMessages = scenario(
+export const partitionOutlastsMessages = scenario(
   'a partition that outlasts all messages causes no gap for a subscriber that has read them',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [ScriptedNode, ScriptedNode, ScriptedNode]
     for (const node of [a, b, c]) node.publish(message('a', 'before'))
     net.pass(50)
     for (const node of [b, c]) net.cut(a, node)
@@ -138,11 +141,11 @@ export const splitOutlastsMessages = scenario(
  * side publishes. `isGone`: each side then takes the other for gone.
  */
 const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], isGone ? forgetful : { retentionMs }) as [
-    SimulatedNode,
-    SimulatedNode,
-    SimulatedNode,
+    ScriptedNode,
+    ScriptedNode,
+    ScriptedNode,
   ]
   for (const node of [b, c]) net.cut(a, node)
   net.until(() => a.view === 'a' && b.view === 'bc')
@@ -169,8 +172,8 @@ export const otherSideForgets = scenario(
 export const subscriberHops = scenario(
   'a subscriber that changes between the sides of a partition receives no false gap',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
     for (const node of [a, b, c]) node.publish(message('a', 'before'))
     net.pass(50)
     let cursor = tipOf(a)
@@ -196,8 +199,8 @@ export const subscriberHops = scenario(
 
 /** A machine is suspended until the others have forgotten a node that died `beforeMs` earlier. */
 const sleepsAfter = (beforeMs: number): string | undefined => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [ScriptedNode, ScriptedNode, ScriptedNode]
   c.publish(message('a', 'old'))
   net.pass(50)
   net.kill(c)
@@ -208,7 +211,7 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
   const cursor = tipOf(b)
   if (cursor.includes(c.id)) return 'the dead node is never forgotten'
   const waiting = b.poll('now', ['a'], { waitMs: 60_000 })
-  net.wake(a)
+  net.resume(a)
   for (const when of ['immediately', 'later']) {
     for (const node of [a, b]) {
       const { texts, gap } = read(node, cursor)
@@ -221,7 +224,7 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
 }
 
 /** The second time the old messages are evicted before the machine sleeps. */
-export const machineSleeps = scenario(
+export const machineIsSuspended = scenario(
   'old messages are not delivered twice after a suspended machine resumes',
   () => sleepsAfter(0) ?? sleepsAfter(6000),
 )
@@ -230,8 +233,8 @@ export const machineSleeps = scenario(
 export const subscriberWaitsAhead = scenario(
   'a subscriber that waits at a new node receives no gap when the node joins others',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b] = net.start(['a', 'b'], { retentionMs, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs, maxObserverLagMs: 1000 }) as [ScriptedNode, ScriptedNode]
     b.publish(message('a', 'old'))
     net.pass(50)
     net.kill(b)
@@ -253,8 +256,8 @@ export const subscriberWaitsAhead = scenario(
 
 /** A node dies that never published. All later messages are kept. */
 export const silentNodeDies = scenario('a node that dies without a message leaves no gap', () => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 'before'))
   net.pass(50)
   net.kill(b)
@@ -273,7 +276,7 @@ const incarnationCount = 130
 /** Cursors have capacity for far fewer. */
 const maxCursorOrigins = 90
 
-const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
+const say = (net: ScriptedNetwork, node: ScriptedNode): boolean => {
   const publisher = node.publish(message('a', net.ms))
   net.until(() => node.outcomes.has(publisher))
   return node.outcomes.get(publisher)?.ok === true
@@ -281,11 +284,11 @@ const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
 
 /** A node dies. Its next life joins through a neighbour, and publishes. */
 const liveOn = (
-  net: SimulatedNetwork,
-  before: SimulatedNode,
-  neighbour: SimulatedNode,
-  apart: readonly SimulatedNode[] = [],
-): SimulatedNode => {
+  net: ScriptedNetwork,
+  before: ScriptedNode,
+  neighbour: ScriptedNode,
+  apart: readonly ScriptedNode[] = [],
+): ScriptedNode => {
   net.kill(before)
   const node = net.add(before.name, { founder: false, maxCursorOrigins })
   for (const other of apart) net.cut(node, other)
@@ -296,9 +299,9 @@ const liveOn = (
 }
 
 /** One node dies again and again, then the other is restarted, too. A subscriber follows. */
-export const diesOften = scenario('every node accepts publishes, however often one of them restarted', () => {
-  const net = new SimulatedNetwork()
-  let [a, b] = net.start(['a', 'b'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode]
+export const crashesOften = scenario('every node accepts publishes, however often one of them restarted', () => {
+  const net = new ScriptedNetwork()
+  let [a, b] = net.start(['a', 'b'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode]
   let cursor = tipOf(a)
   for (let incarnation = 1; incarnation <= incarnationCount; incarnation++) {
     b = liveOn(net, b, a)
@@ -322,8 +325,8 @@ export const diesOften = scenario('every node accepts publishes, however often o
 export const readerStopsAtForgottenEnd = scenario(
   'a subscriber that has read all of a node that is forgotten early gets no gap',
   () => {
-    const net = new SimulatedNetwork()
-    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode, ScriptedNode]
     const lives: { id: string; before: string; after: string }[] = []
     for (let life = 0; lives.every(({ id }) => tipOf(a).includes(id)); life++) {
       const before = tipOf(a)
@@ -348,11 +351,11 @@ export const readerStopsAtForgottenEnd = scenario(
 )
 
 /** Two nodes of three die by turns. Each life gets a cursor from the time before it. */
-export const lateLifeMeetsCursor = scenario(
+export const lateIncarnationMeetsCursor = scenario(
   'a node that joins late reports no false gap when it forgets nodes that died earlier',
   () => {
-    const net = new SimulatedNetwork()
-    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode, ScriptedNode]
     for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
       const cursor = tipOf(a)
       if (!say(net, a)) return 'a takes no publishes'
@@ -371,15 +374,15 @@ export const lateLifeMeetsCursor = scenario(
 /**
  * The same on each side of a partition. Afterwards subscribers of both sides go on, and are given all or told of a gap.
  */
-export const dieOftenApart = scenario(
+export const crashOftenInPartition = scenario(
   'nodes accept their own cursors, however often nodes died on both sides of a partition',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { maxCursorOrigins }) as [
-      SimulatedNode,
-      SimulatedNode,
-      SimulatedNode,
-      SimulatedNode,
+      ScriptedNode,
+      ScriptedNode,
+      ScriptedNode,
+      ScriptedNode,
     ]
     for (const one of [a, b]) for (const other of [c, d]) net.cut(one, other)
     net.until(() => a.view === 'ab' && c.view === 'cd')
@@ -413,8 +416,8 @@ export const dieOftenApart = scenario(
 export const wrongClock = scenario(
   'a node that joins with a clock hours ahead is not cut off, and moves no other clock',
   () => {
-    const net = new SimulatedNetwork()
-    const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
     const c = net.add('c', { founder: false }, 7_200_000)
     for (const node of [a, b]) net.link(c, node)
     net.until(() => c.engine.ready && a.view === 'abc')
@@ -427,9 +430,9 @@ export const wrongClock = scenario(
 )
 
 /** A node starts, and hears the other node late: its link takes long, or one of the machines is busy. */
-export const nodeIsHeardLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a']) as [SimulatedNode]
+export const peerRespondsLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a']) as [ScriptedNode]
   const b = net.add('b', { founder: false })
   net.pass(1900)
   net.lose = (from) => from === a
@@ -443,8 +446,8 @@ export const nodeIsHeardLate = scenario('a node that reaches the others late fou
 
 /** A node starts, and the only other node refuses it: by another secret, say. */
 export const nodeIsRefused = scenario('a node that another one refuses founds no cluster of its own', () => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a']) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a']) as [ScriptedNode]
   const c = net.add('c', { founder: false })
   const refusals = [{ address: 'a:1', reason: 'bad_secret' }]
   net.step(c, { type: 'dialled', refusals: [], isUndecided: true })
@@ -461,8 +464,8 @@ export const nodeIsRefused = scenario('a node that another one refuses founds no
 
 /** A new node looks the oldest, because its clock is behind. It reaches one member later than the other. */
 export const oldestNodeJoins = scenario('a new node whose clock is behind does not partition the cluster', () => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 'first'))
   net.pass(1000)
   const c = net.add('c', { founder: false }, -60_000)
@@ -484,7 +487,7 @@ export const oldestNodeJoins = scenario('a new node whose clock is behind does n
 
 /** A node with wrong options starts before the others. */
 export const firstNodeIsRefused = scenario('a node that started first stops serving when the others refuse it', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const c = net.add('c', { founder: false })
   const refuse = (): void => {
     net.step(c, { type: 'dialled', refusals: [{ address: 'a:1', reason: 'bad_secret' }], isUndecided: false })
@@ -507,8 +510,8 @@ export const firstNodeIsRefused = scenario('a node that started first stops serv
 /** The only member counts a new node as a copy, and dies before that node learns of their view. */
 export const memberDiesAtInstall = scenario('a new node keeps the messages that it has confirmed', () => {
   for (const aheadMs of [0, -60_000]) {
-    const net = new SimulatedNetwork()
-    const [a] = net.start(['a']) as [SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a] = net.start(['a']) as [ScriptedNode]
     a.publish(message('a', 'kept'))
     net.pass(50)
     const b = net.add('b', { founder: false })
@@ -527,8 +530,8 @@ export const memberDiesAtInstall = scenario('a new node keeps the messages that 
 /** A member is without a network for 1.6 seconds, from the moment in which a view change begins. */
 export const outageMeetsViewChange = scenario('a brief outage during a view change excludes no member', () => {
   for (const name of ['a', 'b', 'c']) {
-    const net = new SimulatedNetwork()
-    const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [SimulatedNode, ...SimulatedNode[]]
+    const net = new ScriptedNetwork()
+    const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [ScriptedNode, ...ScriptedNode[]]
     let hasBegun = false
     net.lose = (from, to, { type }) => {
       hasBegun ||= type === 'propose'
@@ -550,15 +553,15 @@ export const outageMeetsViewChange = scenario('a brief outage during a view chan
 export const observerOutlivesMembers = scenario(
   'an observer that has dropped the origins of dead members reports a gap',
   () => {
-    const net = new SimulatedNetwork()
-    const [a] = net.start(['a'], forgetful) as [SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a] = net.start(['a'], forgetful) as [ScriptedNode]
     const observer = net.observe('o', [a], forgetful)
     net.until(() => observer.engine.ready)
     const cursor = tipOf(observer)
     a.publish(message('a', 'missed'))
     net.pass(100)
     net.kill(a)
-    const [again] = net.start(['a'], forgetful) as [SimulatedNode]
+    const [again] = net.start(['a'], forgetful) as [ScriptedNode]
     net.link(observer, again)
     net.pass(10 * retentionMs)
     return read(observer, cursor).gap ? undefined : 'a message is missing without a gap'
@@ -569,9 +572,9 @@ export const observerOutlivesMembers = scenario(
 export const joinWhileForgetting = scenario(
   'a node that joins while a dead origin is forgotten gives messages the same ids as the members',
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = { retentionMs: 300, maxObserverLagMs: 100 }
-    const [a, b, dead] = net.start(['a', 'b', 'x'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const [a, b, dead] = net.start(['a', 'b', 'x'], options) as [ScriptedNode, ScriptedNode, ScriptedNode]
     dead.publish(message('a', 0))
     net.pass(20)
     net.kill(dead)
@@ -589,7 +592,7 @@ export const joinWhileForgetting = scenario(
       for (const member of [a, b]) member.publish(message('a', net.ms))
       return joining.engine.ready
     })
-    const listIds = (node: SimulatedNode): readonly string[] =>
+    const listIds = (node: ScriptedNode): readonly string[] =>
       node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
     net.pass(20)
     const known = new Set(listIds(a))
@@ -602,8 +605,8 @@ export const joinWhileForgetting = scenario(
 
 /** One of two members goes on confirming records, but ever later. */
 export const memberFallsBehind = scenario('a member that acknowledges ever later is excluded', () => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const startMs = net.ms
   net.delay = (from) => (from === a ? net.ms - startMs : 0)
   for (let ms = 0; ms < 10_000 && a.view !== 'a'; ms += 100) {
@@ -617,8 +620,8 @@ export const memberFallsBehind = scenario('a member that acknowledges ever later
 export const oddRetention = scenario(
   'a retention time with a fraction of a millisecond still fits into a frame',
   () => {
-    const net = new SimulatedNetwork()
-    const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [ScriptedNode, ScriptedNode]
     let holdMs: number | undefined
     net.lose = (_, __, sent) => {
       if (sent.type === 'batch') holdMs ??= sent.records[0]?.dedupKey?.holdMs
@@ -634,9 +637,9 @@ export const oddRetention = scenario(
 export const messageBeforeClock = scenario(
   "a first message that overtakes the news of the cluster's clock is accepted",
   () => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const nodes = [0, 0.001, 5, 5].map((hours, i) => net.add(`n${i}`, { founder: false }, hours * 3_600_000))
-    const [first, behind] = nodes as [SimulatedNode, SimulatedNode]
+    const [first, behind] = nodes as [ScriptedNode, ScriptedNode]
     for (const node of nodes) net.link(first, node)
     net.lose = (from, _, sent) => from.engine.ready && sent.type === 'heartbeat'
     net.until(() => first.engine.ready)
@@ -649,9 +652,9 @@ export const messageBeforeClock = scenario(
 
 /** The oldest member confirms ever later. Only one member takes publishes, and so only that one waits for it. */
 export const oldestFallsBehind = scenario('the oldest member is excluded if it acknowledges ever later', () => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c']).sort((a, b) => (a.id < b.id ? -1 : 1))
-  const [slow, publisher, other] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [slow, publisher, other] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
   const startMs = net.ms
   net.delay = (_, to) => (to === slow ? net.ms - startMs : 0)
   for (let ms = 0; ms < 15_000 && publisher.view === 'abc'; ms += 100) {

@@ -1,20 +1,20 @@
 // Scenarios for the rules by which webhooks catch up, in src/core/occupancy/README.md. Their mutants must fail them.
 import { type WebhookBatch, type WebhookFeed, webhookLimits } from '../../src/core/occupancy/webhook-feed.js'
-import type { SimulatedNode } from '../support/scripted-network.js'
+import type { ScriptedNode } from '../support/scripted-network.js'
 import { scenario } from './support/scenario.js'
-import { type Cluster, enter, start } from './support/webhook-cluster.js'
+import { enter, start, type WebhookCluster } from './support/webhook-cluster.js'
 
 const highVersion = '5000000000000000-0000000000000007'
 
 const expect = (what: string, got: unknown, wanted: unknown): string | undefined =>
   got === wanted ? undefined : `${what}: got ${got}, and expected ${wanted}`
 
-const enterMany = (node: SimulatedNode, count: number, name = 'user'): void => {
+const enterMany = (node: ScriptedNode, count: number, name = 'user'): void => {
   for (let i = 0; i < count; i++) enter(node, `${name}${i}`)
 }
 
 /** Returns the next batch, which gets no response and does not reach the endpoint. */
-const holdNextBatch = (cluster: Cluster): WebhookBatch => {
+const holdNextBatch = (cluster: WebhookCluster): WebhookBatch => {
   cluster.requests.length = 0
   cluster.isDown = true
   for (let i = 0; i < 100 && cluster.requests.length === 0; i++) cluster.pass(0.2)

@@ -2,7 +2,7 @@
 import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
-import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../scenarios/dedup-keys.js'
+import { retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
 import * as latest from '../scenarios/latest-write.js'
@@ -39,5 +39,5 @@ export const scenarios = {
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,
-  wakeOldAttempt,
+  retrySettledNumber,
 }

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { brief, startDropper, startProxy, unwrap } from '../support/bench.js'
 import { Cli, run } from '../support/cli.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { startNode } from '../support/test-nodes.js'
 import { chooseCases } from './form.js'
 
@@ -45,7 +45,7 @@ for (const [workload, paused] of chooseCases([
   ['channels', 3],
 ] as const))
   test(`${workload}: clients ${paused === 1 ? 'leave a paused node' : 'give up if all are paused'}`, async (t) => {
-    const cluster = await TestProcesses.launch(3)
+    const cluster = await ProcessCluster.launch(3)
     t.teardown(() => cluster.stop())
     // More subscribers than may connect concurrently.
     const load = [...brief, '--subscribers', '150', '--rate', '100,100,100', '--duration', '1']

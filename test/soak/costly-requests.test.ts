@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { signToken } from '../../src/server/auth/sign-token.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { fromRoot } from '../support/paths.js'
 import { seed } from '../support/seed.js'
 import { until } from '../support/until.js'
@@ -33,7 +33,7 @@ const known: readonly Genes[] = [
 for (const heapMib of chooseCases([192, 2048]))
   test(`one user cannot degrade a cluster with heaps of ${heapMib} MiB`, async (t) => {
     const env = { NODE_OPTIONS: `--max-old-space-size=${heapMib}`, CARILLON_JWT_SECRET: secret }
-    const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], env)
+    const cluster = await ProcessCluster.launch(3, ['--auth', 'jwt'], [], env)
     t.teardown(() => cluster.stop())
     const [attacked = '', other = ''] = cluster.urls
     const createToken = (sub: string): Promise<string> => {

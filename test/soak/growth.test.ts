@@ -13,7 +13,7 @@ profiler.connect()
 await profiler.post('Profiler.enable')
 await profiler.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
 const { encode } = await import('../../src/server/cluster/wire/codec.js')
-const { SimulatedNetwork } = await import('../support/scripted-network.js')
+const { ScriptedNetwork } = await import('../support/scripted-network.js')
 
 /** Returns how often the code in `src` has entered a function, a branch or a loop body since the last call. */
 const takeBlocks = async (): Promise<number> => {
@@ -25,7 +25,7 @@ const takeBlocks = async (): Promise<number> => {
 
 /** Starts a simulated cluster whose links have a latency of 1 ms. */
 const simulate = (members: number, observers: number, options: Partial<CoreOptions> = {}) => {
-  const network = new SimulatedNetwork()
+  const network = new ScriptedNetwork()
   const nodes = network.start([...'abcdefghijklmno'].slice(0, members), options)
   for (let i = 1; i <= observers; i++) network.observe(`observer-${i}`, nodes, options)
   network.until(() => network.nodes.every(({ engine }) => engine.ready))

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { signToken } from '../../src/server/auth/sign-token.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { SocketReader } from '../support/push-clients.js'
 import { expectStatus } from '../support/request.js'
 import { until } from '../support/until.js'
@@ -50,7 +50,7 @@ const attacks: { readonly [user: string]: readonly [number, (n: number) => reado
 test('hostile users get nobody refused, and cost nobody their history', async (t) => {
   const programs = range(2).map(() => 'test/soak/timed-node.ts')
   const env = { NODE_OPTIONS: '--max-old-space-size=512', CARILLON_JWT_SECRET: secret }
-  const cluster = await TestProcesses.launch(2, flags, programs, env)
+  const cluster = await ProcessCluster.launch(2, flags, programs, env)
   t.teardown(() => cluster.stop())
   const [url = ''] = cluster.urls
   const faults: string[] = []

@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads'
 import { type Test, test } from 'tap'
 import { type Edit, type ProxyName, startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { CrowdPlan, CrowdResult } from './crowd-thread.js'
 import { chooseCases } from './form.js'
@@ -43,7 +43,7 @@ const evensOut = async (t: Test, when: string, nodes: readonly TestProcess[]): P
 
 /** Three running nodes and a fourth that the proxy knows already. Messages flow until `finish`. */
 const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
-  const cluster = await TestProcesses.launch(4)
+  const cluster = await ProcessCluster.launch(4)
   t.teardown(() => cluster.stop())
   const [three, fourth] = [cluster.nodes.slice(0, 3), cluster.nodes[3] as TestProcess]
   await fourth.stop()

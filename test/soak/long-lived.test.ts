@@ -10,7 +10,7 @@ import { connect } from '../../src/sdk/client/index.js'
 import { heapOption } from '../../src/server/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
 import { Inspector, inspectOption } from '../support/inspector.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { ask, expectStatus, hangUp } from '../support/request.js'
 import { chooseMinutes } from './form.js'
 
@@ -65,7 +65,7 @@ const watch = async (t: Test, node: TestProcess): Promise<(batches: number) => P
 test('long-lived messages do not keep their batches in memory', async (t) => {
   const retention = ['--retention-seconds', '24h', '--retention-count', `${retentionCount}`]
   const flags = [...retention, '--channel-retention', 'value:*=newest:30d']
-  const cluster = await TestProcesses.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} ${inspectOption}` })
+  const cluster = await ProcessCluster.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} ${inspectOption}` })
   t.teardown(() => cluster.stop())
   t.teardown(hangUp)
   const checks = await Promise.all(cluster.nodes.map((node) => watch(t, node)))

@@ -6,7 +6,7 @@ import { launch } from '../interop/browser/view.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { Crowd, crowdKinds } from '../support/crowd.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { seed } from '../support/seed.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNodes } from '../support/test-nodes.js'
@@ -14,7 +14,7 @@ import { until } from '../support/until.js'
 import { chooseCases } from './form.js'
 
 const checkLongPolls = async (t: Test): Promise<void> => {
-  const cluster = await TestProcesses.launch(3)
+  const cluster = await ProcessCluster.launch(3)
   t.teardown(() => cluster.stop())
   const [first, , last] = cluster.nodes
   await last?.stop()

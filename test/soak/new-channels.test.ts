@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../src/index.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { askAnew } from '../support/request.js'
 import { chooseMinutes } from './form.js'
 
@@ -14,7 +14,7 @@ const jwtSecret = 'k'.repeat(32)
 
 test('3,000 new channels a second, retained for 10 s, fit a heap of 192 MiB', async (t) => {
   const env = { CARILLON_JWT_SECRET: jwtSecret, NODE_OPTIONS: '--max-old-space-size=192' }
-  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt', '--retention-seconds', '10'], [], env)
+  const cluster = await ProcessCluster.launch(1, ['--auth', 'jwt', '--retention-seconds', '10'], [], env)
   t.teardown(() => cluster.stop())
   const [node] = cluster.nodes as [TestProcess]
   const refusals = new Set<string>()

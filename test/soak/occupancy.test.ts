@@ -5,7 +5,7 @@ import { test } from 'tap'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { freePort, host } from '../support/free-port.js'
-import { TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, TestProcess } from '../support/node-processes.js'
 import {
   backendClaims,
   clientOf,
@@ -30,7 +30,7 @@ test('a watcher is correct after each fault, and users who stay cause no event',
     '--trust-proxy',
     host,
   ]
-  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret }, (name) =>
+  const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret }, (name) =>
     name === 'node-2' ? ['--workers', '2'] : [],
   )
   t.teardown(() => cluster.stop())

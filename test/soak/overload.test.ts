@@ -14,7 +14,7 @@ import { mint, secret } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
 import { cpuMsOf, limitCpu } from '../support/cpu-share.js'
 import { host } from '../support/free-port.js'
-import { startProcess, type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, startProcess, type TestProcess } from '../support/node-processes.js'
 import { ask, askAnew, expectStatus } from '../support/request.js'
 import { until } from '../support/until.js'
 import { chooseCases } from './form.js'
@@ -32,7 +32,7 @@ interface Target {
 }
 
 const launch = async (t: Test, count: number, flags: readonly string[] = []) => {
-  const cluster = await TestProcesses.launch(
+  const cluster = await ProcessCluster.launch(
     count,
     flags,
     [],

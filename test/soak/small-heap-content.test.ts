@@ -3,12 +3,12 @@ import { once } from 'node:events'
 import { test } from 'tap'
 import { WebSocket } from 'ws'
 import { host } from '../support/free-port.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { ask, expectStatus } from '../support/request.js'
 
 const heapMib = 64
 const sentBytes = 1.25 * heapMib * 2 ** 20
-const cluster = await TestProcesses.launch(1, [], [], { NODE_OPTIONS: `--max-old-space-size=${heapMib}` })
+const cluster = await ProcessCluster.launch(1, [], [], { NODE_OPTIONS: `--max-old-space-size=${heapMib}` })
 const [{ cli, port, url }] = cluster.nodes as [TestProcess]
 
 const send = async (action: string, body: object): Promise<string> =>

@@ -3,13 +3,13 @@ import { type Test, test } from 'tap'
 import type { Status } from '../../src/core/status.js'
 import { compare } from '../support/compare.js'
 import { limitsEnv } from '../support/limits.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { ask, expectStatus, type Reply } from '../support/request.js'
 import { until } from '../support/until.js'
 
 const env = { NODE_OPTIONS: '--max-old-space-size=192', ...limitsEnv({ core: { maxSubscriptions: 100_000 } }) }
-const cluster = await TestProcesses.launch(1, ['--max-channels', '5000', '--log-level', 'info'], [], env)
+const cluster = await ProcessCluster.launch(1, ['--max-channels', '5000', '--log-level', 'info'], [], env)
 const [{ cli, port, url }] = cluster.nodes as [TestProcess]
 
 const statusOf = async (): Promise<Status> => JSON.parse((await expectStatus(ask(url, 'GET', '/cluster'))).text)

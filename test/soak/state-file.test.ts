@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
 import { Prng } from '../../src/tools/verify/prng.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { expectStatus } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
 import { seed } from '../support/seed.js'
@@ -31,7 +31,7 @@ test('values and bans survive every stop', async (t) => {
   const random = new Prng(`${seed}`)
   const folder = scratchFolder()
   const programs = [0, 1, 2].map(() => 'test/soak/timed-node.ts')
-  const cluster = await TestProcesses.launch(3, flags, programs, secrets, (name) => [
+  const cluster = await ProcessCluster.launch(3, flags, programs, secrets, (name) => [
     '--state-file',
     join(folder, name),
   ])

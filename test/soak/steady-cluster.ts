@@ -8,7 +8,7 @@ import type { Test } from 'tap'
 import { coreDefaults } from '../../src/core/options.js'
 import { heapOption } from '../../src/server/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import { chooseMinutes } from './form.js'
 import type { SteadyPlan, SteadyResult } from './steady-clients.js'
@@ -35,7 +35,7 @@ export const loadCluster = async (t: Test): Promise<void> => {
   const heap = `--max-old-space-size=512 ${heapOption}`
   const env = { NODE_OPTIONS: heap, CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey }
   const flags = ['--auth', 'jwt', '--retention-seconds', `${retentionMs / 1000}`]
-  const cluster = await TestProcesses.launch(3, flags, [], env)
+  const cluster = await ProcessCluster.launch(3, flags, [], env)
   t.teardown(() => cluster.stop())
   const backlog = new Int32Array(new SharedArrayBuffer(4))
   const load = { subscribers: 1000, publishers: 1, tickMs: 5, tokenSeconds: 90 }

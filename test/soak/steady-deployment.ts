@@ -12,7 +12,7 @@ import { heapOption } from '../../src/server/runtime/supervised-process.js'
 import { Site } from '../interop/tryton/site.js'
 import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
-import { TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, TestProcess } from '../support/node-processes.js'
 import { readText } from '../support/paths.js'
 import { until } from '../support/until.js'
 import { chooseMinutes } from './form.js'
@@ -42,7 +42,7 @@ const startNodes = async (t: Test): Promise<readonly [TestProcess, TestProcess, 
   const env = { NODE_OPTIONS: heapOption, CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey }
   const retention = ['--retention-seconds', `${retentionSeconds}`, '--retention-count', '100000']
   const flags = ['--auth', 'jwt', '--trust-proxy', host, ...retention]
-  const cluster = await TestProcesses.launch(3, [...flags, '--quorum', '2'], [], env)
+  const cluster = await ProcessCluster.launch(3, [...flags, '--quorum', '2'], [], env)
   t.teardown(() => cluster.stop())
   const members = cluster.nodes as readonly [TestProcess, ...TestProcess[]]
   const [port, adminPort] = await Promise.all([freePort(), freePort()])

@@ -8,7 +8,7 @@ import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import tap, { type Test, test } from 'tap'
 import { type Protocols, protocols } from '../../src/server/cluster/wire/versions.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { carillon, fromRoot, root } from '../support/paths.js'
 import { ask, expectStatus, hangUp } from '../support/request.js'
 import { check, roll } from '../support/rolling-restart.js'
@@ -50,8 +50,8 @@ const earlier = join(folder, 'dist/bin/carillon.js')
 const versions = pathToFileURL(join(folder, 'dist/src/server/cluster/wire/versions.js'))
 const earlierProtocols: Protocols = (await import(versions.href)).protocols
 
-const launch = async (t: Test, program: string): Promise<TestProcesses> => {
-  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'], [program, program, program])
+const launch = async (t: Test, program: string): Promise<ProcessCluster> => {
+  const cluster = await ProcessCluster.launch(3, ['--retention-count', '100000'], [program, program, program])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

@@ -6,14 +6,14 @@ import { test } from 'tap'
 import { startWebhookRoute } from '../interop/docs/webhook-route.js'
 import { compare } from '../support/compare.js'
 import { host } from '../support/free-port.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { ProcessCluster } from '../support/node-processes.js'
 import { connectUser, jwtSecret } from '../support/occupancy.js'
 import { until } from '../support/until.js'
 
 test('the endpoint has the true state within two minutes after each fault', async (t) => {
   const route = await startWebhookRoute(t)
   const flags = ['--auth', 'jwt', '--config', route.config]
-  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
+  const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
   const { nodes, urls } = cluster
   await connectUser(t, urls, 'stays')

@@ -2,13 +2,13 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
-import { TestProcesses } from './node-processes.js'
+import { ProcessCluster } from './node-processes.js'
 import { until } from './until.js'
 
 /** Checks that `count` values survive `rounds` rolling restarts, and that the old origins leave the cursors. */
 export const rollProcesses = async (t: Test, count: number, rounds: number): Promise<void> => {
   const flags = ['--channel-retention', 'sensor:*=newest:30d', '--retention-seconds', '2']
-  const cluster = await TestProcesses.launch(3, flags)
+  const cluster = await ProcessCluster.launch(3, flags)
   const open = (servers: readonly string[]) => connect({ servers, discover: false, onError: () => {} })
   const bus = open(cluster.urls)
   t.teardown(() => bus.close().finally(() => cluster.stop()))

@@ -167,7 +167,7 @@ export const startProcess = async (
 }
 
 /** The members of one cluster, each as a process. */
-export class TestProcesses {
+export class ProcessCluster {
   private constructor(readonly nodes: readonly TestProcess[]) {}
 
   /** `programs` are builds to run, one for each node, instead of this source. */
@@ -177,7 +177,7 @@ export class TestProcesses {
     programs: readonly string[] = [],
     variables: NodeJS.ProcessEnv = {},
     flagsOf = (_name: string): readonly string[] => [],
-  ): Promise<TestProcesses> {
+  ): Promise<ProcessCluster> {
     const ports = await Promise.all(Array.from({ length: 3 * count }, freePort))
     const peers = ports.slice(count, 2 * count).map((port) => `${host}:${port}`)
     const env = { CARILLON_SECRET: 'a secret that only the tests know', ...variables }
@@ -202,7 +202,7 @@ export class TestProcesses {
       const all = [...own, ...flags, '--admin-listen', `${host}:${adminPort}`]
       return new TestProcess({ name, port, peerPort, args: all, env, program: programs[i], adminPort })
     })
-    const cluster = new TestProcesses(nodes)
+    const cluster = new ProcessCluster(nodes)
     for (const node of nodes) node.start()
     try {
       await cluster.joined()
@@ -234,14 +234,14 @@ export class TestProcesses {
 }
 
 /** `carillon cluster` as a process, with its output. */
-export class TestCluster {
+export class ClusterCommand {
   readonly urls: readonly string[]
 
   private constructor(readonly cli: Cli) {
     this.urls = [...cli.stdout.matchAll(/^node-\d+ {2}(http:\S+)$/gm)].map((match) => match[1] ?? '')
   }
 
-  static async start(t: Test, size: number, program?: string, more: readonly string[] = []): Promise<TestCluster> {
+  static async start(t: Test, size: number, program?: string, more: readonly string[] = []): Promise<ClusterCommand> {
     // The log tells the ids of the processes.
     const args = ['cluster', '--nodes', `${size}`, '--port', '0', '--peer-port', '0', '--log-level', 'info', ...more]
     const cli = new Cli(args, {}, 'detached', program)
@@ -250,7 +250,7 @@ export class TestCluster {
       return cli.ended
     })
     await cli.shows(/carillon publish hello .*\n/)
-    return new TestCluster(cli)
+    return new ClusterCommand(cli)
   }
 
   /** The current process of this node. */

@@ -8,11 +8,11 @@ import {
   type SubscriptionStatus,
 } from '../../src/sdk/client/index.js'
 import { compare } from './compare.js'
-import type { TestProcesses } from './node-processes.js'
+import type { ProcessCluster } from './node-processes.js'
 import { until } from './until.js'
 
 export interface Plan {
-  readonly cluster: TestProcesses
+  readonly cluster: ProcessCluster
   /** The addresses for clients: nodes, or proxies before them. */
   readonly servers: readonly string[]
   readonly transports: readonly TransportName[]

@@ -14,9 +14,9 @@ import { textsOf } from './single-node.js'
 
 const delayMs = 1
 
-interface Parcel {
+interface PendingInput {
   readonly atMs: number
-  readonly to: SimulatedNode
+  readonly to: ScriptedNode
   readonly input: Input
 }
 
@@ -38,8 +38,8 @@ class WatchedEngine extends Engine {
   }
 }
 
-/** One node of a `SimulatedNetwork`. */
-export class SimulatedNode {
+/** One node of a `ScriptedNetwork`. */
+export class ScriptedNode {
   readonly engine: WatchedEngine
   readonly outcomes = new Map<object, Outcome>()
   readonly deliveries = new Map<object, Delivery>()
@@ -50,11 +50,11 @@ export class SimulatedNode {
   readonly hangups: { readonly peer: NodeId; readonly code: number }[] = []
   up = true
   /** How long its machine was suspended. Its monotonic clock stopped meanwhile, its wall clock did not. */
-  sleptMs = 0
-  isAsleep = false
+  suspendedMs = 0
+  isSuspended = false
 
   constructor(
-    readonly net: SimulatedNetwork,
+    readonly net: ScriptedNetwork,
     readonly name: string,
     options: Partial<CoreOptions>,
     /** How far its wall clock is ahead. */
@@ -73,7 +73,7 @@ export class SimulatedNode {
 
   get now(): Now {
     const { ms, wall } = this.net.now
-    return { ms: ms - this.sleptMs, wall: wall + this.aheadMs }
+    return { ms: ms - this.suspendedMs, wall: wall + this.aheadMs }
   }
 
   get id(): NodeId {
@@ -101,8 +101,8 @@ export class SimulatedNode {
 
   poll(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Subscriber {
     const subscriber: Subscriber = {}
-    const asked = { subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
-    this.net.step(this, { type: 'subscribe', ...asked })
+    const request = { subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
+    this.net.step(this, { type: 'subscribe', ...request })
     return subscriber
   }
 
@@ -118,18 +118,18 @@ export class SimulatedNode {
 }
 
 /** A few nodes with links that deliver in order after a millisecond, until a link is cut or a node is killed. */
-export class SimulatedNetwork {
+export class ScriptedNetwork {
   ms = 1000
   /** The wall clock at time 0. */
   wallMs = Date.UTC(2026, 0, 1)
-  readonly nodes: SimulatedNode[] = []
+  readonly nodes: ScriptedNode[] = []
   /** Decides which messages get lost. */
-  lose: (from: SimulatedNode, to: SimulatedNode, message: PeerMessage) => boolean = () => false
+  lose: (from: ScriptedNode, to: ScriptedNode, message: PeerMessage) => boolean = () => false
   /** How much longer than usual a message takes. It must not shrink, or messages would pass each other. */
-  delay: (from: SimulatedNode, to: SimulatedNode) => number = () => 0
-  readonly #lines = new Set<string>()
+  delay: (from: ScriptedNode, to: ScriptedNode) => number = () => 0
+  readonly #links = new Set<string>()
   readonly #cuts = new Set<string>()
-  #parcels: Parcel[] = []
+  #inFlight: PendingInput[] = []
   #prng = 1
 
   readonly random = (): number => {
@@ -141,28 +141,28 @@ export class SimulatedNetwork {
     return { ms: this.ms, wall: this.wallMs + this.ms }
   }
 
-  add(name: string, options: Partial<CoreOptions> = {}, aheadMs = 0): SimulatedNode {
-    const node = new SimulatedNode(this, name, options, aheadMs)
+  add(name: string, options: Partial<CoreOptions> = {}, aheadMs = 0): ScriptedNode {
+    const node = new ScriptedNode(this, name, options, aheadMs)
     this.nodes.push(node)
     return node
   }
 
   /** Starts an observer that may follow these nodes. */
-  observe(name: string, sources: readonly SimulatedNode[], options: Partial<CoreOptions> = {}): SimulatedNode {
-    const node = new SimulatedNode(this, name, options, 0, ObserverLog)
+  observe(name: string, sources: readonly ScriptedNode[], options: Partial<CoreOptions> = {}): ScriptedNode {
+    const node = new ScriptedNode(this, name, options, 0, ObserverLog)
     this.nodes.push(node)
     for (const source of sources) this.offer(node, source)
     return node
   }
 
   /** Links an observer to a node that it may follow. */
-  offer(observer: SimulatedNode, { id }: SimulatedNode): void {
-    this.#lines.add(observer.id + id).add(id + observer.id)
+  offer(observer: ScriptedNode, { id }: ScriptedNode): void {
+    this.#links.add(observer.id + id).add(id + observer.id)
     this.#send(observer, { type: 'linked', peer: id })
   }
 
   /** Starts nodes in one view. The first one is the founder. */
-  start(names: readonly string[], options: Partial<CoreOptions> = {}): SimulatedNode[] {
+  start(names: readonly string[], options: Partial<CoreOptions> = {}): ScriptedNode[] {
     const nodes = names.map((name, i) => this.add(name, { founder: i === 0, ...options }))
     const [first] = nodes
     if (first) for (const node of nodes.slice(1)) this.link(first, node)
@@ -170,70 +170,70 @@ export class SimulatedNetwork {
     return nodes
   }
 
-  link(a: SimulatedNode, b: SimulatedNode): void {
-    if (a === b || !a.up || !b.up || this.#lines.has(a.id + b.id) || this.#cuts.has(a.id + b.id)) return
-    this.#lines.add(a.id + b.id).add(b.id + a.id)
+  link(a: ScriptedNode, b: ScriptedNode): void {
+    if (a === b || !a.up || !b.up || this.#links.has(a.id + b.id) || this.#cuts.has(a.id + b.id)) return
+    this.#links.add(a.id + b.id).add(b.id + a.id)
     this.#send(a, { type: 'linked', peer: b.id })
     this.#send(b, { type: 'linked', peer: a.id })
   }
 
   /** Cuts the link. Both ends notice only the silence. */
-  cut(a: SimulatedNode, b: SimulatedNode): void {
+  cut(a: ScriptedNode, b: ScriptedNode): void {
     for (const pair of [a.id + b.id, b.id + a.id]) {
-      this.#lines.delete(pair)
+      this.#links.delete(pair)
       this.#cuts.add(pair)
     }
   }
 
-  heal(a: SimulatedNode, b: SimulatedNode): void {
+  heal(a: ScriptedNode, b: ScriptedNode): void {
     for (const pair of [a.id + b.id, b.id + a.id]) this.#cuts.delete(pair)
     this.link(a, b)
   }
 
   /** Resets the connection between two nodes and refuses new ones. */
-  reject(a: SimulatedNode, b: SimulatedNode): void {
+  reject(a: ScriptedNode, b: ScriptedNode): void {
     this.cut(a, b)
     this.#refuse(a, b)
     this.#refuse(b, a)
   }
 
-  #refuse(dialler: SimulatedNode, { id: peer }: SimulatedNode): void {
+  #refuse(dialler: ScriptedNode, { id: peer }: ScriptedNode): void {
     this.#send(dialler, { type: 'unlinked', peer })
     this.#send(dialler, { type: 'refused', peer })
     this.#send(dialler, { type: 'refused', peer })
   }
 
   /** Suspends the machine: it receives nothing, and its monotonic clock stops. */
-  suspend(node: SimulatedNode): void {
-    node.isAsleep = true
+  suspend(node: ScriptedNode): void {
+    node.isSuspended = true
     for (const other of this.nodes) this.cut(node, other)
   }
 
-  wake(node: SimulatedNode): void {
-    node.isAsleep = false
+  resume(node: ScriptedNode): void {
+    node.isSuspended = false
     for (const other of this.nodes) this.heal(node, other)
   }
 
   /** Ends the process: its sockets close, and its port refuses connections. */
-  kill(node: SimulatedNode): void {
+  kill(node: ScriptedNode): void {
     node.up = false
     for (const other of this.nodes) {
-      if (!this.#lines.delete(node.id + other.id)) continue
-      this.#lines.delete(other.id + node.id)
+      if (!this.#links.delete(node.id + other.id)) continue
+      this.#links.delete(other.id + node.id)
       this.#refuse(other, node)
     }
   }
 
-  #send(to: SimulatedNode, input: Input, moreMs = 0): void {
-    this.#parcels.push({ atMs: this.ms + delayMs + moreMs, to, input })
+  #send(to: ScriptedNode, input: Input, moreMs = 0): void {
+    this.#inFlight.push({ atMs: this.ms + delayMs + moreMs, to, input })
   }
 
-  step(node: SimulatedNode, input: Input): void {
-    for (const effect of node.engine.step(input, node.now)) this.#carryOut(node, effect)
+  step(node: ScriptedNode, input: Input): void {
+    for (const effect of node.engine.step(input, node.now)) this.#execute(node, effect)
   }
 
-  #carryOut(node: SimulatedNode, effect: Effect): void {
-    if (effect.type === 'send') for (const to of effect.to) this.#post(node, to, copy(effect.message))
+  #execute(node: ScriptedNode, effect: Effect): void {
+    if (effect.type === 'send') for (const to of effect.to) this.#sendFrame(node, to, copy(effect.message))
     else if (effect.type === 'dial') this.#dial(node, effect.peer)
     else if (effect.type === 'published') node.outcomes.set(effect.publisher, effect.outcome)
     else if (effect.type === 'page')
@@ -245,34 +245,34 @@ export class SimulatedNetwork {
     else if (effect.type === 'hangup') node.hangups.push(effect)
   }
 
-  #post(from: SimulatedNode, id: NodeId, message: PeerMessage): void {
+  #sendFrame(from: ScriptedNode, id: NodeId, message: PeerMessage): void {
     const to = this.nodes.find((node) => node.id === id)
-    if (to && this.#lines.has(from.id + id) && !this.lose(from, to, message))
+    if (to && this.#links.has(from.id + id) && !this.lose(from, to, message))
       this.#send(to, { type: 'received', from: from.id, message }, this.delay(from, to))
   }
 
-  #dial(node: SimulatedNode, id: NodeId): void {
+  #dial(node: ScriptedNode, id: NodeId): void {
     const other = this.nodes.find((each) => each.id === id)
     if (other) this.link(node, other)
   }
 
   pass(ms: number): void {
-    for (const end = this.ms + ms; this.ms < end; ) this.#move()
+    for (const end = this.ms + ms; this.ms < end; ) this.#advance()
   }
 
   /** Lets time pass until the condition holds. Fails after a minute. */
   until(done: () => boolean): void {
-    for (const end = this.ms + 60_000; !done(); this.#move())
+    for (const end = this.ms + 60_000; !done(); this.#advance())
       if (this.ms > end) throw new Error('it did not come to that within a minute')
   }
 
-  #move(): void {
+  #advance(): void {
     this.ms++
-    const due = this.#parcels.filter(({ atMs }) => atMs <= this.ms)
-    this.#parcels = this.#parcels.filter(({ atMs }) => atMs > this.ms)
+    const due = this.#inFlight.filter(({ atMs }) => atMs <= this.ms)
+    this.#inFlight = this.#inFlight.filter(({ atMs }) => atMs > this.ms)
     for (const { to, input } of due) if (to.up) this.step(to, input)
     for (const node of this.nodes) {
-      if (node.isAsleep) node.sleptMs++
+      if (node.isSuspended) node.suspendedMs++
       else if (node.up && node.engine.wakeAt <= node.now.ms) this.step(node, { type: 'tick' })
     }
   }

@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net'
 import type { Locator } from 'playwright-core'
 import { type Test, test } from 'tap'
 import { demoResponse } from '../../../src/tools/cli/demo-backend.js'
-import { TestCluster } from '../../support/node-processes.js'
+import { ClusterCommand } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { launch, typeUntilShown, View } from './view.js'
 
@@ -16,7 +16,7 @@ const serve = async (t: Test, html: string): Promise<string> => {
 }
 
 test('the example page stops a node, and its chat continues', async (t) => {
-  const cluster = await TestCluster.start(t, 3)
+  const cluster = await ClusterCommand.start(t, 3)
   const [one = ''] = cluster.urls
   const browser = await launch(t)
   const view = await View.open(browser, `${one}/example`)
@@ -55,7 +55,7 @@ test('the example page stops a node, and its chat continues', async (t) => {
 })
 
 test("the example page's response survives a reload and a stopped node, and only one node stops at a time", async (t) => {
-  const cluster = await TestCluster.start(t, 3)
+  const cluster = await ClusterCommand.start(t, 3)
   const [one = ''] = cluster.urls
   const view = await View.open(await launch(t), `${one}/example`, { viewport: { width: 390, height: 800 } })
   const { page } = view

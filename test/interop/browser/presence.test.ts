@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { blockWith } from '../docs/markdown.js'
 import { launch, typeUntilShown, View } from './view.js'
 
@@ -13,7 +13,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => server.close())
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  const cluster = await TestProcesses.launch(3, ['--cors-origin', origin])
+  const cluster = await ProcessCluster.launch(3, ['--cors-origin', origin])
   t.teardown(() => cluster.stop())
   const browser = await launch(t)
   const open = (name: string, transport: string): Promise<View> => {

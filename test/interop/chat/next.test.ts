@@ -7,7 +7,7 @@ import { type Test, test } from 'tap'
 import { turnStatusOf } from '../../../src/sdk/ai-sdk/index.js'
 import { apiKey, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
 import { startProxy } from '../proxies/proxy.js'
@@ -17,12 +17,12 @@ import { startModel } from './model.js'
 import { buildApp, serverlessGuide } from './next-app.js'
 
 /** Starts nodes at which the backend's key has only the permissions that the guide to Next.js gives it. */
-const startCluster = async (t: Test, site: Site): Promise<TestProcesses> => {
+const startCluster = async (t: Test, site: Site): Promise<ProcessCluster> => {
   const [permissions] = /name=app [^"]+/.exec(serverlessGuide('> api-keys')) ?? []
   const keys = site.write('api-keys', `${apiKey} ${permissions}\n`)
   const auth = ['--auth', 'jwt', '--jwt-leeway', '0', '--api-key-file', keys, '--cors-origin', '*']
   const flags = [...auth, '--channel-retention', 'response:*=100000:1h', ...suspectFlags]
-  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
+  const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
   return cluster
 }

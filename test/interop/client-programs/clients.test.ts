@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs'
 import { type Test, test } from 'tap'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { ask, expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -55,7 +55,7 @@ test('third-party clients receive and publish each message once while a node res
   wanted.forEach(requireProgram)
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const cluster = await TestProcesses.launch(2, ['--heartbeat-interval', '1'])
+  const cluster = await ProcessCluster.launch(2, ['--heartbeat-interval', '1'])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

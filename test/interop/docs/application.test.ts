@@ -8,7 +8,7 @@ import tap, { type Test, test } from 'tap'
 import { freePort, host } from '../../support/free-port.js'
 import { apiKey, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { limitsEnv, suspectFlags, testDefaults } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { launch, typeUntilShown, View } from '../browser/view.js'
@@ -189,7 +189,7 @@ test('the production build shows a gap after all nodes have restarted, and goes 
   const config = join(cwd, 'carillon.toml')
   writeFileSync(config, read('docs/examples/carillon.toml').replace('"jwt-secret"', `"${cwd}/jwt-secret"`))
   const flags = ['--config', config, '--auth', 'jwt', '--cors-origin', url, ...suspectFlags]
-  const cluster = await TestProcesses.launch(1, flags, [], { CARILLON_API_KEY: apiKey })
+  const cluster = await ProcessCluster.launch(1, flags, [], { CARILLON_API_KEY: apiKey })
   t.teardown(() => cluster.stop())
   const main = `import express from 'express'
     import { app } from './dist/app.js'

@@ -5,7 +5,7 @@ import { type Test, test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { connect } from '../../../src/sdk/client/index.js'
 import { Cli } from '../../support/cli.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
@@ -31,7 +31,7 @@ const subscriber = `${blockWith('docs/guides/writing-a-client.md', 'runConnectio
 test('the example subscriber', async (t) => {
   const folder = projectWith(t, { 'main.js': subscriber, 'jwt-secret': secret })
   const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
-  const cluster = await TestProcesses.launch(3, flags)
+  const cluster = await ProcessCluster.launch(3, flags)
   t.teardown(() => cluster.stop())
   const [other, ...used] = cluster.nodes
   const servers = used.map(({ url }) => url.replace('http', 'ws'))

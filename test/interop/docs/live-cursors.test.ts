@@ -7,7 +7,7 @@ import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { clientAt, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
@@ -49,7 +49,7 @@ test('each user sees the cursors of the others', async (t) => {
     '--publish-burst',
     '5',
   ]
-  const cluster = await TestProcesses.launch(3, [...flags, ...suspectFlags], [], secrets)
+  const cluster = await ProcessCluster.launch(3, [...flags, ...suspectFlags], [], secrets)
   t.teardown(() => cluster.stop())
   const bundling = { bundle: true, write: false, jsx: 'automatic' } as const
   const script = (await build({ ...bundling, entryPoints: [join(folder, 'main.jsx')] })).outputFiles[0]?.text

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import tap, { type Test, test } from 'tap'
 import { run } from '../../support/cli.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
@@ -18,7 +18,7 @@ const startCrowd = (t: Test, server: string): void => {
 }
 
 /** Waits until the command of the guide shows about a third of the 90 clients at each node. */
-const evensOut = async (t: Test, { urls, nodes }: TestProcesses): Promise<void> => {
+const evensOut = async (t: Test, { urls, nodes }: ProcessCluster): Promise<void> => {
   const isEven = (count = 0): boolean => count >= 24 && count <= 36
   const check = async () => (await nodes[0]?.status())?.members.every(({ subscribers }) => isEven(subscribers))
   await until('the load is even', check)
@@ -26,8 +26,8 @@ const evensOut = async (t: Test, { urls, nodes }: TestProcesses): Promise<void> 
   t.equal(stdout.match(/ready .* [23]\d +0 +0 +http/g)?.length, 3, stdout)
 }
 
-const launch = async (t: Test): Promise<TestProcesses> => {
-  const cluster = await TestProcesses.launch(3)
+const launch = async (t: Test): Promise<ProcessCluster> => {
+  const cluster = await ProcessCluster.launch(3)
   t.teardown(() => cluster.stop())
   return cluster
 }

@@ -6,7 +6,7 @@ import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { backendClaims, clientOf, connectUser, jwtSecret, untilUserIs } from '../../support/occupancy.js'
 import { fromRoot } from '../../support/paths.js'
 import { until, waitLimitMs } from '../../support/until.js'
@@ -41,7 +41,7 @@ test('the examples of online status work, and notice who has left during an outa
   const folder = projectWith(t, files)
   const flags = ['--auth', 'jwt', '--config', join(folder, 'carillon.toml'), '--presence-timeout', '6']
   // The restarted node reports a gap for an old cursor only after its suspect timeout.
-  const cluster = await TestProcesses.launch(1, [...flags, ...suspectFlags], [], { CARILLON_JWT_SECRET: jwtSecret })
+  const cluster = await ProcessCluster.launch(1, [...flags, ...suspectFlags], [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
   const { notify, runFeeds } = await import(join(folder, 'recipes.js'))
   const { emails } = await import(join(folder, 'email.js'))

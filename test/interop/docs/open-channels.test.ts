@@ -9,7 +9,7 @@ import { signToken } from '../../../src/index.js'
 import { connect } from '../../../src/sdk/client/index.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { serve } from '../../support/serve.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
@@ -53,7 +53,7 @@ const scripts = {
 
 test('a user with 500 boards gets tokens for the open ones', async (t) => {
   const flags = ['--auth', 'jwt', '--cors-origin', '*', '--max-header-bytes', '8KiB', ...suspectFlags]
-  const cluster = await TestProcesses.launch(2, flags, [], secrets)
+  const cluster = await ProcessCluster.launch(2, flags, [], secrets)
   t.teardown(() => cluster.stop())
   const withServers = (code: string): string => code.replace("['/push']", JSON.stringify(cluster.urls))
   const folder = reactProjectWith(t, {

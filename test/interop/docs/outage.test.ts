@@ -9,7 +9,7 @@ import { connect } from '../../../src/sdk/client/index.js'
 import { Cli, run } from '../../support/cli.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { connectUser } from '../../support/occupancy.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
@@ -35,7 +35,7 @@ async def generate(prompt): yield prompt`
 
 test('while all nodes are down', async (t) => {
   const tracking = ['--track-users', '--track-channels', 'feed:*']
-  const cluster = await TestProcesses.launch(3, ['--auth', 'jwt', ...tracking, ...suspectFlags], [], secrets)
+  const cluster = await ProcessCluster.launch(3, ['--auth', 'jwt', ...tracking, ...suspectFlags], [], secrets)
   t.teardown(() => cluster.stop())
   const servers = JSON.stringify(cluster.urls)
   const folder = projectWith(t, {

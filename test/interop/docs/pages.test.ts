@@ -5,7 +5,7 @@ import type { Page } from 'playwright-core'
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { serve } from '../../support/serve.js'
 import { until, waitLimitMs } from '../../support/until.js'
@@ -37,7 +37,7 @@ const shows = (page: Page, selector: string, text: string) =>
 
 test('the recipes stay correct', async (t) => {
   const retention = [...read(document).matchAll(/`(--channel-retention) '(.*?)'`/g)].flatMap((match) => match.slice(1))
-  const cluster = await TestProcesses.launch(3, [...retention, ...suspectFlags, '--cors-origin', '*'])
+  const cluster = await ProcessCluster.launch(3, [...retention, ...suspectFlags, '--cors-origin', '*'])
   t.teardown(() => cluster.stop())
   const servers = JSON.stringify(cluster.urls)
 

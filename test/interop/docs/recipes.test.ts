@@ -6,7 +6,7 @@ import { type Test, test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { connect } from '../../../src/sdk/client/index.js'
 import { freePort } from '../../support/free-port.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -55,7 +55,7 @@ const main = `
   Object.assign(window, { seen, results, transports, ready: Promise.all(all.map(({ ready }) => ready)) })
   window.publish = (n) => bus.publish('from' + location.hash, { n }).then(() => results.push(n), (error) => results.push(String(error)))`
 
-const startApplication = async (t: Test): Promise<{ readonly url: string; readonly cluster: TestProcesses }> => {
+const startApplication = async (t: Test): Promise<{ readonly url: string; readonly cluster: ProcessCluster }> => {
   const folder = reactProjectWith(t, {
     'jwt-secret': secret,
     'backend.js': backend,
@@ -76,7 +76,7 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   t.teardown(() => express.kill())
   const port = String(await once(express.stdout, 'data')).trim()
   const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
-  const cluster = await TestProcesses.launch(3, flags)
+  const cluster = await ProcessCluster.launch(3, flags)
   t.teardown(() => cluster.stop())
   const configuration = readText('docs/deploy/nginx.conf')
     .replace('location / {', 'location /push/ {')

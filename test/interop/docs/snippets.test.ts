@@ -8,7 +8,7 @@ import { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { run as runCommand } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
-import { TestCluster } from '../../support/node-processes.js'
+import { ClusterCommand } from '../../support/node-processes.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { discard, launch, openPage } from '../browser/view.js'
@@ -120,7 +120,7 @@ test('the code in the documents runs', async (t) => {
   t.testdir({})
   commandsIn(t.testdirName)
   installIn(t.testdirName)
-  const cluster = await TestCluster.start(t, 3)
+  const cluster = await ClusterCommand.start(t, 3)
   for (const document of documents.filter((path) => path === 'README.md' || path.startsWith('docs/'))) {
     const blocks = codeBlocks(read(document)).filter(
       ({ language, notRun, testedBy }) => language in programs && (notRun ?? testedBy) === undefined,
@@ -205,7 +205,7 @@ test('the configuration for Tryton is valid', async (t) => {
 })
 
 test('the pages in the documents update', async (t) => {
-  const { urls } = await TestCluster.start(t, 1)
+  const { urls } = await ClusterCommand.start(t, 1)
   const [node = ''] = urls
   const browser = await launch(t)
   let html = ''

@@ -1,13 +1,13 @@
 import { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { patientStatus, run } from '../../support/cli.js'
-import { TestCluster } from '../../support/node-processes.js'
+import { ClusterCommand } from '../../support/node-processes.js'
 import { ask, expectStatus } from '../../support/request.js'
 import { startNats } from './nats.js'
 
 test('the command line runs and uses a cluster on JetStream', async (t) => {
   const [server] = await startNats(t)
-  const cluster = await TestCluster.start(t, 3, undefined, ['--jetstream', server?.url ?? ''])
+  const cluster = await ClusterCommand.start(t, 3, undefined, ['--jetstream', server?.url ?? ''])
   const servers = cluster.urls.join(',')
   t.match(cluster.cli.stdout, /^ready: node-1, node-2, node-3$/m, 'its nodes have found each other')
 

@@ -5,7 +5,7 @@ import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { suspectFlags } from '../../support/limits.js'
-import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../../support/node-processes.js'
 import { askAnew, expectStatus } from '../../support/request.js'
 import { openService } from '../../support/service.js'
 import { until } from '../../support/until.js'
@@ -20,7 +20,7 @@ test('the tools see the whole cluster through one address', async (t) => {
     '--workers',
     name === 'node-1' ? '1' : '0',
   ]
-  const cluster = await TestProcesses.launch(
+  const cluster = await ProcessCluster.launch(
     3,
     ['--auth', 'jwt', '--quorum', '2', ...suspectFlags],
     [],

@@ -8,7 +8,7 @@ import ts from 'typescript'
 import { optionNames } from '../../../src/server/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
-import { TestCluster } from '../../support/node-processes.js'
+import { ClusterCommand } from '../../support/node-processes.js'
 import { expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
@@ -235,7 +235,7 @@ test('the package, as it would be published', async (t) => {
   })
 
   await t.test('the installed package runs a cluster that delivers messages between nodes', async (t) => {
-    const cluster = await TestCluster.start(t, 3, carillon)
+    const cluster = await ClusterCommand.start(t, 3, carillon)
     const [one = '', two = '', last = ''] = cluster.urls
     const subscriber = new Cli(['subscribe', 'hello', '--server', two, '--count', '1'], {}, undefined, carillon)
     t.teardown(() => subscriber.kill())

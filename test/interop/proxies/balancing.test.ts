@@ -1,7 +1,7 @@
 import tap, { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { Crowd, crowdKinds } from '../../support/crowd.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
@@ -24,7 +24,7 @@ listen carillon
 ${Array.from({ length: count }, (_, i) => `    server node-${i} 127.0.0.1:740${i}\n`).join('')}`
 
 test('long polls behind a TCP balancer move to a node that joins', async (t) => {
-  const cluster = await TestProcesses.launch(3)
+  const cluster = await ProcessCluster.launch(3)
   t.teardown(() => cluster.stop())
   const [first, , last] = cluster.nodes
   await last?.stop()

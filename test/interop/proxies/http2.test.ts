@@ -2,7 +2,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { mint, secret } from '../../support/auth-server.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
@@ -54,7 +54,7 @@ const browser = await launch(tap)
 for (const proxy of http2Proxies) {
   test(`a browser behind ${proxy} with HTTP/2 resumes after all nodes were down`, async (t) => {
     const site = Site.bare(t)
-    const cluster = await TestProcesses.launch(1, [
+    const cluster = await ProcessCluster.launch(1, [
       '--auth',
       'jwt',
       '--jwt-secret-file',

@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { patientStatus, run } from '../../support/cli.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
@@ -11,7 +11,7 @@ import { proxies, startProxy } from './proxy.js'
 test('the doctor, status and the status page report a lost quorum behind each proxy', async (t) => {
   const token = await mint({ admin: true, subscribe: ['*'] })
   const flags = ['--auth', 'jwt', '--quorum', '2']
-  const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
+  const cluster = await ProcessCluster.launch(3, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
   const urls = await Promise.all(proxies.map((proxy) => startProxy(Site.bare(t), proxy, cluster.urls)))
   const browser = await launch(t)

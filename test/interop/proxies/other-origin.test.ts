@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import { test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { freePort, host } from '../../support/free-port.js'
-import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -49,7 +49,7 @@ test('an EventSource of another origin resumes after no node was reachable', asy
   const port = await freePort()
   const origin = `http://${host}:${port}`
   // The pages can reach only the first node. The second one keeps the messages meanwhile.
-  const cluster = await TestProcesses.launch(2, ['--cors-origin', origin, '--balance', 'off'])
+  const cluster = await ProcessCluster.launch(2, ['--cors-origin', origin, '--balance', 'off'])
   const [node, keeper] = cluster.nodes as [TestProcess, TestProcess]
   const bus = connect({ servers: [keeper.url], discover: false })
   t.teardown(async () => {

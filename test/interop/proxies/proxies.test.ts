@@ -1,14 +1,14 @@
 import { type Test, test } from 'tap'
 import { mint, secret } from '../../support/auth-server.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { check, roll } from '../../support/rolling-restart.js'
 import { Site } from '../tryton/site.js'
 import { proxies, startProxy } from './proxy.js'
 
-const launch = async (t: Test, site: Site): Promise<TestProcesses> => {
+const launch = async (t: Test, site: Site): Promise<ProcessCluster> => {
   const auth = ['--auth', 'jwt', '--jwt-secret-file', site.write('jwt-secret', secret)]
-  const cluster = await TestProcesses.launch(3, ['--retention-count', '100000', ...auth])
+  const cluster = await ProcessCluster.launch(3, ['--retention-count', '100000', ...auth])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

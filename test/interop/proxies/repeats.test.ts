@@ -3,7 +3,7 @@ import { EventSource } from 'eventsource'
 import tap, { test } from 'tap'
 import { type Answered, type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
@@ -123,7 +123,7 @@ for (const proxy of proxies) {
   })
 
   test(`${proxy}: an EventSource reconnects after all nodes were down`, async (t) => {
-    const cluster = await TestProcesses.launch(1, suspectFlags)
+    const cluster = await ProcessCluster.launch(1, suspectFlags)
     t.teardown(async () => {
       hangUp()
       await cluster.stop()

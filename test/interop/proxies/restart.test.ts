@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
-import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
@@ -13,7 +13,7 @@ const many = (count: number, make: (i: number) => PlainClient): readonly PlainCl
   Array.from({ length: count }, (_, i) => make(i))
 
 /** All kinds of plain clients, behind the proxy as it is documented for them. */
-const groupsBehind = async (t: Test, proxy: ProxyName, { urls }: TestProcesses, channel: string): Promise<Groups> => {
+const groupsBehind = async (t: Test, proxy: ProxyName, { urls }: ProcessCluster, channel: string): Promise<Groups> => {
   const url = await startProxy(Site.bare(t), proxy, urls)
   const tryton = hasTrytonFile(proxy) ? await startTrytonProxy(Site.bare(t), proxy, urls) : url
   const groups = new Map([
@@ -28,10 +28,10 @@ const groupsBehind = async (t: Test, proxy: ProxyName, { urls }: TestProcesses, 
 }
 
 interface Trial {
-  readonly cluster: TestProcesses
+  readonly cluster: ProcessCluster
   readonly groups: Groups
   readonly channel: string
-  readonly fault: (cluster: TestProcesses) => Promise<void>
+  readonly fault: (cluster: ProcessCluster) => Promise<void>
   readonly isExcused: (error: string) => boolean
 }
 
@@ -71,7 +71,7 @@ const restart = async (node: TestProcess): Promise<void> => {
   node.start()
 }
 
-const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<void> } = {
+const faults: { readonly [name: string]: (cluster: ProcessCluster) => Promise<void> } = {
   'a rolling restart': async (cluster) => {
     for (const node of cluster.nodes) {
       await restart(node)
@@ -91,7 +91,7 @@ const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<voi
 
 for (const proxy of proxies) {
   test(`plain clients behind ${proxy} receive each message once, and no error`, async (t) => {
-    const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
+    const cluster = await ProcessCluster.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {
       hangUp()
       await cluster.stop()

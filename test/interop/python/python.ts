@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Test } from 'tap'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
 import { scriptLimitMs } from '../../support/until.js'
 import { requireConda, requirePackage } from '../debian.js'
@@ -18,7 +18,7 @@ export const source = fromRoot('src/sdk/python')
 const secretText = '\n  the secret that signs the tokens of these tests \r\nthe secret that signed them earlier on\n'
 
 export interface Site {
-  readonly cluster: TestProcesses
+  readonly cluster: ProcessCluster
   /** A temporary folder with the file `jwt-secret`. */
   readonly folder: string
   readonly env: NodeJS.ProcessEnv
@@ -31,7 +31,7 @@ export const startSite = async (t: Test, flags: readonly string[] = []): Promise
   const file = join(folder, 'jwt-secret')
   writeFileSync(file, secretText, { mode: 0o600 })
   const auth = ['--auth', 'jwt', '--jwt-secret-file', file, '--jwt-leeway', '0']
-  const cluster = await TestProcesses.launch(3, [...auth, ...flags])
+  const cluster = await ProcessCluster.launch(3, [...auth, ...flags])
   t.teardown(() => cluster.stop())
   return { cluster, folder, env: { SERVERS: cluster.urls.join(','), SECRET: secretText } }
 }

@@ -5,7 +5,7 @@ import tap, { type Test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
@@ -42,7 +42,7 @@ for (const version of [18, 19] as const) {
 
   test('each message is shown once, while tokens expire, each node is killed, and all restart', async (t) => {
     const flags = ['--auth', 'jwt', '--jwt-leeway', '0', '--cors-origin', '*', ...suspectFlags]
-    const cluster = await TestProcesses.launch(3, flags, [], secrets)
+    const cluster = await ProcessCluster.launch(3, flags, [], secrets)
     t.teardown(() => cluster.stop())
     const { bus, backend, openTab } = await openBackend(t, bundles, cluster.urls)
     const posts: string[] = []

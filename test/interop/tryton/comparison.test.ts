@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { type Test, test } from 'tap'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -173,7 +173,7 @@ test('100 clients get bursts of notifications once, in the order of the commits'
   const ownBus = { name: 'trytond', url: own.url, trytond: own, pids: [own.service.pid] }
   const ownResults = compares ? [await measure(t, ownBus)] : []
   const flags = ['--auth', `trytond=${own.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const cluster = await TestProcesses.launch(3, [...flags, '--long-poll-timeout', `${quietSeconds}`])
+  const cluster = await ProcessCluster.launch(3, [...flags, '--long-poll-timeout', `${quietSeconds}`])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

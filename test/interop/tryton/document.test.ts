@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { test } from 'tap'
 import { run } from '../../support/cli.js'
-import { TestCluster } from '../../support/node-processes.js'
+import { ClusterCommand } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { argumentsOf, blockWith } from '../docs/markdown.js'
 import { login } from './login.js'
@@ -15,7 +15,7 @@ test('the commands of the five steps bring a notification to a client', async (t
   const trytond = await site.trytond('trytond', {})
   const places = { '--auth': `trytond=${trytond.url}`, '--tryton-listen': `${site.databaseUrl}/${database}` }
   const [, ...flags] = argumentsOf(document, 'carillon cluster', places)
-  const { urls } = await TestCluster.start(t, 3, undefined, flags)
+  const { urls } = await ClusterCommand.start(t, 3, undefined, flags)
   const proxy = await site.nginx(urls, trytond.url)
   const doctor = await run(argumentsOf(document, 'carillon doctor', { '--tryton': proxy, '--tenant': database }))
   t.equal(doctor.code, 0, 'the doctor finds nothing wrong', doctor)

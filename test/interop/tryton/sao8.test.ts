@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import { FakeTrytond } from '../../integration/server/protocols/tryton/fake-trytond.js'
 import { Cli } from '../../support/cli.js'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { pages8 } from './pages8.js'
@@ -11,7 +11,7 @@ import { WebClient } from './web.js'
 const token = 'a-token-for-tests'
 
 /** Publishes each line of its input. */
-const publisher = (t: Test, cluster: TestProcesses, channel: string): ((message: object) => void) => {
+const publisher = (t: Test, cluster: ProcessCluster, channel: string): ((message: object) => void) => {
   const args = ['publish', channel, '--tenant', database, '--server', cluster.urls.join(',')]
   const cli = new Cli(args, { CARILLON_TOKEN: token })
   t.teardown(() => cli.kill())
@@ -23,7 +23,7 @@ const notification = (title: string): object => ({ type: 'notification', title, 
 test('the web client of Tryton 8 authenticates with its cookie, and receives each notification once', async (t) => {
   const trytond = await FakeTrytond.start(t, 8, pages8)
   const site = Site.bare(t)
-  const cluster = await TestProcesses.launch(3, [
+  const cluster = await ProcessCluster.launch(3, [
     '--auth',
     `trytond=${trytond.url}`,
     '--api-key-file',

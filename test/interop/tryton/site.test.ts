@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { TestProcesses } from '../../support/node-processes.js'
+import { ProcessCluster } from '../../support/node-processes.js'
 import { expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { authorization, login, logout } from './login.js'
@@ -12,7 +12,7 @@ const admin = 1
 
 interface Stage {
   readonly site: Site
-  readonly cluster: TestProcesses
+  readonly cluster: ProcessCluster
   readonly trytond: { readonly url: string; readonly file: string }
 }
 
@@ -21,7 +21,7 @@ const server = async (t: Test): Promise<Stage> => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const flags = ['--auth', `trytond=${trytond.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const cluster = await TestProcesses.launch(3, [...flags, '--api-key-file', site.write('token', token)])
+  const cluster = await ProcessCluster.launch(3, [...flags, '--api-key-file', site.write('token', token)])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()
@@ -29,7 +29,7 @@ const server = async (t: Test): Promise<Stage> => {
   return { site, cluster, trytond }
 }
 
-const subscribers = async (cluster: TestProcesses): Promise<number> => {
+const subscribers = async (cluster: ProcessCluster): Promise<number> => {
   const all = await Promise.all(cluster.nodes.map((node) => node.status()))
   return all.reduce((sum, status) => sum + (status?.gauges['subscribers'] ?? 0), 0)
 }

@@ -26,7 +26,7 @@ interface Reading {
 }
 
 /** The events for one node, in order. The test decides when it gets them. */
-export class Line {
+export class NatsLink {
   readonly events: LogEvent[] = []
   readonly readings = new Map<string, Reading>()
   connected = true
@@ -97,62 +97,62 @@ export class FakeLog {
   onAnnouncement: (announcement: Announcement) => void = () => {}
   /** All streams that ever existed. */
   readonly all: FakeStream[] = []
-  #made = 0
+  #createdCount = 0
 
   constructor(readonly wall: () => number) {}
 
   stream(tenant: string): FakeStream {
     const known = this.streams.get(tenant)
     if (known) return known
-    const stream = new FakeStream(this.wall() + ++this.#made)
+    const stream = new FakeStream(this.wall() + ++this.#createdCount)
     this.streams.set(tenant, stream)
     this.all.push(stream)
     return stream
   }
 
   /** Deletes the stream. The next publish creates another one. */
-  drop(tenant: string, lines: readonly Line[]): void {
+  drop(tenant: string, links: readonly NatsLink[]): void {
     this.streams.delete(tenant)
-    for (const line of lines) line.readings.delete(tenant)
+    for (const link of links) link.readings.delete(tenant)
   }
 
-  ask(line: Line, request: LogRequest, originStatus: 'done' | 'lost' | 'unanswered' = 'done'): void {
-    if (!line.connected) return
+  handle(link: NatsLink, request: LogRequest, outcome: 'done' | 'lost' | 'unanswered' = 'done'): void {
+    if (!link.connected) return
     if ('tenant' in request && this.leaderless.has(request.tenant)) {
-      if (request.type === 'store') this.#store(line, request, 'lost')
+      if (request.type === 'store') this.#store(link, request, 'lost')
       return
     }
     switch (request.type) {
       case 'open':
-        line.events.push(this.#open(request))
+        link.events.push(this.#open(request))
         break
       case 'close':
-        line.readings.delete(request.tenant)
+        link.readings.delete(request.tenant)
         break
       case 'read':
-        this.#read(line, request)
+        this.#read(link, request)
         break
       case 'store':
-        this.#store(line, request, originStatus)
+        this.#store(link, request, outcome)
         break
       case 'fetch': {
         const { tenant, fetch } = request
-        if (this.streams.has(tenant)) line.events.push({ type: 'fetched', tenant, fetch, page: this.#page(request) })
-        else line.events.push({ type: 'fetch_failed', tenant, fetch, reason: 'stream not found' })
+        if (this.streams.has(tenant)) link.events.push({ type: 'fetched', tenant, fetch, page: this.#page(request) })
+        else link.events.push({ type: 'fetch_failed', tenant, fetch, reason: 'stream not found' })
         break
       }
       case 'save':
-        line.events.push(this.#save(request))
+        link.events.push(this.#save(request))
         break
       case 'erase':
-        line.events.push(this.#erase(request))
+        link.events.push(this.#erase(request))
         break
       case 'restore': {
         const { tenant, epoch, from } = request
         const rest = this.saved.filter(({ seq, value }) => seq >= from && value.message.tenant === tenant)
         const values = rest.slice(0, this.pageSize).map(({ value }) => value)
         const next = rest[this.pageSize]?.seq
-        line.events.push({ type: 'restored', tenant, epoch, values, ...(next && { next }) })
+        link.events.push({ type: 'restored', tenant, epoch, values, ...(next && { next }) })
         break
       }
       case 'announce':
@@ -164,23 +164,23 @@ export class FakeLog {
   }
 
   /** True if the readings of a node have had all messages. */
-  isRead(line: Line): boolean {
-    const flowing = [...line.readings].filter(([tenant]) => !this.leaderless.has(tenant))
+  isRead(link: NatsLink): boolean {
+    const flowing = [...link.readings].filter(([tenant]) => !this.leaderless.has(tenant))
     return flowing.every(([tenant, { next }]) => this.stream(tenant).messages.every(({ seq }) => seq < next))
   }
 
   /** Delivers new messages to all readings. */
-  flow(line: Line): void {
-    if (!line.connected) return
-    for (const [tenant, reading] of line.readings) {
+  deliver(link: NatsLink): void {
+    if (!link.connected) return
+    for (const [tenant, reading] of link.readings) {
       if (this.leaderless.has(tenant)) continue
       const after = this.stream(tenant).messages.filter(({ seq }) => seq >= reading.next)
       const { epoch } = reading
-      if (after.length === 0) line.events.push({ type: 'idle', tenant, epoch, delivery: reading.delivery })
+      if (after.length === 0) link.events.push({ type: 'idle', tenant, epoch, delivery: reading.delivery })
       else {
         const messages = after.map(({ message }) => ({ ...message, delivery: ++reading.delivery }))
         reading.next = (messages.at(-1)?.seq ?? 0) + 1
-        line.events.push({ type: 'arrived', tenant, epoch, messages })
+        link.events.push({ type: 'arrived', tenant, epoch, messages })
       }
     }
   }
@@ -226,13 +226,13 @@ export class FakeLog {
     const exists = this.streams.has(tenant)
     const reason = this.refusals.create.get(tenant)
     if (creates && !exists && reason !== undefined) return { type: 'open_failed', tenant, reason }
-    return { type: 'opened', tenant, stream: exists || creates ? this.#told(tenant) : undefined }
+    return { type: 'opened', tenant, stream: exists || creates ? this.#describeStream(tenant) : undefined }
   }
 
   /** Like the real backend, it leaves out other channels only if the stream has no holes. */
   #page({ tenant, from, until, channels, purgedBefore = 0 }: Extract<LogRequest, { type: 'fetch' }>): JetStreamPage {
     const { messages, first, last } = this.stream(tenant)
-    const stream = this.#told(tenant)
+    const stream = this.#describeStream(tenant)
     const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
     const start = after[0]?.seq ?? last + 1
     if (start <= purgedBefore) {
@@ -253,7 +253,7 @@ export class FakeLog {
     return { start, end: streamMessages[this.pageSize - 1]?.seq ?? until, messages: streamMessages, stream }
   }
 
-  #told(tenant: string) {
+  #describeStream(tenant: string) {
     const { id, first, last, messages } = this.stream(tenant)
     const { duplicateMs, replicas, maxAgeMs } = this
     const hasMarkers = messages.some(({ message }) => isMarkerName(message.batch?.messages[0]?.channel ?? ''))
@@ -276,33 +276,33 @@ export class FakeLog {
     }
   }
 
-  #read(line: Line, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
+  #read(link: NatsLink, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
     if (!this.streams.has(tenant)) {
-      line.events.push({ type: 'broken', tenant, epoch, reason: 'stream not found' })
+      link.events.push({ type: 'broken', tenant, epoch, reason: 'stream not found' })
       return
     }
     const { id: stream, first, last, messages } = this.stream(tenant)
     const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
     const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
-    line.readings.set(tenant, { epoch, delivery: 0, next })
+    link.readings.set(tenant, { epoch, delivery: 0, next })
     const pending = messages.filter(({ seq }) => seq >= next).length
-    line.events.push({ type: 'reading', tenant, epoch, stream, from: next, pending, serverMs: this.wall() })
+    link.events.push({ type: 'reading', tenant, epoch, stream, from: next, pending, serverMs: this.wall() })
   }
 
-  #store(line: Line, request: Extract<LogRequest, { type: 'store' }>, originStatus: string): void {
+  #store(link: NatsLink, request: Extract<LogRequest, { type: 'store' }>, outcome: string): void {
     const { tenant, ticket, batch, id } = request
     const reason = this.streams.has(tenant) ? this.refusals.store.get(tenant) : 'no NATS server has the stream'
     if (reason !== undefined) {
-      line.events.push({ type: 'store_failed', tenant, ticket, reason, sure: true })
+      link.events.push({ type: 'store_failed', tenant, ticket, reason, sure: true })
       return
     }
-    if (originStatus === 'lost') {
-      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'lost', sure: false })
+    if (outcome === 'lost') {
+      link.events.push({ type: 'store_failed', tenant, ticket, reason: 'lost', sure: false })
       return
     }
     const stored = this.stream(tenant).store(id, this.wall(), this.duplicateMs, { batch })
-    if (originStatus === 'unanswered')
-      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'no answer', sure: false })
-    else line.events.push({ type: 'stored', tenant, ticket, ...stored })
+    if (outcome === 'unanswered')
+      link.events.push({ type: 'store_failed', tenant, ticket, reason: 'no answer', sure: false })
+    else link.events.push({ type: 'stored', tenant, ticket, ...stored })
   }
 }

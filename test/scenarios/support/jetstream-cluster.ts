@@ -5,26 +5,26 @@ import type { NewMessage } from '../../../src/core/log/record.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Delivery, Effect, From, Input, Outcome, Publish, Subscribe, Subscriber } from '../../../src/core/step.js'
 import { textsOf } from '../../support/single-node.js'
-import { FakeLog, Line } from './fake-jetstream.js'
+import { FakeLog, NatsLink } from './fake-jetstream.js'
 
-type Fate = 'done' | 'lost' | 'unanswered'
+type StoreOutcome = 'done' | 'lost' | 'unanswered'
 
 /** One node of a `Site`. */
-export class SimulatedNode {
-  readonly line = new Line()
+export class JetStreamNode {
+  readonly link = new NatsLink()
   readonly engine: Engine
   readonly outcomes = new Map<object, Outcome>()
   readonly deliveries = new Map<object, Delivery>()
   readonly refusals = new Map<object, { readonly code: string; readonly reason: string }>()
-  readonly told = new Map<object, Delivery[]>()
-  readonly stays = new Map<object, string>()
+  readonly pushes = new Map<object, Delivery[]>()
+  readonly subscribedCursors = new Map<object, string>()
   readonly reports: string[] = []
   /** Whether the node's next publishes get lost. */
-  readonly fates: Fate[] = []
+  readonly storeOutcomes: StoreOutcome[] = []
   readonly #polls = new WeakMap<Subscriber, Subscribe>()
 
   constructor(
-    readonly site: SimulatedCluster,
+    readonly cluster: ScriptedJetStreamCluster,
     name: string,
     options: Partial<CoreOptions>,
     /** How far the wall clock of this node is ahead of the servers' clock. */
@@ -33,45 +33,49 @@ export class SimulatedNode {
     const own = { name, url: `http://${name}` }
     this.engine = new Engine({
       options: { ...coreDefaults, ...own, ...options },
-      random: site.random,
+      random: cluster.random,
       now: this.now,
       Log: JetStreamLog,
     })
-    this.hear({ type: 'log', event: { type: 'connected' } })
+    this.step({ type: 'log', event: { type: 'connected' } })
   }
 
   get now(): Now {
-    const { ms, wall } = this.site.now
+    const { ms, wall } = this.cluster.now
     return { ms, wall: wall + this.clockAheadMs }
   }
 
-  hear(input: Input): void {
+  step(input: Input): void {
     if (input.type === 'subscribe') this.#polls.set(input.subscriber, input)
     const effects = this.engine.step(input, this.now)
-    for (const effect of effects) this.#carryOut(effect)
+    for (const effect of effects) this.#execute(effect)
     // The client port sends deferred polls again.
     for (const effect of effects)
       if (effect.type === 'deferred')
         for (const subscriber of effect.subscribers) {
           const poll = this.#polls.get(subscriber) as Subscribe
-          this.hear(effect.cursor === undefined ? poll : { ...poll, from: { cursor: effect.cursor } })
+          this.step(effect.cursor === undefined ? poll : { ...poll, from: { cursor: effect.cursor } })
         }
   }
 
-  #carryOut(effect: Effect): void {
+  #execute(effect: Effect): void {
     switch (effect.type) {
       case 'log':
-        this.site.log.ask(this.line, effect.request, effect.request.type === 'store' ? this.fates.shift() : 'done')
+        this.cluster.log.handle(
+          this.link,
+          effect.request,
+          effect.request.type === 'store' ? this.storeOutcomes.shift() : 'done',
+        )
         break
       case 'page':
         for (const subscriber of effect.subscribers) this.deliveries.set(subscriber, effect.delivery)
         break
       case 'push':
         for (const subscriber of effect.subscribers)
-          this.told.set(subscriber, [...(this.told.get(subscriber) ?? []), effect.delivery])
+          this.pushes.set(subscriber, [...(this.pushes.get(subscriber) ?? []), effect.delivery])
         break
       case 'subscribed':
-        this.stays.set(effect.subscriber, effect.cursor)
+        this.subscribedCursors.set(effect.subscriber, effect.cursor)
         break
       case 'catching_up':
       case 'deferred':
@@ -91,34 +95,34 @@ export class SimulatedNode {
   }
 
   /** Gives the node this many events of the log. */
-  listen(count = Number.POSITIVE_INFINITY): void {
+  receiveEvents(count = Number.POSITIVE_INFINITY): void {
     for (let i = 0; i < count; i++) {
-      if (this.line.events.length === 0) this.site.log.flow(this.line)
-      const event = this.line.events.shift()
+      if (this.link.events.length === 0) this.cluster.log.deliver(this.link)
+      const event = this.link.events.shift()
       if (!event) return
-      if (event.type === 'fetched') this.site.ms += this.site.pageMs
-      this.hear({ type: 'log', event })
-      if (event.type === 'idle' && this.line.events.length === 0 && this.site.log.isRead(this.line)) return
+      if (event.type === 'fetched') this.cluster.ms += this.cluster.pageMs
+      this.step({ type: 'log', event })
+      if (event.type === 'idle' && this.link.events.length === 0 && this.cluster.log.isRead(this.link)) return
     }
   }
 
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.hear({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
+    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
     return publisher
   }
 
   poll(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Subscriber {
     const { subscriber = {} } = more
-    this.hear({ type: 'subscribe', subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
+    this.step({ type: 'subscribe', subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more })
     return subscriber
   }
 
   /** A poll that is answered immediately, after the node has received all events. */
-  ask(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery | undefined {
+  readPage(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery | undefined {
     const subscriber = this.poll(from, channels, more)
-    this.listen()
+    this.receiveEvents()
     return this.deliveries.get(subscriber)
   }
 
@@ -126,7 +130,7 @@ export class SimulatedNode {
   pages(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery[] {
     const pages: Delivery[] = []
     for (let next: From | undefined = from; next; ) {
-      const page = this.ask(next, channels, more)
+      const page = this.readPage(next, channels, more)
       if (!page) throw new Error('a poll has got no answer')
       pages.push(page)
       next = page.more && { cursor: page.cursor }
@@ -141,35 +145,35 @@ export class SimulatedNode {
   }
 
   texts(channels: readonly string[] = ['a']): unknown[] {
-    const delivery = this.ask('earliest', channels)
+    const delivery = this.readPage('earliest', channels)
     return delivery ? textsOf(delivery) : ['no answer']
   }
 
   cut(reason = 'the link is cut'): void {
-    this.line.connected = false
-    this.line.events.length = 0
-    this.line.readings.clear()
-    this.hear({ type: 'log', event: { type: 'away', reason } })
+    this.link.connected = false
+    this.link.events.length = 0
+    this.link.readings.clear()
+    this.step({ type: 'log', event: { type: 'away', reason } })
   }
 
   heal(): void {
-    this.line.connected = true
-    this.hear({ type: 'log', event: { type: 'connected' } })
+    this.link.connected = true
+    this.step({ type: 'log', event: { type: 'connected' } })
   }
 }
 
 /** Several nodes on one log, in virtual time. */
-export class SimulatedCluster {
+export class ScriptedJetStreamCluster {
   ms = 1000
   /** The time that each page of old messages takes. */
   pageMs = 0
   readonly log = new FakeLog(() => this.now.wall)
-  readonly simulatedNodes: SimulatedNode[] = []
+  readonly nodes: JetStreamNode[] = []
   #prng = 1
 
   constructor() {
     this.log.onAnnouncement = (announcement) => {
-      for (const { line } of this.simulatedNodes) if (line.connected) line.events.push({ type: 'heard', announcement })
+      for (const { link } of this.nodes) if (link.connected) link.events.push({ type: 'heard', announcement })
     }
   }
 
@@ -182,23 +186,23 @@ export class SimulatedCluster {
     return this.#prng / 2147483647
   }
 
-  simulatedNode(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): SimulatedNode {
-    const simulatedNode = new SimulatedNode(this, name, options, clockAheadMs)
-    this.simulatedNodes.push(simulatedNode)
-    return simulatedNode
+  add(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): JetStreamNode {
+    const node = new JetStreamNode(this, name, options, clockAheadMs)
+    this.nodes.push(node)
+    return node
   }
 
   /** A node that has heard all events of the log. */
-  start(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): SimulatedNode {
-    const simulatedNode = this.simulatedNode(name, options, clockAheadMs)
-    simulatedNode.poll('now', ['a'])
-    simulatedNode.listen()
-    return simulatedNode
+  start(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): JetStreamNode {
+    const node = this.add(name, options, clockAheadMs)
+    node.poll('now', ['a'])
+    node.receiveEvents()
+    return node
   }
 
   /** The node stops without a word. */
-  kill(simulatedNode: SimulatedNode): void {
-    this.simulatedNodes.splice(this.simulatedNodes.indexOf(simulatedNode), 1)
+  kill(node: JetStreamNode): void {
+    this.nodes.splice(this.nodes.indexOf(node), 1)
   }
 
   /** Lets time pass while all nodes hear their events. */
@@ -206,9 +210,9 @@ export class SimulatedCluster {
     const end = this.ms + ms
     while (this.ms < end) {
       this.ms = Math.min(end, this.ms + stepMs)
-      for (const simulatedNode of this.simulatedNodes) {
-        simulatedNode.hear({ type: 'tick' })
-        simulatedNode.listen()
+      for (const node of this.nodes) {
+        node.step({ type: 'tick' })
+        node.receiveEvents()
       }
     }
   }

@@ -4,11 +4,11 @@ import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Delivery, From } from '../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../support/scripted-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
 export class LastValueCluster {
-  readonly net = new SimulatedNetwork()
+  readonly net = new ScriptedNetwork()
   readonly options: Partial<CoreOptions>
 
   constructor(names: string, options: Partial<CoreOptions> = {}) {
@@ -16,8 +16,8 @@ export class LastValueCluster {
     this.net.start([...names], this.options)
   }
 
-  node(name: string): SimulatedNode {
-    return this.net.nodes.findLast((node) => node.name === name) as SimulatedNode
+  node(name: string): ScriptedNode {
+    return this.net.nodes.findLast((node) => node.name === name) as ScriptedNode
   }
 
   publish(name: string, ...messages: NewMessage[]): void {
@@ -29,13 +29,13 @@ export class LastValueCluster {
   }
 
   /** Replaces a node by a new one, which joins through `via` and then accepts a message. Returns the old node. */
-  restart(name: string, via: string, options: Partial<CoreOptions> = {}): SimulatedNode {
+  restart(name: string, via: string, options: Partial<CoreOptions> = {}): ScriptedNode {
     const { net } = this
     const old = this.node(name)
     net.kill(old)
     net.nodes.splice(net.nodes.indexOf(old), 1)
     const node = net.add(name, { ...this.options, ...options, founder: false })
-    for (const other of net.nodes) if (other.isAsleep) net.cut(node, other)
+    for (const other of net.nodes) if (other.isSuspended) net.cut(node, other)
     net.link(node, this.node(via))
     net.until(() => node.engine.ready && node.view === this.node(via).view)
     this.publish(name, message('other', 0))
@@ -43,7 +43,7 @@ export class LastValueCluster {
   }
 
   /** Waits until the cursors of this node no longer name the dead one. */
-  forget(name: string, { id }: SimulatedNode): void {
+  forget(name: string, { id }: ScriptedNode): void {
     for (let i = 0; this.page(name, 'now').cursor.includes(id); i++) {
       if (i === 120) throw new Error('the dead origin is not forgotten')
       this.net.pass(500)

@@ -3,26 +3,26 @@ import { patternName } from '../../../src/core/channels/names.js'
 import { toPublishes } from '../../../src/core/channels/purges.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Delivery, From, Outcome, Publish } from '../../../src/core/step.js'
-import type { SimulatedNode } from '../../support/scripted-network.js'
+import type { ScriptedNode } from '../../support/scripted-network.js'
 
 /** A name that ends in a star stands for a pattern. */
 export const toNames = (names: readonly string[]): string[] =>
   names.map((name) => (name.endsWith('*') ? patternName(name) : name))
 
-export const send = (node: SimulatedNode, messages: readonly NewMessage[], more: Partial<Publish> = {}): Outcome => {
+export const send = (node: ScriptedNode, messages: readonly NewMessage[], more: Partial<Publish> = {}): Outcome => {
   const publisher = node.publish(messages, more)
   node.net.until(() => node.outcomes.has(publisher))
   return node.outcomes.get(publisher) as Outcome
 }
 
 /** Returns true if the purge is confirmed. */
-export const purge = (node: SimulatedNode, names: readonly string[], key?: string): boolean => {
+export const purge = (node: ScriptedNode, names: readonly string[], key?: string): boolean => {
   const keyOf = key === undefined ? key : (text: string) => key + text
   return toPublishes({ tenant: 'main', channels: toNames(names) }, '', keyOf).every((each) => send(node, each).ok)
 }
 
 /** Returns all pages up to the present. A deferred poll is repeated. */
-export const pagesOf = (node: SimulatedNode, names: readonly string[], start: From = 'earliest'): Delivery[] => {
+export const pagesOf = (node: ScriptedNode, names: readonly string[], start: From = 'earliest'): Delivery[] => {
   const pages: Delivery[] = []
   for (let from = start, polls = 0; polls < 100_000; polls++) {
     const subscriber = node.poll(from, toNames(names))
@@ -42,10 +42,10 @@ const textsOf = ({ messages }: Delivery): unknown[] => messages.map(({ tail }) =
 export const describe = (pages: readonly (Delivery | undefined)[]): string =>
   pages.flatMap((page) => (page ? [...(page.gap ? [page.gap.reason] : []), ...textsOf(page)] : [])).join(' ')
 
-export const read = (node: SimulatedNode, names: readonly string[], from?: From): string =>
+export const read = (node: ScriptedNode, names: readonly string[], from?: From): string =>
   describe(pagesOf(node, names, from))
 
-export const now = (node: SimulatedNode): From => ({ cursor: pagesOf(node, ['any'], 'now')[0]?.cursor ?? '' })
+export const now = (node: ScriptedNode): From => ({ cursor: pagesOf(node, ['any'], 'now')[0]?.cursor ?? '' })
 
 /** Describes the first pair whose two values differ, if there is one. */
 export const expectAll = (...pairs: (readonly [got: unknown, wanted: unknown])[]): string | undefined => {

@@ -1,27 +1,27 @@
 // A simulated cluster that sends webhooks to an endpoint, in virtual time with the default timeouts.
 import type { OccupancyTracker } from '../../../src/core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed, type WebhookResponse } from '../../../src/core/occupancy/webhook-feed.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../support/scripted-network.js'
 import { StoredState } from '../../support/stored-state.js'
 
 export const tracking = { trackUsers: true, trackChannels: ['feed:*'] }
 const stepMs = 200
 
-export const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
+export const trackerOf = (node: ScriptedNode) => node.engine.occupancy as OccupancyTracker
 
 /** Connects a user. Returns the function that disconnects it. */
-export const enter = (node: SimulatedNode, user: string, channels: string[] = [], tenant = 'main') => {
+export const enter = (node: ScriptedNode, user: string, channels: string[] = [], tenant = 'main') => {
   const names = trackerOf(node).enter(tenant, channels, user)
   return () => trackerOf(node).leave(names, false)
 }
 
 /** Three members that can send webhooks, and their endpoint. The member `a` is the oldest. */
-export class Cluster {
-  readonly net = new SimulatedNetwork()
+export class WebhookCluster {
+  readonly net = new ScriptedNetwork()
   readonly state = new StoredState()
-  readonly feeds = new Map<SimulatedNode, WebhookFeed>()
+  readonly feeds = new Map<ScriptedNode, WebhookFeed>()
   readonly requests: (WebhookBatch & { readonly from: string; readonly ms: number; readonly status: number })[] = []
-  readonly nodes: [SimulatedNode, SimulatedNode, SimulatedNode]
+  readonly nodes: [ScriptedNode, ScriptedNode, ScriptedNode]
   isDown = false
   namesVersion = true
   hasMismatch = false
@@ -33,7 +33,7 @@ export class Cluster {
     this.nodes = [a, this.add('b', a), this.add('c', a)]
   }
 
-  add(name: string, via?: SimulatedNode, aheadMs = 0): SimulatedNode {
+  add(name: string, via?: ScriptedNode, aheadMs = 0): ScriptedNode {
     this.net.pass(1)
     const node = this.net.add(name, { ...tracking, founder: !via }, aheadMs)
     this.feeds.set(node, new WebhookFeed(trackerOf(node)))
@@ -42,7 +42,7 @@ export class Cluster {
     return node
   }
 
-  stop(node: SimulatedNode): void {
+  stop(node: ScriptedNode): void {
     const { net } = this
     this.feeds.delete(node)
     trackerOf(node).isStopping = true
@@ -77,7 +77,7 @@ export class Cluster {
 
 /** Returns a cluster whose endpoint knows one user at each node. */
 export const start = () => {
-  const cluster = new Cluster()
+  const cluster = new WebhookCluster()
   const [a, b, c] = cluster.nodes
   const leave = { ann: enter(a, 'ann'), bo: enter(b, 'bo'), cy: enter(c, 'cy') }
   cluster.pass(40)

@@ -27,7 +27,7 @@ export const clusterMutants: Mutants = {
     file: 'core/cluster/failure-detector.ts',
     edits: [['if (quiet) peer.quietMs = nowMs', 'return undefined']],
     alsoIn: [{ file: 'core/mesh/mesh-log.ts', edits: [['replicator.rerouted(id, nowMs)', '{}']] }],
-    caughtBy: 'cutCable',
+    caughtBy: 'oneLinkIsCut',
   },
   /** A restarted node replaces its former life, even if its clock was set back. */
   livingOutranks: {
@@ -112,7 +112,7 @@ export const clusterMutants: Mutants = {
   forgetWhole: {
     file: 'core/cluster/tombstones.ts',
     edits: [['!detector.mayLiveOutside(proposed, nowMs)', 'true']],
-    caughtBy: 'splitOutlastsMessages',
+    caughtBy: 'partitionOutlastsMessages',
   },
   /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
   forgetLast: {
@@ -124,19 +124,19 @@ export const clusterMutants: Mutants = {
   proxyFloorNeeded: {
     file: 'core/cluster/tombstones.ts',
     edits: [['member.proxyFloors.push({ forgotten: id, seq: later.seq })', '']],
-    caughtBy: 'dieOftenApart',
+    caughtBy: 'crashOftenInPartition',
   },
   /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
     file: 'core/cluster/tombstones.ts',
     edits: [['listedInCursors.length <= maxDead', 'true']],
-    caughtBy: 'diesOften',
+    caughtBy: 'crashesOften',
   },
   /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */
   oldIsRead: {
     file: 'core/cluster/tombstones.ts',
     edits: [['[...end.after].some(([member, seq]) => reached(member) > seq)', 'false']],
-    caughtBy: 'machineSleeps',
+    caughtBy: 'machineIsSuspended',
   },
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {

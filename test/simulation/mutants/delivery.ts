@@ -52,7 +52,7 @@ export const deliveryMutants: Mutants = {
   earliestGap: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [["start.isEarliest = from === 'earliest'", '']],
-    caughtBy: 'beginningIsGone',
+    caughtBy: 'beginningIsEvicted',
   },
   /** So do the subscribers that are already waiting. */
   ageWaiting: {
@@ -70,7 +70,7 @@ export const deliveryMutants: Mutants = {
   purgeReason: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [["? 'purged' : gap", '? gap : gap']],
-    caughtBy: 'purgeTakesOnlyEarlier',
+    caughtBy: 'purgeRemovesOnlyEarlier',
   },
   /** A later eviction keeps its own reason. */
   purgeReasonEnds: {

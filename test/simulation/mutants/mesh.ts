@@ -246,7 +246,7 @@ export const meshMutants: Mutants = {
   learnEnds: {
     file: 'core/mesh/install-view.ts',
     edits: [['tombstones.learnEnds([], ends)', '{}']],
-    caughtBy: 'lateLifeMeetsCursor',
+    caughtBy: 'lateIncarnationMeetsCursor',
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {

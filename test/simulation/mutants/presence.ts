@@ -7,13 +7,13 @@ export const presenceMutants: Mutants = {
   closeLeavesGrace: {
     file: 'core/presence/leases.ts',
     edits: [['write(presenceGraceMs)', 'write(1)']],
-    caughtBy: 'pageReloads',
+    caughtBy: 'tabReloads',
   },
   /** A close shortens a lease. */
   closeShortens: {
     file: 'core/presence/leases.ts',
     edits: [["if (news === 'closed' && Math.max(", 'if (false && Math.max(']],
-    caughtBy: 'pageCloses',
+    caughtBy: 'tabCloses',
   },
   /** A node renews the leases of its subscribers. */
   renewLeases: {
@@ -25,7 +25,7 @@ export const presenceMutants: Mutants = {
   oldRequests: {
     file: 'core/presence/leases.ts',
     edits: [['if (this.mayBeOutdated(nowMs))', 'if (false)']],
-    caughtBy: 'oldPollWakesUp',
+    caughtBy: 'pollWaitsThroughPause',
   },
   /** A node stops renewing the lease of a presence session that has left. */
   leaveEndsRenewals: {

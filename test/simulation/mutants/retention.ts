@@ -24,7 +24,7 @@ export const retentionMutants: Mutants = {
         'index(channel: Channel): void {\n    const tenant',
       ],
     ],
-    caughtBy: 'purgeTakesOnlyEarlier',
+    caughtBy: 'purgeRemovesOnlyEarlier',
   },
 
   /** R8: the floors of a channel outlive its early removal. */
@@ -118,7 +118,7 @@ export const retentionMutants: Mutants = {
   purgeExact: {
     file: 'core/retention/channels.ts',
     edits: [['channel.name === marker.prefix', 'channel.name.startsWith(marker.prefix)']],
-    caughtBy: 'purgeTakesOnlyEarlier',
+    caughtBy: 'purgeRemovesOnlyEarlier',
   },
   /** A purge spares the member lists of rooms. */
   purgeSparesLists: {
@@ -148,7 +148,7 @@ export const retentionMutants: Mutants = {
   purgeValueGap: {
     file: 'core/retention/channels.ts',
     edits: [['if (lastValue && !lastValue.original && expiresMs > this.nowMs)', 'if (false)']],
-    caughtBy: 'purgeTakesOnlyEarlier',
+    caughtBy: 'purgeRemovesOnlyEarlier',
   },
   /** A marker lasts as long as each value that it removes. */
   markerOutlivesRemoved: {
@@ -207,7 +207,7 @@ export const retentionMutants: Mutants = {
       ['nextSince <= dedupRecord.number', 'true'],
       ['isAdjacent ? previous.since : number', 'number'],
     ],
-    caughtBy: 'wakeOldAttempt',
+    caughtBy: 'retrySettledNumber',
   },
 
   /** No value ends before the one that it replaces. */

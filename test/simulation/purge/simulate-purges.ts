@@ -9,7 +9,7 @@ import { journalOf } from '../../scenarios/state-file.js'
 import { LastValueCluster } from '../../scenarios/support/last-value-cluster.js'
 import { now, pagesOf, purge, send, toNames } from '../../scenarios/support/purge-cluster.js'
 import { MemoryDisk } from '../../support/memory-disk.js'
-import type { SimulatedNode } from '../../support/scripted-network.js'
+import type { ScriptedNode } from '../../support/scripted-network.js'
 import { message, textsOf } from '../../support/single-node.js'
 
 const channels = ['u:1', 'u:2', 'u:20', 'v:1', 'v:2', 'other']
@@ -42,12 +42,12 @@ interface Purge {
   /** The Lamport time of its marker, or Infinity if it was not confirmed. */
   readonly time: number
   /** The nodes that have had its marker at any time. */
-  readonly knownTo: Set<SimulatedNode>
+  readonly knownTo: Set<ScriptedNode>
   readonly startMs: number
   /** The last values whose age the purging member could know. They stay purged under any rules. */
   readonly values: ReadonlySet<unknown>
   /** The nodes that have had this very marker and not only a later one, or have started with the file of such a node. */
-  readonly witnesses: Set<SimulatedNode>
+  readonly witnesses: Set<ScriptedNode>
 }
 
 interface Backup {
@@ -58,15 +58,15 @@ interface Backup {
 
 class PurgeRun {
   readonly #cluster: LastValueCluster
-  readonly #members: SimulatedNode[]
-  readonly #observer: SimulatedNode
-  readonly #files = new Map<SimulatedNode, { disk: MemoryDisk; journal: ReturnType<typeof journalOf> }>()
+  readonly #members: ScriptedNode[]
+  readonly #observer: ScriptedNode
+  readonly #files = new Map<ScriptedNode, { disk: MemoryDisk; journal: ReturnType<typeof journalOf> }>()
   /** Every state of a file so far. A node may start with any of them. */
   readonly #backups: Backup[] = [{ content: undefined, purges: [] }]
   readonly #changesRules: boolean
-  readonly #withValueRule: Set<SimulatedNode>
+  readonly #withValueRule: Set<ScriptedNode>
   /** The members that have started with a last value in their file. */
-  readonly #withSavedValue = new Set<SimulatedNode>()
+  readonly #withSavedValue = new Set<ScriptedNode>()
   /** The retention with which members start from now on. */
   #rules: Partial<CoreOptions> = {}
   readonly #sent: Sent[] = []
@@ -106,7 +106,7 @@ class PurgeRun {
     return items[((x ^ (x >>> 14)) >>> 0) % items.length] as Item
   }
 
-  get #nodes(): SimulatedNode[] {
+  get #nodes(): ScriptedNode[] {
     return [...this.#members, this.#observer]
   }
 
@@ -189,7 +189,7 @@ class PurgeRun {
     node.net.pass(marginMs)
   }
 
-  #timeOf({ engine }: SimulatedNode, target: string): number {
+  #timeOf({ engine }: ScriptedNode, target: string): number {
     return engine.purgesOf('main')?.timeOf('main', toNames([target])[0] as string) ?? 0
   }
 
@@ -207,7 +207,7 @@ class PurgeRun {
       }
   }
 
-  #attachFile(node: SimulatedNode, content: Buffer | undefined): void {
+  #attachFile(node: ScriptedNode, content: Buffer | undefined): void {
     const disk = new MemoryDisk(content)
     const journal = journalOf(node, disk)
     if (content) journal.load(content)
@@ -243,7 +243,7 @@ class PurgeRun {
 
   #crash(index = this.#pick([0, 1, 2])): void {
     const { net } = this.#cluster
-    const node = this.#members[index] as SimulatedNode
+    const node = this.#members[index] as ScriptedNode
     if (this.#partitionTurn > 0 || this.#members.some(({ engine }) => !engine.ready)) this.#lossTurn = this.#turn
     net.kill(node)
     net.nodes.splice(net.nodes.indexOf(node), 1)
@@ -267,7 +267,7 @@ class PurgeRun {
   #partition(): void {
     const { net } = this.#cluster
     const index = this.#isolated ?? this.#pick([0, 1, 2])
-    const node = this.#members[index] as SimulatedNode
+    const node = this.#members[index] as ScriptedNode
     for (const other of this.#members.filter((each) => each !== node))
       if (this.#isolated === undefined) net.cut(node, other)
       else net.heal(node, other)
@@ -278,7 +278,7 @@ class PurgeRun {
     else net.pass(this.#pick([0, 4500]))
   }
 
-  #read(node: SimulatedNode, channel: string): Set<unknown> {
+  #read(node: ScriptedNode, channel: string): Set<unknown> {
     return new Set(pagesOf(node, [channel]).flatMap(textsOf))
   }
 
@@ -286,7 +286,7 @@ class PurgeRun {
    * The messages of a channel that were confirmed before a purge of which this node knows. If the rules change, a marker
    * may expire before a last value whose age the purging member could not know from its rules, its file or its memory.
    */
-  #purgedAt(node: SimulatedNode, channel: string): Sent[] {
+  #purgedAt(node: ScriptedNode, channel: string): Sent[] {
     const mayOutliveMarker = ({ startMs }: Purge): boolean =>
       this.#changesRules && channel.startsWith('v:') && node.net.ms >= startMs + briefMs
     const known = this.#purges.filter(({ target, knownTo }) => knownTo.has(node) && matches(target, channel))

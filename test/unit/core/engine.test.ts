@@ -5,7 +5,7 @@ import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Subscribe } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
-import { SimulatedNetwork } from '../../support/scripted-network.js'
+import { ScriptedNetwork } from '../../support/scripted-network.js'
 import { message, nodeId, type PollResult, SingleNode } from '../../support/single-node.js'
 
 const wait = (node: SingleNode, principal: string | undefined, ...channels: string[]): PollResult =>
@@ -105,7 +105,7 @@ test('after a long pause, a node refuses the messages of its clients and of obse
 })
 
 test('a node that is not ready reserves no channels for the requests that it refuses', (t) => {
-  const node = new SimulatedNetwork().add('a', { founder: false })
+  const node = new ScriptedNetwork().add('a', { founder: false })
   const memberships = [{ channel: 'presence:a', id: 'ann', entry: '{}' }]
   const subscriber = { principal: 'ann' }
   node.poll('now', ['presence:a'], { subscriber, memberships })

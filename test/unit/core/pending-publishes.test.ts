@@ -2,7 +2,7 @@ import { test } from 'tap'
 import { earlyLimits, PendingPublish, PendingPublishes } from '../../../src/core/admission.js'
 import type { Results } from '../../../src/core/results.js'
 import type { Outcome } from '../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../support/scripted-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 test('a publish that has waited for its predecessor times out before the younger ones in front of it', (t) => {
@@ -32,7 +32,7 @@ test('of several publishes that have waited for their predecessors, the oldest t
 })
 
 test('a key that two members accept together for different messages is refused at one of them', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b'])
   const publishers = nodes.map((node) => node.publish(message('a', node.name, { key: 'k', digest: node.name })))
   net.pass(50)
@@ -45,8 +45,8 @@ test('a key that two members accept together for different messages is refused a
 })
 
 test('a publish fails with an unknown outcome if the view shrinks below its number of replicas', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const publisher = a.publish(message('a', 1), { minReplicas: 2 })
   net.kill(b)
   net.until(() => a.outcomes.has(publisher))
@@ -64,8 +64,8 @@ test('forwarded requests that overtake their predecessors are charged to their p
 })
 
 test('a subscriber can continue from the id of a local acknowledgement', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const outcome = a.outcomes.get(a.publish([message('a', 1), message('a', 2)], { ack: 'local' }))
   net.pass(50)
   const [first = ''] = outcome?.ok ? outcome.ids : []

@@ -21,7 +21,7 @@ import { awaitReady, fileOf, startFrom } from '../../../scenarios/state-file.js'
 import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { copy } from '../../../simulation/world/copy.js'
 import { fuzz, must } from '../../../support/fuzz.js'
-import type { SimulatedNode } from '../../../support/scripted-network.js'
+import type { ScriptedNode } from '../../../support/scripted-network.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { nameOf, traceparent } from '../../../unit/server/cluster/long-fields.js'
 
@@ -162,7 +162,7 @@ const overJetStream = (messages: readonly Owned<Block>[]): void => {
 
 /** Restores the file of one member on a new cluster. */
 const overStateFile = ({ cluster }: Carried): void => {
-  const valuesOf = ({ engine }: SimulatedNode) =>
+  const valuesOf = ({ engine }: ScriptedNode) =>
     [...(engine.durable?.snapshot() ?? [])]
       .flat()
       .map(({ seq: _seq, time: _time, ttlMs, ...value }) => JSON.stringify({ ...value, expires: ttlMs !== undefined }))

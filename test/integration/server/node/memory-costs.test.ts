@@ -8,7 +8,7 @@ import type { CoreOptions } from '../../../../src/core/options.js'
 import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { compare } from '../../../support/compare.js'
 import { heapUsed } from '../../../support/fuzz.js'
-import { SimulatedNetwork } from '../../../support/scripted-network.js'
+import { ScriptedNetwork } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
 /** A charge must be at least the measured memory, and at most this many times as much. */
@@ -54,7 +54,7 @@ const check = (t: Test, name: string, bytes: number, charge: number): void => {
 }
 
 test('a message, if three nodes publish in turn', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'], { retentionCount: 1e6 })
   const publish = (number: number): void => {
     for (const [i, node] of nodes.entries()) {

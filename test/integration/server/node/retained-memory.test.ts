@@ -14,7 +14,7 @@ import { createDedupKey } from '../../../../src/server/protocols/publishing.js'
 import { readNewMessage } from '../../../../src/server/protocols/tryton/database-bridge.js'
 import { compare } from '../../../support/compare.js'
 import { heapUsed } from '../../../support/fuzz.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode, wallMs } from '../../../support/single-node.js'
 
 const count = 200
@@ -46,8 +46,8 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
     }
   },
   'a node without a view': () => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
     net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
     net.kill(c)
     net.until(() => a.state === 'frozen' || b.state === 'frozen')
@@ -123,7 +123,7 @@ test('readers of one step share one copy of a long message', (t) => {
 
 test('an idempotency key stays within its cost, also if three nodes publish in turn', (t) => {
   const keys = 30_000
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'], { retentionCount: 1 })
   const publish = (rounds: number): void => {
     for (let n = 0; n < rounds; n++) {
@@ -149,8 +149,8 @@ test('an idempotency key stays within its cost, also if three nodes publish in t
 test('a node that joins keeps no position object for each message that it has copied', (t) => {
   const messages = 30_000
   const options = { retentionCount: messages }
-  const net = new SimulatedNetwork()
-  const [first] = net.start(['a', 'b'], options) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [first] = net.start(['a', 'b'], options) as [ScriptedNode]
   for (let n = 0; n < messages; n++) {
     first.publish(message('c', 'x'))
     if (n % 100 < 99) continue

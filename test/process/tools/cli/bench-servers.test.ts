@@ -6,7 +6,7 @@ import { signToken } from '../../../../src/index.js'
 import { version } from '../../../../src/server/runtime/version.js'
 import { brief, runBench, startDropper, startProxy, startShedder, unwrap } from '../../../support/bench.js'
 import { Cli, run } from '../../../support/cli.js'
-import { TestProcesses } from '../../../support/node-processes.js'
+import { ProcessCluster } from '../../../support/node-processes.js'
 import { ask } from '../../../support/request.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
@@ -116,7 +116,7 @@ test('a limit on the publish rate ends the benchmark', async (t) => {
 })
 
 /** Starts a benchmark, and calls `disturb` as soon as its messages flow. */
-const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, disturb: () => Promise<unknown>) => {
+const runDisturbed = async (t: Test, cluster: ProcessCluster, workload: string, disturb: () => Promise<unknown>) => {
   const countCommitted = async (): Promise<number> => (await cluster.nodes[0]?.status())?.counters['committed'] ?? 0
   const before = await countCommitted()
   const load = [...brief, '--subscribers', '30', '--rate', '100', '--duration', '3', '--json']
@@ -132,7 +132,7 @@ const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, d
 }
 
 test('a benchmark reports nodes that pause or stop', async (t) => {
-  const cluster = await TestProcesses.launch(3)
+  const cluster = await ProcessCluster.launch(3)
   t.teardown(() => cluster.stop())
   const [, second, third] = cluster.nodes
 

@@ -1,12 +1,12 @@
 import { test } from 'tap'
 import { Cli, patientStatus, run } from '../../../support/cli.js'
-import { TestCluster } from '../../../support/node-processes.js'
+import { ClusterCommand } from '../../../support/node-processes.js'
 import { until } from '../../../support/until.js'
 
 const three = 'node-1, node-2, node-3'
 
 test('carillon cluster runs three nodes that the other commands can use', async (t) => {
-  const cluster = await TestCluster.start(t, 3, undefined, ['--cors-origin', 'https://example.org'])
+  const cluster = await ClusterCommand.start(t, 3, undefined, ['--cors-origin', 'https://example.org'])
   const [one = '', two = '', last = ''] = cluster.urls
 
   await t.test('says that it is ready only when each node is', async (t) => {

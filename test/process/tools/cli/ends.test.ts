@@ -1,17 +1,17 @@
 import { type Test, test } from 'tap'
 import { Cli, patientStatus, run } from '../../../support/cli.js'
 import { limitsEnv } from '../../../support/limits.js'
-import { TestCluster } from '../../../support/node-processes.js'
+import { ClusterCommand } from '../../../support/node-processes.js'
 
 test('SIGTERM ends a cluster with 0', async (t) => {
-  const cluster = await TestCluster.start(t, 2)
+  const cluster = await ClusterCommand.start(t, 2)
   cluster.cli.process.kill('SIGTERM')
   const { code } = await cluster.ended()
   t.equal(code, 0)
 })
 
 test('no node outlives a cluster command that was killed', async (t) => {
-  const cluster = await TestCluster.start(t, 2)
+  const cluster = await ClusterCommand.start(t, 2)
   cluster.cli.process.kill('SIGKILL')
   t.equal((await cluster.ended()).code, null)
 })

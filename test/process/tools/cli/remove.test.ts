@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { Cli, patientStatus, run } from '../../../support/cli.js'
-import { TestCluster, type TestProcess, TestProcesses } from '../../../support/node-processes.js'
+import { ClusterCommand, ProcessCluster, type TestProcess } from '../../../support/node-processes.js'
 import { ask } from '../../../support/request.js'
 import { until } from '../../../support/until.js'
 
@@ -8,7 +8,7 @@ const namesAt = async (node: TestProcess): Promise<string> =>
   String((await node.status())?.members.map(({ name }) => name))
 
 test('after two crashes, status names the command with which the cluster goes on, also through a worker', async (t) => {
-  const cluster = await TestProcesses.launch(3, ['--quorum', '2', '--workers', '1'])
+  const cluster = await ProcessCluster.launch(3, ['--quorum', '2', '--workers', '1'])
   t.teardown(() => cluster.stop())
   const [a, b, c] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
   t.match(await run(['remove', 'node-3', '--server', a.url]), { code: 1, stderr: /node-3 is running/ })
@@ -26,7 +26,7 @@ test('after two crashes, status names the command with which the cluster goes on
 })
 
 test('a node joins the trial cluster by the command that the cluster prints', async (t) => {
-  const { cli, urls } = await TestCluster.start(t, 2, undefined, ['--retention-count', '7'])
+  const { cli, urls } = await ClusterCommand.start(t, 2, undefined, ['--retention-count', '7'])
   const [, words = ''] = await cli.shows(/carillon (start .*)\n/)
   const node = new Cli(words.split(' '))
   t.teardown(() => node.kill())

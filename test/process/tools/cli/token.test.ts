@@ -7,7 +7,7 @@ import { readSecrets } from '../../../../src/server/config/secrets.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
 import { ec, pemOf, rsa, secret } from '../../../support/auth-server.js'
 import { patientStatus, run } from '../../../support/cli.js'
-import { TestCluster } from '../../../support/node-processes.js'
+import { ClusterCommand } from '../../../support/node-processes.js'
 
 test('carillon token signs tokens that another library verifies', async (t) => {
   const folder = t.testdir({ secret: `${secret}\nan older one\n`, empty: '\n' })
@@ -93,7 +93,7 @@ test('a file with public content, or without a key, is refused as a secret', asy
 
 test('with access control, the cluster prints a key with which the other commands work', async (t) => {
   const key = join(t.testdir({ key: 'k'.repeat(32) }), 'key')
-  const { cli, urls } = await TestCluster.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', key])
+  const { cli, urls } = await ClusterCommand.start(t, 1, undefined, ['--auth', 'jwt', '--jwt-secret-file', key])
   t.match(cli.stdout, 'ready: node-1')
   const [, CARILLON_TOKEN = ''] = await cli.shows(/export CARILLON_TOKEN=(\S+)/)
   const server = ['--server', urls[0] ?? '']

@@ -7,15 +7,15 @@ import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Page } from '../../../../src/core/peer-messages.js'
 import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const text = 'x'.repeat(1000)
 
 /** Publishes messages of 1 kB, spread over this many channels. */
-const fill = (node: SimulatedNode, count: number, channels = 100): void => {
+const fill = (node: ScriptedNode, count: number, channels = 100): void => {
   for (let n = 0; n < count; n += 100) {
     node.publish(Array.from({ length: 100 }, (_, i) => message(`${(n + i) % channels}`, text)))
     node.net.pass(5)
@@ -23,16 +23,16 @@ const fill = (node: SimulatedNode, count: number, channels = 100): void => {
 }
 
 const kinds = {
-  member: (source: SimulatedNode, options: Partial<CoreOptions> = {}): SimulatedNode => {
+  member: (source: ScriptedNode, options: Partial<CoreOptions> = {}): ScriptedNode => {
     const node = source.net.add('new', { founder: false, ...options })
     source.net.link(node, source)
     return node
   },
-  observer: (source: SimulatedNode, options: Partial<CoreOptions> = {}) => source.net.observe('new', [source], options),
+  observer: (source: ScriptedNode, options: Partial<CoreOptions> = {}) => source.net.observe('new', [source], options),
 }
 
 /** Collects the pages that are sent to the node `new` from now on. */
-const watchPages = (net: SimulatedNetwork): Page[] => {
+const watchPages = (net: ScriptedNetwork): Page[] => {
   const pages: Page[] = []
   net.lose = (_, to, sent) => {
     if (sent.type === 'page' && to.name === 'new') pages.push(sent)
@@ -45,12 +45,12 @@ const countRecords = (pages: readonly Page[]): number =>
   pages.flatMap(({ parts }) => parts.flatMap(({ records }) => splitAll(records))).length
 
 /** Lets each frame to the node `new` take this long. */
-const moveAway = (net: SimulatedNetwork, ms: number): void => {
+const moveAway = (net: ScriptedNetwork, ms: number): void => {
   net.delay = (_, to) => (to.name === 'new' ? ms : 0)
 }
 
 /** Lets each record of a page occupy the link to the node `new` for this long. */
-const slowDownLink = (net: SimulatedNetwork, recordMs: number): void => {
+const slowDownLink = (net: ScriptedNetwork, recordMs: number): void => {
   let freeMs = 0
   net.lose = (_, to, sent) => {
     if (to.name === 'new' && sent.type === 'page') freeMs = Math.max(freeMs, net.ms) + recordMs * countRecords([sent])
@@ -61,7 +61,7 @@ const slowDownLink = (net: SimulatedNetwork, recordMs: number): void => {
 
 for (const [kind, start] of Object.entries(kinds)) {
   test(`a distant ${kind} gets each record once, in few round trips`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a']) as Three
     fill(a, 10_000)
     moveAway(net, 400)
@@ -75,7 +75,7 @@ for (const [kind, start] of Object.entries(kinds)) {
   })
 
   test(`a new ${kind} keeps its source while a page takes longer than the suspicion time`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a', 'b']) as Three
     for (let i = 0; i < 4; i++) a.publish(message('large', text.repeat(1000)))
     net.pass(50)
@@ -100,7 +100,7 @@ for (const [kind, start] of Object.entries(kinds)) {
   })
 
   test(`a view change does not restart the copy of a new ${kind}`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, b] = net.start(['a', 'b']) as Three
     fill(a, 2000)
     net.delay = (from, to) => {
@@ -119,7 +119,7 @@ for (const [kind, start] of Object.entries(kinds)) {
   })
 
   test(`a new ${kind} gets each floor once, and reports the same gaps as its source`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = { retentionCount: 1 }
     const [a] = net.start(['a'], options) as Three
     const cursor = tipOf(a)
@@ -135,7 +135,7 @@ for (const [kind, start] of Object.entries(kinds)) {
   })
 
   test(`a new ${kind} commits as it copies, and says how far it is behind`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a']) as Three
     fill(a, 2000)
     moveAway(net, 100)
@@ -151,7 +151,7 @@ for (const [kind, start] of Object.entries(kinds)) {
 
 for (const [kind, start] of Object.entries(kinds))
   test(`a new ${kind} under load reports the loss of a message whose channel has long been removed`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = { retentionMs: 2000 }
     const [a] = net.start(['a'], options) as Three
     a.publish(message('quiet', 'read'))
@@ -170,7 +170,7 @@ for (const [kind, start] of Object.entries(kinds))
 
 test('a distant node causes one view change, and none if it is too far away', (t) => {
   const joinAt = (roundTripMs: number) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a] = net.start(['a', 'b']) as Three
     net.delay = (from, to) => (from.name === 'new' || to.name === 'new' ? roundTripMs / 2 : 0)
     const before = a.reports.length
@@ -188,7 +188,7 @@ test('a distant node causes one view change, and none if it is too far away', (t
 })
 
 test('an observer stops serving before it stages more than its source can retain', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const options = { retentionBytes: 2 ** 20, maxObserverLagMs: 60_000 }
   const [a, b] = net.start(['a', 'b'], options) as Three
   const node = kinds.observer(a, options)
@@ -209,7 +209,7 @@ test('an observer stops serving before it stages more than its source can retain
 })
 
 test('a receiver that acknowledges nothing is sent one window', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a] = net.start(['a']) as Three
   fill(a, 1000)
   const pages = watchPages(net)
@@ -223,7 +223,7 @@ test('a receiver that acknowledges nothing is sent one window', (t) => {
 })
 
 test('a node that keeps falling behind stays out of the view, and its status gives advice', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   fill(a, 1000)
   slowDownLink(net, 10)
@@ -243,13 +243,13 @@ test('a node that keeps falling behind stays out of the view, and its status giv
 })
 
 test('a member that returns from a pause is not ready until it has what it missed', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, , node] = net.start(['a', 'b', 'new']) as Three
   net.suspend(node)
   net.until(() => a.view === 'ab')
   fill(a, 5000)
   moveAway(net, 50)
-  net.wake(node)
+  net.resume(node)
   net.until(() => !node.engine.ready)
   t.equal(node.status.unready, 'this node has fallen behind its cluster')
   net.until(() => a.state === 'frozen')
@@ -262,8 +262,8 @@ test('a member that returns from a pause is not ready until it has what it misse
 for (const role of ['member', 'observer'])
   test(`a new ${role} that loses any one page has the same gaps as its source`, (t) => {
     for (const lostPage of [1, 2, 3, 4]) {
-      const [net, options] = [new SimulatedNetwork(), { retentionCount: 50 }]
-      const source = net.start(['a'], options)[0] as SimulatedNode
+      const [net, options] = [new ScriptedNetwork(), { retentionCount: 50 }]
+      const source = net.start(['a'], options)[0] as ScriptedNode
       const cursor = source.deliveries.get(source.poll('now', ['quiet']))?.cursor ?? ''
       for (let n = 0; n < 60; n++) source.publish(message('busy', 'x'.repeat(1000)))
       let pages = 0

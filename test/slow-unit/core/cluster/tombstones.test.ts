@@ -1,10 +1,10 @@
 import { play } from '../../../scenarios/support/play.js'
 import {
-  machineSleeps,
+  machineIsSuspended,
   observerOutlivesMembers,
+  partitionOutlastsMessages,
   silentNodeDies,
   silentNodeReturns,
-  splitOutlastsMessages,
   subscriberHops,
   subscriberWaitsAhead,
 } from '../../../scenarios/views.js'
@@ -12,7 +12,7 @@ import {
 play(silentNodeReturns)
 play(observerOutlivesMembers)
 play(subscriberHops)
-play(machineSleeps)
+play(machineIsSuspended)
 play(subscriberWaitsAhead)
-play(splitOutlastsMessages)
+play(partitionOutlastsMessages)
 play(silentNodeDies)

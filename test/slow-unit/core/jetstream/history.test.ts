@@ -9,7 +9,7 @@ import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { compare } from '../../../support/compare.js'
 import { fc } from '../../../support/seed.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
@@ -20,20 +20,20 @@ const jetStreamRetentionMs = 300_000
 
 /** A node whose rings keep nothing, unless the options say otherwise. */
 const begin = (options: Partial<CoreOptions> = { retentionBytes: 1 }) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   site.log.stream('main')
   const node = site.start('one', options)
   const send = (messages: NewMessage | readonly NewMessage[]): void => {
     node.publish(messages)
-    node.listen()
+    node.receiveEvents()
   }
   return { site, node, send }
 }
 
-const readAll = (node: SimulatedNode, from: From, channels: readonly string[], limit = 1000): unknown[] =>
+const readAll = (node: JetStreamNode, from: From, channels: readonly string[], limit = 1000): unknown[] =>
   node.pages(from, channels, { limit }).flatMap((page) => [...(page.gap ? ['gap'] : []), ...textsOf(page)])
 
-const fetchesOf = (node: SimulatedNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
+const fetchesOf = (node: JetStreamNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
 
 test('reads from the stream return what rings without a limit would return', (t) => {
   const name = fc.constantFrom('a', 'b', 'c', 'state:x', 'state:y')
@@ -55,7 +55,7 @@ test('reads from the stream return what rings without a limit would return', (t)
       const channelRetention = ['state:*=newest']
       const { site, node, send } = begin({ retentionBytes: 1, channelRetention })
       const whole = site.start('whole', { channelRetention })
-      const cursor = whole.ask('now', ['a'])?.cursor ?? ''
+      const cursor = whole.readPage('now', ['a'])?.cursor ?? ''
       let n = 0
       for (const batch of all)
         send(
@@ -70,7 +70,7 @@ test('reads from the stream return what rings without a limit would return', (t)
         )
       site.pass(100)
       for (const from of [{ cursor }, 'earliest', { last }, { recentMs: 60_000 }] as const) {
-        const expected = whole.ask(from, channels)?.messages.map(({ id }) => id)
+        const expected = whole.readPage(from, channels)?.messages.map(({ id }) => id)
         const idsOf = (limit: number) =>
           node.pages(from, channels, { limit }).flatMap(({ messages }) => messages.map(({ id }) => id))
         if (String(idsOf(1000)) !== String(expected)) throw new Error(`${JSON.stringify(from)} differs`)
@@ -101,9 +101,9 @@ test('a stream that is deferred keeps its subscription while it reads old messag
   const stream = node.poll('now', ['a'], terms)
   const { subscription } = stream
   node.publish(range(10).map((n) => message('a', n)))
-  while (fetchesOf(node) === 0) node.listen(1)
+  while (fetchesOf(node) === 0) node.receiveEvents(1)
   t.match(node.refusals.get(node.poll('now', ['a'], terms)), { code: 'overloaded' }, 'nobody can take its place')
-  node.listen()
+  node.receiveEvents()
   const delivery = node.deliveries.get(stream)
   t.strictSame(delivery && textsOf(delivery), range(10))
   node.poll({ cursor: delivery?.cursor ?? '' }, ['a'], { ...terms, subscriber: stream })
@@ -132,7 +132,7 @@ test('a long read is answered in slices, each of which any node can continue', (
     const [texts, cursors] = [[] as unknown[], new Set<string>()]
     for (let next: From | undefined = from; next; ) {
       site.pass(100)
-      const page: Delivery | undefined = nodes[cursors.size % 2]?.ask(next, [channel])
+      const page: Delivery | undefined = nodes[cursors.size % 2]?.readPage(next, [channel])
       if (!page || page.gap || cursors.has(page.cursor)) throw new Error('the read does not advance')
       cursors.add(page.cursor)
       texts.push(...textsOf(page))
@@ -195,7 +195,7 @@ test('a later watcher reads only the current list of a room', (t) => {
   }
   send(message('a', 1))
   for (const channels of [[channel, 'a'], [patternName('*')]])
-    t.match(node.ask('earliest', channels)?.messages, { length: 2, 0: { tail: /^"count":3/ } })
+    t.match(node.readPage('earliest', channels)?.messages, { length: 2, 0: { tail: /^"count":3/ } })
   t.end()
 })
 
@@ -205,7 +205,7 @@ test('a repeated publish is left out, however far back the first one is, and on 
   const dedupKey = { user: '', key: 'producer' }
   send(message('a', 'first', { dedupKey, number: 1 }))
   send(message('b', 'keyed', { key: 'k' }))
-  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  const cursor = node.readPage('now', ['a'])?.cursor ?? ''
   for (const n of range(1200)) send(message('c', n))
   behind.publish(message('a', 'first', { dedupKey, number: 1 }))
   behind.publish(message('a', 'conflict', { key: 'k' }))
@@ -224,29 +224,29 @@ test('one user gets one page at a time, and its reads count among its subscriber
   const other = read('ann', 'a')
   t.equal(fetchesOf(node), 2)
   t.equal(node.engine.waiting, 41)
-  node.listen(2)
+  node.receiveEvents(2)
   t.equal(node.deliveries.get(other)?.messages.length, 1)
-  node.line.events.length = 0
+  node.link.events.length = 0
   site.ms += historyLimits.waitMs
-  node.hear({ type: 'tick' })
+  node.step({ type: 'tick' })
   t.match(
     flood.slice(1, 3).map((poll) => node.refusals.get(poll)),
     [{ code: 'not_ready' }, { limit: 'history' }],
   )
   t.equal(node.engine.waiting, 0)
   for (const n of range(10)) read(`user ${n}`, `own:${n}`)
-  t.equal(node.line.events.filter(({ type }) => type === 'fetched').length, historyLimits.pages)
+  t.equal(node.link.events.filter(({ type }) => type === 'fetched').length, historyLimits.pages)
   t.end()
 })
 
 test('a forged cursor of a read of the last messages cannot keep a node reading', (t) => {
   const { node, send } = begin()
   for (const n of range(9)) send(message('a', n))
-  const cursor = node.ask('earliest', ['a'], { limit: 1 })?.cursor ?? ''
+  const cursor = node.readPage('earliest', ['a'], { limit: 1 })?.cursor ?? ''
   for (const offset of [1, 1500, 5000, 2 ** 50]) {
     const forged = withReported(cursor, { time: 3, origins: parseCursor(cursor, 1)?.origins ?? [], seqs: [offset] })
     const poll = node.poll({ cursor: forged }, ['a'])
-    node.listen(20)
+    node.receiveEvents(20)
     t.ok(node.deliveries.has(poll) || node.refusals.has(poll))
   }
   t.end()
@@ -261,7 +261,7 @@ test('costly patterns get a part of a page in each step', (t) => {
     'earliest',
     range(32).map((n) => patternName(`${n}:*`)),
   )
-  node.listen()
+  node.receiveEvents()
   compare(t, fetchesOf(node), '>=', 4)
   t.match([...node.deliveries.values()].at(-1), { messages: [{ channel: '0:found' }] })
   t.end()
@@ -270,7 +270,7 @@ test('costly patterns get a part of a page in each step', (t) => {
 /** Returns a node whose stream has this many messages on the channel `a`, and the cursor before them. */
 const withOld = (count: number, options?: Partial<CoreOptions>) => {
   const { site, node, send } = begin(options)
-  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  const cursor = node.readPage('now', ['a'])?.cursor ?? ''
   for (const n of range(count)) send(message('a', n))
   return { site, node, send, cursor, stream: site.log.stream('main') }
 }
@@ -278,19 +278,19 @@ const withOld = (count: number, options?: Partial<CoreOptions>) => {
 test('a read ends when its last subscriber has left', (t) => {
   const { node } = withOld(12)
   const [left = {}, staying = {}] = range(2).map(() => node.poll('earliest', ['a']))
-  node.hear({ type: 'cancel', subscriber: left })
-  node.listen()
+  node.step({ type: 'cancel', subscriber: left })
+  node.receiveEvents()
   t.equal(node.deliveries.get(left), undefined)
   t.equal(node.deliveries.get(staying)?.messages.length, 12)
-  node.hear({ type: 'cancel', subscriber: node.poll('earliest', ['a']) })
-  node.listen()
+  node.step({ type: 'cancel', subscriber: node.poll('earliest', ['a']) })
+  node.receiveEvents()
   t.equal(fetchesOf(node), 4)
   t.equal(node.engine.waiting, 0)
   t.end()
 })
 
 test('a read is refused if its stream has been deleted, replaced or shortened', (t) => {
-  const faults: readonly ((site: SimulatedCluster) => unknown)[] = [
+  const faults: readonly ((site: ScriptedJetStreamCluster) => unknown)[] = [
     ({ log }) => log.streams.clear(),
     ({ log }) => Object.assign(log.stream('main'), { id: log.stream('other').id }),
     ({ log }) => log.stream('main').last--,
@@ -299,7 +299,7 @@ test('a read is refused if its stream has been deleted, replaced or shortened', 
     const { site, node } = withOld(3)
     fault(site)
     const poll = node.poll('earliest', ['a'])
-    node.listen(1)
+    node.receiveEvents(1)
     t.match(node.refusals.get(poll), { code: 'not_ready', reason: /cannot return the history/ })
   }
   t.end()
@@ -308,15 +308,15 @@ test('a read is refused if its stream has been deleted, replaced or shortened', 
 test('reads that NATS does not answer make space for the next, and their late pages are ignored', (t) => {
   const { site, node } = withOld(3)
   const polls = range(historyLimits.pages, 1).map((limit) => node.poll('earliest', ['a'], { limit }))
-  const late = node.line.events.splice(0)
+  const late = node.link.events.splice(0)
   t.equal(late.length, historyLimits.pages, 'clients without a user do not wait for each other')
   site.pass(historyLimits.waitMs - 100)
   t.equal(node.refusals.size, 0)
   const next = node.poll('earliest', ['a'])
   site.pass(100)
   t.equal(node.deliveries.get(next)?.messages.length, 3)
-  node.line.events.push(...late)
-  node.listen()
+  node.link.events.push(...late)
+  node.receiveEvents()
   t.strictSame(
     polls.filter((poll) => node.deliveries.has(poll)),
     [],
@@ -327,7 +327,7 @@ test('reads that NATS does not answer make space for the next, and their late pa
 test('a full answer ends its read, and one message always fits', (t) => {
   for (const terms of [{ limit: 1 }, { bytes: 1 }]) {
     const { node } = withOld(12)
-    t.match(node.ask('earliest', ['a'], terms), { messages: { length: 1 }, more: true })
+    t.match(node.readPage('earliest', ['a'], terms), { messages: { length: 1 }, more: true })
     t.equal(fetchesOf(node), 1)
     t.strictSame(node.pages({ last: 3 }, ['a'], terms).map(textsOf), [[9], [10], [11]])
   }
@@ -352,7 +352,7 @@ test('a subject that an operator has purged gives a cursor one gap, and other ch
   const readBoth = () => ['a', 'gone'].map((channel) => readAll(node, { cursor }, [channel]))
   t.strictSame(readBoth(), [[0, 'gap', ...range(6, 1)], ['gap']])
   for (const markers of toPublishes({ tenant: 'main', channels: ['gone'] })) send(markers)
-  node.listen()
+  node.receiveEvents()
   t.strictSame(readBoth(), [range(7), ['gap']])
   t.end()
 })
@@ -361,7 +361,7 @@ test('a node that finds the stream emptied gives the same cursor as a node that 
   const { site, node, send } = begin({})
   for (const n of range(3)) send(message('a', n))
   site.log.stream('main').purge(3)
-  const timeAt = (each: SimulatedNode) => parseCursor(each.ask('now', ['a'])?.cursor ?? '', 1)?.time
+  const timeAt = (each: JetStreamNode) => parseCursor(each.readPage('now', ['a'])?.cursor ?? '', 1)?.time
   t.equal(timeAt(site.start('two')), timeAt(node) ?? missing())
   t.end()
 })
@@ -386,7 +386,7 @@ test('a poll that finds nothing in the stream waits for the rest of its time', (
   site.pass(100)
   site.pageMs = 900
   const poll = node.poll({ cursor }, ['a'], { waitMs: 2000 })
-  node.listen()
+  node.receiveEvents()
   site.pass(700)
   t.equal(node.deliveries.get(poll), undefined)
   site.pass(900)
@@ -399,8 +399,8 @@ test('a Tryton client gets no empty slice, because it would ignore its cursor', 
   const { site, node, send, cursor } = withOld(0)
   for (const n of range(12)) send(message('a', n, n < 11 ? { ttlMs: 10 } : {}))
   site.pageMs = historyLimits.sliceMs
-  t.equal(node.ask({ cursor }, ['a'])?.messages.length, 0)
-  t.equal(node.ask({ cursor }, ['a'], { lenientMs: 1000 })?.messages.length, 1)
+  t.equal(node.readPage({ cursor }, ['a'])?.messages.length, 0)
+  t.equal(node.readPage({ cursor }, ['a'], { lenientMs: 1000 })?.messages.length, 1)
   t.end()
 })
 
@@ -479,7 +479,7 @@ test('states that have been replaced take no capacity in an answer', (t) => {
   const { node, send } = begin({ retentionBytes: 1, deliveryBytes: 2500, channelRetention: ['state=newest'] })
   for (const text of ['x', 'y', 'z']) send(message('state', text.repeat(1000)))
   send(message('a', 'after'))
-  t.strictSame(textsOf(node.ask('earliest', ['state', 'a']) ?? missing()), ['z'.repeat(1000), 'after'])
+  t.strictSame(textsOf(node.readPage('earliest', ['state', 'a']) ?? missing()), ['z'.repeat(1000), 'after'])
   t.end()
 })
 
@@ -487,7 +487,7 @@ test('last on a pattern answers early when it has collected too much', (t) => {
   const { site, node, send } = begin()
   site.log.pageSize = 1
   for (const n of range(4)) send(message(`a${n}`, 'x'.repeat(historyLimits.heldBytes / 2)))
-  node.ask({ last: 1 }, [patternName('a*')])
+  node.readPage({ last: 1 }, [patternName('a*')])
   t.equal(fetchesOf(node), 2)
   t.end()
 })
@@ -497,7 +497,7 @@ test('a poll whose time has passed during its read is answered immediately', (t)
   send(message('a', 'expired', { ttlMs: 10 }))
   site.pass(100)
   site.pageMs = 500
-  t.strictSame(node.ask({ cursor }, ['a'], { waitMs: 100 })?.messages, [])
+  t.strictSame(node.readPage({ cursor }, ['a'], { waitMs: 100 })?.messages, [])
   t.end()
 })
 
@@ -507,7 +507,7 @@ test('a cursor of another log gets its own reason, and then the oldest messages 
   stream.purge(1)
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
   t.strictSame(readAll(node, { cursor }, ['a']), ['gap', 2, 3, 4, 5])
-  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
+  t.equal(node.readPage({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
   t.end()
 })
 
@@ -530,7 +530,7 @@ test('a message that arrives while a read finds nothing is not missed, and does 
     for (const n of range(12)) send(message('a', n, { ttlMs: 10 }))
     site.pass(100)
     const poll = node.poll(from, ['a'], { waitMs: 60_000 })
-    node.listen()
+    node.receiveEvents()
     t.equal(node.deliveries.get(poll), undefined)
     send(message('a', 'new'))
     t.match(node.deliveries.get(poll), { messages: { length: 1 } })
@@ -564,7 +564,7 @@ test("a read fetches other channels only for a key, and not for a producer's num
     const behind = site.start('behind')
     for (const n of range(6)) send(message(n < 5 ? 'a' : 'b', n))
     behind.publish(message('a', 'late', more))
-    node.listen()
+    node.receiveEvents()
     t.strictSame(readAll(node, 'earliest', ['a']), [...range(5), 'late'])
     return fetchesOf(node)
   }
@@ -635,8 +635,8 @@ test('an unfinished search for the last messages is continued by a node whose ri
   const { site, node, send } = begin()
   const whole = site.start('whole')
   for (const [n, channel] of ['a', 'b', 'b', 'b'].entries()) send(message(channel, n))
-  whole.listen()
-  const cursor = node.ask({ last: 1 }, ['a', 'b'], { limit: 1 })?.cursor ?? ''
+  whole.receiveEvents()
+  const cursor = node.readPage({ last: 1 }, ['a', 'b'], { limit: 1 })?.cursor ?? ''
   t.strictSame(readAll(whole, { cursor }, ['a', 'b']), [3])
   t.end()
 })

@@ -2,7 +2,7 @@ import { test } from 'tap'
 import type { Owned } from '../../../../src/core/log/record.js'
 import type { Delivery } from '../../../../src/core/step.js'
 import type { FakeStream } from '../../../scenarios/support/fake-jetstream.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { asRead } from '../../../support/pieces.js'
 import { fc } from '../../../support/seed.js'
 import { message, textsOf } from '../../../support/single-node.js'
@@ -93,7 +93,7 @@ type Move =
       readonly node: number
       readonly channels: string[]
       readonly key: number
-      readonly originStatus: number
+      readonly outcomeIndex: number
     }
   | { readonly type: 'read'; readonly node: number; readonly who: number; readonly limit: number }
   | { readonly type: 'listen'; readonly node: number; readonly count: number }
@@ -118,7 +118,7 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
         node,
         channels: fc.array(channel, { minLength: 1, maxLength: 3 }),
         key: fc.nat(12),
-        originStatus: fc.nat(9),
+        outcomeIndex: fc.nat(9),
       }),
     },
     {
@@ -150,14 +150,14 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
 
 /** Runs a random series of moves on a site and compares it with the model. */
 class Play {
-  readonly site = new SimulatedCluster()
+  readonly site = new ScriptedJetStreamCluster()
   readonly truth = new Truth()
-  readonly simulatedNodes: SimulatedNode[] = []
+  readonly jetStreamNodes: JetStreamNode[] = []
   readonly followers: Follower[]
   readonly #options: { readonly retentionCount: number }
   /** For each publisher, its texts and the expected results. */
   readonly #published: {
-    readonly simulatedNode: SimulatedNode
+    readonly jetStreamNode: JetStreamNode
     readonly publisher: object
     readonly messages: readonly Owned[]
   }[] = []
@@ -167,21 +167,21 @@ class Play {
   constructor(retentionCount: number, hasStream: boolean) {
     if (hasStream) this.site.log.stream('main')
     this.#options = { retentionCount }
-    for (let i = 0; i < nodes; i++) this.simulatedNodes.push(this.#simulatedNode(i))
+    for (let i = 0; i < nodes; i++) this.jetStreamNodes.push(this.#jetStreamNode(i))
     this.site.pass(100)
     const wishes = [['a'], ['a', 'b'], ['c'], ['a', 'b', 'c']]
     this.followers = wishes.map((channels) => new Follower(this.truth, channels))
     for (const follower of this.followers) {
-      const delivery = this.simulatedNodes[0]?.ask('earliest', follower.channels)
+      const delivery = this.jetStreamNodes[0]?.readPage('earliest', follower.channels)
       if (delivery) follower.take(delivery)
     }
     this.#watch()
   }
 
-  #simulatedNode(index: number): SimulatedNode {
-    const simulatedNode = this.site.simulatedNode(`node-${index}-${this.#text}`, this.#options)
-    simulatedNode.poll('now', ['a'])
-    return simulatedNode
+  #jetStreamNode(index: number): JetStreamNode {
+    const jetStreamNode = this.site.add(`node-${index}-${this.#text}`, this.#options)
+    jetStreamNode.poll('now', ['a'])
+    return jetStreamNode
   }
 
   /** Records each stored message, whichever stream stores it. */
@@ -200,36 +200,36 @@ class Play {
   make(move: Move): void {
     const { site } = this
     const { log } = site
-    const simulatedNode = 'node' in move ? this.simulatedNodes[move.node] : undefined
+    const jetStreamNode = 'node' in move ? this.jetStreamNodes[move.node] : undefined
     switch (move.type) {
       case 'publish':
-        if (simulatedNode) this.#publish(simulatedNode, move)
+        if (jetStreamNode) this.#publish(jetStreamNode, move)
         break
       case 'read':
-        if (simulatedNode) this.#read(simulatedNode, this.followers[move.who], move.limit)
+        if (jetStreamNode) this.#read(jetStreamNode, this.followers[move.who], move.limit)
         break
       case 'listen':
-        simulatedNode?.listen(move.count)
+        jetStreamNode?.receiveEvents(move.count)
         break
       case 'pass':
         site.pass(move.ms)
         break
       case 'lose':
-        simulatedNode?.line.events.splice(0, 1)
+        jetStreamNode?.link.events.splice(0, 1)
         break
       case 'break':
-        for (const [tenant, { epoch }] of simulatedNode?.line.readings ?? [])
-          simulatedNode?.hear({ type: 'log', event: { type: 'broken', tenant, epoch, reason: 'it broke' } })
+        for (const [tenant, { epoch }] of jetStreamNode?.link.readings ?? [])
+          jetStreamNode?.step({ type: 'log', event: { type: 'broken', tenant, epoch, reason: 'it broke' } })
         break
       case 'cut':
-        if (simulatedNode?.line.connected) simulatedNode.cut()
-        else simulatedNode?.heal()
+        if (jetStreamNode?.link.connected) jetStreamNode.cut()
+        else jetStreamNode?.heal()
         break
       case 'restart':
-        if (!simulatedNode) break
-        site.simulatedNodes.splice(site.simulatedNodes.indexOf(simulatedNode), 1)
-        this.simulatedNodes[this.simulatedNodes.indexOf(simulatedNode)] = this.#simulatedNode(
-          this.simulatedNodes.indexOf(simulatedNode),
+        if (!jetStreamNode) break
+        site.nodes.splice(site.nodes.indexOf(jetStreamNode), 1)
+        this.jetStreamNodes[this.jetStreamNodes.indexOf(jetStreamNode)] = this.#jetStreamNode(
+          this.jetStreamNodes.indexOf(jetStreamNode),
         )
         break
       case 'purge':
@@ -243,7 +243,7 @@ class Play {
       case 'replace':
         log.drop(
           'main',
-          site.simulatedNodes.map(({ line }) => line),
+          site.nodes.map(({ link }) => link),
         )
         this.#watch()
         this.truth.isForgetful = true
@@ -253,38 +253,38 @@ class Play {
     }
   }
 
-  #publish(simulatedNode: SimulatedNode, { channels, key, originStatus }: Extract<Move, { type: 'publish' }>): void {
-    simulatedNode.fates.splice(0)
-    if (originStatus < 2) simulatedNode.fates.push(originStatus === 0 ? 'lost' : 'unanswered')
+  #publish(jetStreamNode: JetStreamNode, { channels, key, outcomeIndex }: Extract<Move, { type: 'publish' }>): void {
+    jetStreamNode.storeOutcomes.splice(0)
+    if (outcomeIndex < 2) jetStreamNode.storeOutcomes.push(outcomeIndex === 0 ? 'lost' : 'unanswered')
     const keyed = key < 4 ? { key: `k${key}`, digest: `d${key}` } : {}
     const messages = channels.map((name, i) => message(name, spelled(++this.#text), i === 0 ? keyed : {}))
-    this.#published.push({ simulatedNode, publisher: simulatedNode.publish(asRead(messages)), messages })
+    this.#published.push({ jetStreamNode, publisher: jetStreamNode.publish(asRead(messages)), messages })
   }
 
-  #read(simulatedNode: SimulatedNode, follower: Follower | undefined, limit: number): void {
+  #read(jetStreamNode: JetStreamNode, follower: Follower | undefined, limit: number): void {
     if (!follower) return
-    const delivery = simulatedNode.ask({ cursor: follower.cursor }, follower.channels, { limit })
+    const delivery = jetStreamNode.readPage({ cursor: follower.cursor }, follower.channels, { limit })
     if (delivery) follower.take(delivery)
   }
 
   /** Repairs all faults and lets every subscriber read to the end. */
   end(): string | undefined {
-    for (const simulatedNode of this.simulatedNodes) if (!simulatedNode.line.connected) simulatedNode.heal()
+    for (const jetStreamNode of this.jetStreamNodes) if (!jetStreamNode.link.connected) jetStreamNode.heal()
     this.site.pass(20_000)
     for (const follower of this.followers) {
       const before = this.truth.all.length
-      for (let i = 0; i < before + 5; i++) this.#read(this.simulatedNodes[i % nodes] as SimulatedNode, follower, 7)
+      for (let i = 0; i < before + 5; i++) this.#read(this.jetStreamNodes[i % nodes] as JetStreamNode, follower, 7)
       follower.end()
       if (follower.wrong) return follower.wrong
     }
-    return this.#outcomes() ?? this.simulatedNodes.flatMap(({ engine }) => engine.audit())[0]
+    return this.#outcomes() ?? this.jetStreamNodes.flatMap(({ engine }) => engine.audit())[0]
   }
 
   #outcomes(): string | undefined {
     const texts = new Set(this.truth.all.map(({ text }) => text))
-    for (const { simulatedNode, publisher, messages } of this.#published) {
-      const outcome = simulatedNode.outcomes.get(publisher)
-      const isAlive = this.simulatedNodes.includes(simulatedNode)
+    for (const { jetStreamNode, publisher, messages } of this.#published) {
+      const outcome = jetStreamNode.outcomes.get(publisher)
+      const isAlive = this.jetStreamNodes.includes(jetStreamNode)
       if (!outcome && isAlive) return `no outcome of ${messages[0]?.tail}`
       const stored = messages.map(({ tail }) => texts.has(Number(/\d+/.exec(tail)?.[0])))
       if (outcome?.ok === false && !outcome.unknown && stored.includes(true)) return `${messages[0]?.tail} was refused`
@@ -293,10 +293,10 @@ class Play {
     }
     if (this.truth.isForgetful) return undefined
     const novice = new Follower(this.truth, ['a', 'b', 'c'])
-    const first = this.simulatedNodes[0]?.ask('earliest', novice.channels)
+    const first = this.jetStreamNodes[0]?.readPage('earliest', novice.channels)
     if (first) novice.take(first)
     for (let i = 0; i < this.truth.all.length; i++)
-      this.#read(this.simulatedNodes[i % nodes] as SimulatedNode, novice, 100)
+      this.#read(this.jetStreamNodes[i % nodes] as JetStreamNode, novice, 100)
     novice.end()
     return novice.wrong
   }

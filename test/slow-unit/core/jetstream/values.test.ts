@@ -11,7 +11,7 @@ import { makeJetStreamId } from '../../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { fc } from '../../../support/seed.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
@@ -22,13 +22,13 @@ const ban = toMessage({ kind: 'ban', tenant: 'main', user: 'eve', atMs: 1, until
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
 const begin = (more: Partial<CoreOptions> = {}) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const stream = site.log.stream('main')
-  const start = (name = 'new'): SimulatedNode => site.start(name, { channelRetention, ...more })
+  const start = (name = 'new'): JetStreamNode => site.start(name, { channelRetention, ...more })
   const node = start('first')
   const send = (messages: NewMessage | readonly NewMessage[], at = node) => {
     const publisher = at.publish(messages)
-    at.listen()
+    at.receiveEvents()
     return at.outcomes.get(publisher)
   }
   return { site, stream, node, start, send, purge: () => stream.purge(Number.POSITIVE_INFINITY) }
@@ -36,12 +36,12 @@ const begin = (more: Partial<CoreOptions> = {}) => {
 
 const eventsOf = (page: Delivery): unknown[] => [...(page.gap ? ['gap'] : []), ...textsOf(page)]
 
-const read = (node: SimulatedNode, from: From, channels: readonly string[], limit = 1000): unknown[] =>
+const read = (node: JetStreamNode, from: From, channels: readonly string[], limit = 1000): unknown[] =>
   node.pages(from, channels, { limit }).flatMap(eventsOf)
 
-const now = (node: SimulatedNode): From => ({ cursor: node.ask('now', ['a'])?.cursor ?? '' })
+const now = (node: JetStreamNode): From => ({ cursor: node.readPage('now', ['a'])?.cursor ?? '' })
 
-const fetchesOf = (node: SimulatedNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
+const fetchesOf = (node: JetStreamNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
 
 test('through restarts, outages and deletions, a chain of cursors gets one order, and each value once', (t) => {
   const index = fc.nat(1)
@@ -65,21 +65,21 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
     const sent: string[] = []
     const isCurrent = (n: number): boolean => sent.lastIndexOf(sent[n] as string) === n
     const chain = { from: now(node), last: -1, excused: -1 }
-    const reach = (i: number): SimulatedNode => {
-      const at = nodes[i] as SimulatedNode
-      if (!at.line.connected) at.heal()
-      at.ask('now', ['a'])
+    const reach = (i: number): JetStreamNode => {
+      const at = nodes[i] as JetStreamNode
+      if (!at.link.connected) at.heal()
+      at.readPage('now', ['a'])
       return at
     }
     /** A node notices within five seconds that the stream has deleted its unread messages. */
-    const catchUp = (i: number): SimulatedNode => {
+    const catchUp = (i: number): JetStreamNode => {
       const at = reach(i)
-      const isBehind = (): boolean => (at.line.readings.get('main')?.next ?? 0) <= stream.last
+      const isBehind = (): boolean => (at.link.readings.get('main')?.next ?? 0) <= stream.last
       while (isBehind()) site.pass(1000, 1000)
       return at
     }
     const readOn = (i: number): Delivery => {
-      const page = catchUp(i).ask(chain.from, channels, { limit }) as Delivery
+      const page = catchUp(i).readPage(chain.from, channels, { limit }) as Delivery
       if (page.gap) chain.excused = sent.length - 1
       for (const n of [...(textsOf(page) as number[]), ...(page.more ? [] : [sent.length])]) {
         if (n <= chain.last) throw new Error(`${n} is repeated or out of order`)
@@ -98,14 +98,14 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
         const messages = batch.map((each) => message(names[each] as string, sent.push(names[each] as string) - 1))
         const at = reach(i)
         const publisher = at.publish(messages)
-        for (at.listen(); !at.outcomes.has(publisher); ) site.pass(500)
+        for (at.receiveEvents(); !at.outcomes.has(publisher); ) site.pass(500)
         if (!at.outcomes.get(publisher)?.ok) throw new Error('a publish has failed')
       } else if (action === 'read') readOn(i)
       else if (action === 'cut') nodes[i]?.cut()
       else if (action === 'purge') stream.purge(stream.last - i)
       else if (action === 'wait') site.pass(2000, 1000)
       else {
-        site.kill(nodes[i] as SimulatedNode)
+        site.kill(nodes[i] as JetStreamNode)
         nodes[i] = start()
       }
     for (let i = 0; readOn(i % 2).more; i++);
@@ -137,7 +137,7 @@ test('values that are older than the stream come in pages without a gap, alone a
   for (const from of [{ last: 2 }, 'earliest'] as const) t.strictSame(read(node, from, everything, 5), range(12))
   t.strictSame(read(node, { recentMs: minuteMs }, everything), [])
   for (const n of [12, 13]) send(message('long', n), node)
-  const id = node.ask('earliest', [...values, 'long'])?.messages[2]?.id ?? ''
+  const id = node.readPage('earliest', [...values, 'long'])?.messages[2]?.id ?? ''
   t.strictSame(read(node, { cursor: id }, [...values, 'long'], 2), range(14).slice(3), 'an id is a cursor')
   const [first = ''] = ids[0]?.ok ? ids[0].ids : []
   t.strictSame(read(node, { cursor: first }, [...values, 'long'], 2), ['gap', ...range(14).slice(1)], 'one gap')
@@ -167,14 +167,14 @@ test('a publish and its retry at another node are acknowledged only when the val
 test('a value that replaces one which is being saved is saved too, even if a response is lost', (t) => {
   const { site, node } = begin({ publishTimeoutMs: minuteMs })
   node.publish(message('v:1', 1))
-  while (site.log.saved.length === 0) node.listen(1)
-  const response = node.line.events.splice(0)
+  while (site.log.saved.length === 0) node.receiveEvents(1)
+  const response = node.link.events.splice(0)
   const publisher = node.publish(message('v:1', 2))
-  node.listen()
-  node.line.events.push(...response)
-  node.listen(1)
+  node.receiveEvents()
+  node.link.events.push(...response)
+  node.receiveEvents(1)
   t.equal(node.outcomes.get(publisher), undefined)
-  node.line.events.length = 0
+  node.link.events.length = 0
   site.pass(saveLimits.silentMs + 1000, 500)
   t.match(node.outcomes.get(publisher), { ok: true })
   t.match(site.log.saved, [{ value: { message: { tail: '"text":2}' } } }])
@@ -191,9 +191,9 @@ test('other nodes save the values of a node that has died, in requests of limite
   site.pass(100)
   site.pass(tenantLimits.idleMs + 2000, 1000)
   site.log.refusals.save.clear()
-  const [other] = site.simulatedNodes
+  const [other] = site.nodes
   site.ms += 1000
-  other?.hear({ type: 'tick' })
+  other?.step({ type: 'tick' })
   t.equal(site.log.saved.length, saveLimits.count, 'the tenant has stayed open')
   site.pass(saveLimits.repairMs)
   purge()
@@ -231,10 +231,10 @@ test('values count against one quota, which a closed tenant leaves, and end with
   t.match(send(otherTenant), { code: 'quota_exceeded' }, 'all tenants share the quota')
   t.match(send(message(joinNames(['a', 'v:1']), 0)), { code: 'bad_request' })
   site.pass(tenantLimits.idleMs + 2000, 1000)
-  node.ask('now', ['a'], { tenant: 'other' })
+  node.readPage('now', ['a'], { tenant: 'other' })
   t.equal(usage(), 0)
   t.equal(read(node, { last: 1 }, values).length, count)
-  site.log.drop('main', [node.line])
+  site.log.drop('main', [node.link])
   const fresh = start()
   for (const n of range(3)) send(message('a', n), fresh)
   site.log.stream('main').purge(3)
@@ -288,7 +288,7 @@ test('NATS holds a lifted ban for a year, and a ban for as long as it lasts', (t
 })
 
 test('a node serves nobody before it has the revocations, and never unloads them', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const options = { hasUsers: true }
   const [first, away] = [site.start('first', options), site.start('away', options)]
   t.ok(site.log.streams.has(revocationTenant))
@@ -296,11 +296,11 @@ test('a node serves nobody before it has the revocations, and never unloads them
   t.strictSame(first.tenants, ['(revocations)'])
   away.cut()
   first.publish(ban)
-  first.listen()
+  first.receiveEvents()
   site.log.stream(revocationTenant).purge(1)
   away.heal()
   site.log.leaderless.add(revocationTenant)
-  const late = site.simulatedNode('late', options)
+  const late = site.add('late', options)
   site.pass(2000)
   t.notOk(late.engine.ready || late.engine.serves)
   t.match(late.refusals.get(late.poll('now', ['a'])), { code: 'not_ready', reason: /revocations/ })
@@ -308,7 +308,7 @@ test('a node serves nobody before it has the revocations, and never unloads them
   site.log.leaderless.clear()
   site.pass(5000)
   for (const { engine } of [first, away, late]) t.ok(engine.ready && engine.revocations.byUser.has('eve'))
-  site.log.drop(revocationTenant, [first.line])
+  site.log.drop(revocationTenant, [first.link])
   site.pass(10_000)
   t.equal(first.engine.revocations.byUser.size, 0)
   t.end()
@@ -317,14 +317,17 @@ test('a node serves nobody before it has the revocations, and never unloads them
 test('a node does not serve while it may lack a ban', (t) => {
   const options = { hasUsers: true }
   /** Each case lets a node miss a ban, or fail to learn that it has missed none. */
-  const cases: Record<string, (site: SimulatedCluster, node: SimulatedNode, send: () => void) => SimulatedNode> = {
+  const cases: Record<
+    string,
+    (site: ScriptedJetStreamCluster, node: JetStreamNode, send: () => void) => JetStreamNode
+  > = {
     'it has lost NATS for a while': (site, node, send) => {
       node.cut()
       send()
       site.pass(4000)
       site.log.leaderless.add(revocationTenant)
       node.heal()
-      node.listen()
+      node.receiveEvents()
       return node
     },
     'only the revocations are unreadable': (site, node, send) => {
@@ -340,7 +343,7 @@ test('a node does not serve while it may lack a ban', (t) => {
     'NATS does not know the stream yet': (site, _, send) => {
       send()
       const stream = site.log.stream(revocationTenant)
-      site.simulatedNodes.length = 0
+      site.nodes.length = 0
       site.log.streams.delete(revocationTenant)
       site.log.refusals.create.set(revocationTenant, 'no leader')
       const late = site.start('late', options)
@@ -350,14 +353,14 @@ test('a node does not serve while it may lack a ban', (t) => {
     },
     'its consumer is on a replica that lags': (site, _, send) => {
       send()
-      const late = site.simulatedNode('late', options)
-      const hear = late.hear.bind(late)
-      late.hear = (input) => {
+      const late = site.add('late', options)
+      const hear = late.step.bind(late)
+      late.step = (input) => {
         const isReading = input.type === 'log' && input.event.type === 'reading'
         hear(isReading ? { ...input, event: { ...input.event, pending: 0 } } : input)
       }
-      while (late.line.events[0]?.type !== 'reading') late.listen(1)
-      late.listen(1)
+      while (late.link.events[0]?.type !== 'reading') late.receiveEvents(1)
+      late.receiveEvents(1)
       return late
     },
   }
@@ -377,7 +380,7 @@ test('a repair waits for the accepting node, but not for a flood of publishes', 
   const other = start('other')
   site.log.refusals.save.set('main', 'the node dies first')
   node.publish(message('v:orphan', 0))
-  node.listen()
+  node.receiveEvents()
   site.kill(node)
   site.log.refusals.save.clear()
   site.pass(saveLimits.repairMs - 500)
@@ -387,7 +390,7 @@ test('a repair waits for the accepting node, but not for a flood of publishes', 
   site.pass(1000)
   site.log.refusals.save.clear()
   site.ms += saveLimits.retryMs
-  other.hear({ type: 'tick' })
+  other.step({ type: 'tick' })
   t.equal(site.log.saved.at(-1)?.value.message.channel, 'v:orphan')
   t.end()
 })
@@ -573,7 +576,7 @@ test('values with a short age leave the saved values, and are a gap for the poll
     retentionBytes: 100_000,
   })
   const savedOf = (): string[] => site.log.saved.map(({ value }) => value.message.channel)
-  const usageOf = (at: SimulatedNode) => at.engine.status(at.now).gauges['last_values_usage']
+  const usageOf = (at: JetStreamNode) => at.engine.status(at.now).gauges['last_values_usage']
   const before = now(node)
   send([message('v:1', 1), message('kept', 2)])
   site.pass(minuteMs + 2 * saveLimits.repairMs, 1000)
@@ -581,7 +584,7 @@ test('values with a short age leave the saved values, and are a gap for the poll
   const usage = usageOf(node)
   t.strictSame(read(start(), before, values), ['gap'])
   send(message('v:2', 3))
-  site.simulatedNodes.length = 0
+  site.nodes.length = 0
   purge()
   site.pass(hourMs, hourMs)
   t.equal(usageOf(start()), usage, 'they take no quota in a load')

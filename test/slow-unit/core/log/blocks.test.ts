@@ -18,7 +18,7 @@ import type { Delivery, From } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { copiedRecords } from '../../../simulation/world/network.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { fc } from '../../../support/seed.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
 import { toPlain } from '../../../unit/server/cluster/wire/messages.js'
@@ -58,7 +58,7 @@ const scripts = fc.record({
 })
 type Script = typeof scripts extends fc.Arbitrary<infer Value> ? Value : never
 
-const readAll = (node: SimulatedNode, names: readonly string[]) => {
+const readAll = (node: ScriptedNode, names: readonly string[]) => {
   const pages: Delivery[] = []
   for (let from: From | undefined = 'earliest'; from; ) {
     const delivery: Delivery = node.deliveries.get(node.poll(from, names, { limit: 90 })) ?? missing()
@@ -70,7 +70,7 @@ const readAll = (node: SimulatedNode, names: readonly string[]) => {
 
 /** Returns all that publishers and subscribers see at two members, an observer and a node that joins afterwards. */
 const play = ({ requests, odd, retentionCount }: Script, maxPeerBatchBytes: number) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const options = { maxPeerBatchBytes, retentionCount, channelRetention: ['value=newest:1d'] }
   const members = net.start(['a', 'b'], options)
   const nodes = [...members, net.observe('o', members, options)]
@@ -138,7 +138,7 @@ test('a block that overlaps what a node holds gives exactly the missing records'
 })
 
 test('a batch is one block on its way from an observer to a member, the others, an observer and a new node', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a', 'b'])
   const observer = net.observe('o', [a])
   net.pass(500)
@@ -178,7 +178,7 @@ test('one long-lived message in each batch keeps neither the payloads nor the ce
 })
 
 test('a block that crosses regions of the arena reaches the other members whole', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
   const texts = range(700).map((n) => `${n}`.padEnd(2000, `.${n}`))
   a.publish(texts.map((text) => message('a', text)))
@@ -242,7 +242,7 @@ test('a waiting block is copied unless it has a buffer to itself', (t) => {
 })
 
 test('a publish that was confirmed locally does not disturb the ids of the one after it', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a', 'b'])
   a.publish(batch(3), { ack: 'local' })
   const publisher = a.publish([message('a', 1), message('a', 2)])

@@ -1,11 +1,11 @@
 import { test } from 'tap'
 import { countAll } from '../../../../src/core/log/block.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 test('a new node commits what it copies before it joins, so members wait for it only briefly', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b'])
   const batch = Array.from({ length: 1000 }, (_, i) => message(`${i % 40}`, i))
   for (let i = 0; i < 10; i++) {
@@ -33,7 +33,7 @@ test('a new node commits what it copies before it joins, so members wait for it 
 })
 
 test('a new node whose copies come slowly joins when it has them, and members do not wait for them', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   // Each frame has capacity for one record, and takes two milliseconds.
   const slow = { maxPeerBatchBytes: 1 }
   const [a] = net.start(['a'], slow)
@@ -41,7 +41,7 @@ test('a new node whose copies come slowly joins when it has them, and members do
   net.pass(20)
   let frozenMs = 0
   const c = net.add('c', { founder: false, ...slow })
-  net.link(c, a as SimulatedNode)
+  net.link(c, a as ScriptedNode)
   net.until(() => {
     if (a?.state === 'frozen') frozenMs++
     return c.view === 'ac'
@@ -52,8 +52,8 @@ test('a new node whose copies come slowly joins when it has them, and members do
 })
 
 test('a new node drops its partial copy when all nodes with the complete log have died', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [ScriptedNode, ScriptedNode]
   b.publish(message('a', 'question'))
   net.pass(20)
   a.publish(message('a', 'answer'))
@@ -82,8 +82,8 @@ test('a new node drops its partial copy when all nodes with the complete log hav
 })
 
 test('records copied from a node outside the view do not make a cursor skip a message', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const cursor = tipOf(b)
   // Only one node knows both messages. It commits the second one after the first.
   net.lose = (from, to, message) => message.type === 'batch' && (from === a || to === b)
@@ -116,8 +116,8 @@ test('records copied from a node outside the view do not make a cursor skip a me
 
 test('a new node joins promptly at any message rate', (t) => {
   for (let everyMs = 50; everyMs <= 500; everyMs += 25) {
-    const net = new SimulatedNetwork()
-    const [a] = net.start(['a']) as [SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a] = net.start(['a']) as [ScriptedNode]
     let most = 0
     for (const name of ['b', 'c', 'd']) {
       const startMs = net.ms
@@ -136,9 +136,9 @@ test('a new node joins promptly at any message rate', (t) => {
 
 /** Partitions a cluster into these sides. Each letter is a node. */
 const split = (...names: readonly string[]) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start([...names.join('')], { suspectTimeoutMs: 1000 })
-  const sideOf = ({ name }: SimulatedNode) => names.find((side) => side.includes(name))
+  const sideOf = ({ name }: ScriptedNode) => names.find((side) => side.includes(name))
   const pairs = nodes.flatMap((a) => nodes.filter((b) => sideOf(a) !== sideOf(b)).map((b) => [a, b] as const))
   for (const pair of pairs) net.cut(...pair)
   net.until(() => nodes.every((node) => node.view === sideOf(node) && node.state === 'ready'))
@@ -170,7 +170,7 @@ for (const [lesser, sides, greater] of [
 
 test('a member drops what it has copied from a node that dies before their views merge', (t) => {
   const { net, nodes, heal } = split('a', 'b')
-  const [a, b] = nodes as [SimulatedNode, SimulatedNode]
+  const [a, b] = nodes as [ScriptedNode, ScriptedNode]
   b.publish(message('a', 1))
   heal()
   net.until(() => a.gauge('staged_bytes') > 0)
@@ -181,11 +181,11 @@ test('a member drops what it has copied from a node that dies before their views
 })
 
 test('a joining node whose source dies copies only the rest from another member', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [ScriptedNode, ScriptedNode]
   for (let n = 0; n < 100; n++) a.publish(message('a', n))
   net.pass(500)
-  const senders: SimulatedNode[] = []
+  const senders: ScriptedNode[] = []
   net.lose = (from, _, frame) => {
     if (frame.type === 'page' && frame.parts.some(({ records }) => records.length > 0)) senders.push(from)
     return false
@@ -193,7 +193,7 @@ test('a joining node whose source dies copies only the rest from another member'
   const c = net.add('c', { founder: false })
   for (const node of [a, b]) net.link(c, node)
   net.until(() => senders.length > 20)
-  net.kill(senders[0] as SimulatedNode)
+  net.kill(senders[0] as ScriptedNode)
   net.until(() => c.engine.ready)
   t.equal(c.texts().length, 100)
   t.equal(senders.length, 100)

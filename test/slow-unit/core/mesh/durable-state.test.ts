@@ -9,7 +9,7 @@ import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
 import { readSample } from '../../../support/recorded.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { fc } from '../../../support/seed.js'
 import { message } from '../../../support/single-node.js'
 
@@ -243,7 +243,7 @@ const history = fc.record({
 })
 
 /** The last values and bans of a node, each with its content and expiry. */
-const valuesOf = ({ engine }: SimulatedNode) =>
+const valuesOf = ({ engine }: ScriptedNode) =>
   [...(engine.durable?.snapshot() ?? [])].flat().map(({ channel, tail, lastValue: { untilMs } }) => ({
     text: `${channel} ${tail}`,
     untilMs,
@@ -254,9 +254,9 @@ test('a node starts with any file that a node with its options has written, and 
   const options = { channelRetention, maxMemory: 150_000, retentionMs: 200 }
   fc.assert(
     fc.property(history, ({ sides, bursts, slackBytes, stoppedMs }) => {
-      const net = new SimulatedNetwork()
+      const net = new ScriptedNetwork()
       const nodes = [...'abcdef'.slice(0, sides)].flatMap((name) => net.start([name], options))
-      const [writer] = nodes as [SimulatedNode]
+      const [writer] = nodes as [ScriptedNode]
       const disk = new MemoryDisk()
       const journal = journalOf(writer, disk, { slackBytes, slices: 1, idleMs: 0 })
       for (const { kind, group, count, bytes, isDeletion, pauseMs } of bursts) {

@@ -3,17 +3,17 @@ import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { PeerError } from '../../../../src/server/cluster/wire/peer-error.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
-const broken = (net: SimulatedNetwork): unknown[] =>
+const broken = (net: ScriptedNetwork): unknown[] =>
   net.nodes.flatMap((node) => [
     ...(node.up ? node.engine.audit() : []),
     ...node.reports.filter(({ event }) => event === 'invariant_broken'),
   ])
 
 const read = (
-  node: SimulatedNode,
+  node: ScriptedNode,
   cursor: string,
   channels = ['a'],
 ): { texts: unknown[]; cursor: string; gap: string | undefined } => {
@@ -22,8 +22,8 @@ const read = (
 }
 
 test('messages that are published on any of three nodes have the same order and ids on all', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const waiting = b.poll('now', ['a'], { waitMs: 5000 })
   const publishers = [a, b, c, a, b, c].map((node, i) => node.publish(message('a', i)))
   net.pass(20)
@@ -33,7 +33,7 @@ test('messages that are published on any of three nodes have the same order and 
   t.equal(a.texts().length, 6)
   t.strictSame(b.texts(), a.texts())
   t.strictSame(c.texts(), a.texts())
-  const ids = (node: SimulatedNode): string[] =>
+  const ids = (node: ScriptedNode): string[] =>
     node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
   t.strictSame(ids(a), ids(b))
   const published = outcomes.map((outcome) => (outcome?.ok ? outcome.ids[0] : ''))
@@ -43,8 +43,8 @@ test('messages that are published on any of three nodes have the same order and 
 })
 
 test('after a kill nothing acknowledged is lost, and the others continue immediately', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const publisher = a.publish(message('a', 1))
   net.until(() => a.outcomes.has(publisher))
   net.kill(a)
@@ -66,8 +66,8 @@ test('after a kill nothing acknowledged is lost, and the others continue immedia
 })
 
 test('a node that joins late answers every cursor that others gave', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 4000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 4000 }) as [ScriptedNode, ScriptedNode]
   const cursors: string[] = []
   for (let i = 0; i < 300; i++) {
     const node = i % 2 ? a : b
@@ -88,8 +88,8 @@ test('a node that joins late answers every cursor that others gave', (t) => {
 })
 
 test('a new node knows what was evicted before it joined', (t) => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a', 'b'], { retentionCount: 5 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b'], { retentionCount: 5 }) as [ScriptedNode, ScriptedNode]
   const start = a.deliveries.get(a.poll('now', ['a']))?.cursor ?? ''
   for (let i = 0; i < 20; i++) a.publish(message('a', i))
   net.pass(20)
@@ -102,8 +102,8 @@ test('a new node knows what was evicted before it joined', (t) => {
 })
 
 test('after a partition, each side gets the other’s messages once, marked as late', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 'before'))
   net.pass(10)
   const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
@@ -130,10 +130,10 @@ test('after a partition, each side gets the other’s messages once, marked as l
 })
 
 test('an unconfirmed publish has an unknown outcome, and a retry delivers it once', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectTimeoutMs: 3000 }) as [
-    SimulatedNode,
-    SimulatedNode,
+    ScriptedNode,
+    ScriptedNode,
   ]
   net.cut(a, b)
   const key = { key: 'k', digest: 'd' }
@@ -157,8 +157,8 @@ test('an unconfirmed publish has an unknown outcome, and a retry delivers it onc
 })
 
 test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const key = { key: 'k', digest: 'd' }
   const one = a.publish(message('a', 1, key))
   const two = b.publish(message('a', 1, key))
@@ -174,8 +174,8 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
 })
 
 test('unacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(message('a', text)))
   compare(t, a.gauge('unacknowledged_bytes'), '<=', 1000)
@@ -190,9 +190,9 @@ test('unacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
 
 for (const limit of ['unacknowledged_bytes', 'publish_queue'])
   test(`small publishes of one user leave capacity in ${limit} for the others`, (t) => {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const options = limit === 'publish_queue' ? { maxQueue: 100 } : { unacknowledgedBytes: 100_000 }
-    const [a, b, c] = net.start(['a', 'b', 'c'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const [a, b, c] = net.start(['a', 'b', 'c'], options) as [ScriptedNode, ScriptedNode, ScriptedNode]
     net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
     net.kill(c)
     net.until(() => a.state === 'frozen' || b.state === 'frozen')
@@ -205,8 +205,8 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
   })
 
 test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
@@ -216,8 +216,8 @@ test('unconfirmed messages cannot bring more channels than the memory holds', (t
 })
 
 test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 0))
   net.until(() => a.texts().length === 1)
   net.cut(a, b)
@@ -230,8 +230,8 @@ test('unconfirmed messages without a new channel or key reserve no memory', (t) 
 })
 
 test('a publish during a view change waits for the view, as many as maxQueue', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], { maxQueue: 2 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], { maxQueue: 2 }) as [ScriptedNode, ScriptedNode, ScriptedNode]
   net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
   net.kill(c)
   net.until(() => a.state === 'frozen' || b.state === 'frozen')
@@ -251,8 +251,8 @@ test('a publish during a view change waits for the view, as many as maxQueue', (
 })
 
 test('minReplicas refuses a publish if the view is too small, and its outcome is unknown if the view shrinks', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const refused = a.publish(message('a', 1), { minReplicas: 4 })
   t.match(a.outcomes.get(refused), { ok: false, code: 'too_few_replicas', unknown: false })
   net.lose = (_, to) => to === c
@@ -266,8 +266,8 @@ test('minReplicas refuses a publish if the view is too small, and its outcome is
 })
 
 test('a publish with ack local is acknowledged immediately', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const publisher = a.publish(message('a', 1), { ack: 'local' })
   t.match(a.outcomes.get(publisher), { ok: true, replicas: 1 })
   net.pass(10)
@@ -278,7 +278,7 @@ test('a publish with ack local is acknowledged immediately', (t) => {
 })
 
 test('maxMembers limits the members of a cluster', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   net.start(['a', 'b'], { maxMembers: 2 })
   for (const name of ['c', 'd', 'e']) {
     const node = net.add(name, { founder: false, maxMembers: 2 })
@@ -291,8 +291,8 @@ test('maxMembers limits the members of a cluster', (t) => {
 })
 
 test('a node that leaves confirms messages until the others have a view without it', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   net.step(c, { type: 'drain' })
   net.step(c, { type: 'leave' })
   const ms = net.ms
@@ -308,8 +308,8 @@ test('a node that leaves confirms messages until the others have a view without 
 })
 
 test('a restarted node replaces its former incarnation in the view', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 1))
   net.pass(10)
   net.kill(b)
@@ -323,8 +323,8 @@ test('a restarted node replaces its former incarnation in the view', (t) => {
 })
 
 test('dead origins are forgotten when no cursor can need them', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [ScriptedNode, ScriptedNode]
   b.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
@@ -352,8 +352,8 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
 })
 
 test('a node that restarts with its clock set back is admitted', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 1))
   net.pass(10)
   net.wallMs -= 60_000
@@ -368,8 +368,8 @@ test('a node that restarts with its clock set back is admitted', (t) => {
 })
 
 test('a new node with the name of a running node stops, and causes no view change', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const twin = net.add('a', { founder: false })
   for (const node of [a, b]) net.link(twin, node)
   net.pass(10_000)
@@ -381,8 +381,8 @@ test('a new node with the name of a running node stops, and causes no view chang
 })
 
 test('a node whose name was taken while it was away leaves when it returns', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   for (const node of [b, c]) net.cut(a, node)
   net.until(() => b.view === 'bc' && a.view === 'a')
   const twin = net.add('a', { founder: false })
@@ -399,9 +399,9 @@ test('a node whose name was taken while it was away leaves when it returns', (t)
 })
 
 test('records that are retained only for their keys are copied to a new node', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const limits = { retentionCount: 3 }
-  const [a] = net.start(['a', 'b'], limits) as [SimulatedNode, SimulatedNode]
+  const [a] = net.start(['a', 'b'], limits) as [ScriptedNode, ScriptedNode]
   for (let i = 0; i < 8; i++) a.publish(message('a', i, { key: `k${i}`, digest: 'd' }))
   net.pass(20)
   const sent: PeerMessage[] = []
@@ -420,8 +420,8 @@ test('records that are retained only for their keys are copied to a new node', (
 })
 
 test('a lagging node reports no gap to a subscriber that comes from a faster one', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   net.until(() => a.view === 'a')
   net.pass(6000)

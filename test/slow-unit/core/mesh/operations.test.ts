@@ -1,16 +1,16 @@
 // Ordinary operations lose nothing, so they must give no subscriber a gap, and no node may log a loss.
 import { test } from 'tap'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 /** A cluster in which every ready node publishes. Only the node `a` starts without `--join`. */
 class BusyCluster {
-  readonly net = new SimulatedNetwork()
+  readonly net = new ScriptedNetwork()
 
   constructor(readonly quorum: number) {}
 
-  get running(): SimulatedNode[] {
+  get running(): ScriptedNode[] {
     return this.net.nodes.filter(({ up }) => up)
   }
 
@@ -44,7 +44,7 @@ class BusyCluster {
   }
 
   split(): void {
-    const [first, ...others] = this.running as [SimulatedNode, ...SimulatedNode[]]
+    const [first, ...others] = this.running as [ScriptedNode, ...ScriptedNode[]]
     for (const other of others) this.net.cut(first, other)
     this.pass(5000)
     for (const other of others) this.net.heal(first, other)

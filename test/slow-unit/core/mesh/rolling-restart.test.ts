@@ -3,14 +3,14 @@ import { test } from 'tap'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { fileOf, journalOf } from '../../../scenarios/state-file.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
-import { SimulatedNetwork } from '../../../support/scripted-network.js'
+import { ScriptedNetwork } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 const options = { quorum: 2, trackUsers: true, channelRetention: ['user:*=1000:24h', 'metric:*=newest:30d'] }
 
 /** Restarts three nodes in turn. Returns true if each then resumes a cursor from before the restarts without a gap. */
 const resumes = (seed: number): boolean => {
-  const [prng, net] = [new Prng(`${seed}`), new SimulatedNetwork()]
+  const [prng, net] = [new Prng(`${seed}`), new ScriptedNetwork()]
   const nodes = net.start(['a', 'b', 'c'], options)
   const arrivals = new Map<string, number>()
   net.delay = (from, to) => {

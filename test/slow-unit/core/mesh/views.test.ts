@@ -1,24 +1,24 @@
 import { play } from '../../../scenarios/support/play.js'
 import {
-  cutCable,
-  dieOftenApart,
-  diesOften,
+  crashesOften,
+  crashOftenInPartition,
   joinWhileForgetting,
-  lateLifeMeetsCursor,
+  lateIncarnationMeetsCursor,
   memberDiesAtInstall,
   memberReturns,
+  oneLinkIsCut,
   otherSideForgets,
   readerStopsAtForgottenEnd,
 } from '../../../scenarios/views.js'
 
 // These scenarios take seconds. The quick ones are in test/unit/core/mesh.
 
-play(cutCable)
+play(oneLinkIsCut)
 play(memberReturns)
 play(memberDiesAtInstall)
 play(otherSideForgets)
-play(diesOften)
+play(crashesOften)
 play(readerStopsAtForgottenEnd)
-play(lateLifeMeetsCursor)
-play(dieOftenApart)
+play(lateIncarnationMeetsCursor)
+play(crashOftenInPartition)
 play(joinWhileForgetting)

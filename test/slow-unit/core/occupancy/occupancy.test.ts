@@ -6,43 +6,43 @@ import { type OccupancyTracker, trackingLimits } from '../../../../src/core/occu
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { writeBudget } from '../../../../src/core/presence/own-publishes.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 
 const tracking = { trackUsers: true, trackChannels: ['feed:*'] }
 
-const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
+const trackerOf = (node: ScriptedNode) => node.engine.occupancy as OccupancyTracker
 
 /** Connects a user to `feed:1`. Returns the function that disconnects it. */
-const enter = (node: SimulatedNode, user: string, channels = ['feed:1'], tenant = 'main') => {
+const enter = (node: ScriptedNode, user: string, channels = ['feed:1'], tenant = 'main') => {
   const names = trackerOf(node).enter(tenant, channels, user, user)
   return (isExpected = false) => trackerOf(node).leave(names, isExpected, user)
 }
 
-const ask = (node: SimulatedNode, ...names: string[]): string => {
+const ask = (node: ScriptedNode, ...names: string[]): string => {
   const { table } = trackerOf(node)
   const counts = names.map((name) => table.count(name.includes(':') ? 'channels:main' : 'users:main', name))
   return counts.map((count) => count || (count === 0 && table.isCertain(node.now.ms) ? 0 : '?')).join(' ')
 }
 
 /** The users that a watcher would be sent. Pending ones are in parentheses. */
-const listed = (node: SimulatedNode): string =>
+const listed = (node: ScriptedNode): string =>
   Array.from({ length: bucketCount }, (_, index) => trackerOf(node).table.list('users:main', index, '*'))
     .flatMap(({ active, pending }) => [...active, ...pending.map((name) => `(${name})`)])
     .sort()
     .join(' ')
 
 const start = (options: Partial<CoreOptions> = {}) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { ...tracking, ...options }) as [
-    SimulatedNode,
-    SimulatedNode,
-    SimulatedNode,
+    ScriptedNode,
+    ScriptedNode,
+    ScriptedNode,
   ]
   net.pass(35_000)
   return { net, a, b, c }
 }
 
-const join = (via: SimulatedNode, name: string, aheadMs = 0): SimulatedNode => {
+const join = (via: ScriptedNode, name: string, aheadMs = 0): ScriptedNode => {
   const node = via.net.add(name, { ...tracking, founder: false }, aheadMs)
   via.net.link(via, node)
   via.net.until(() => node.engine.ready)
@@ -72,8 +72,8 @@ test('counts add up over members and observers, and last for as long as the conn
 })
 
 test('a node that tracks nothing writes nothing, and ignores the leases of others', (t) => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a', 'b']) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b']) as [ScriptedNode]
   net.pass(5000)
   t.equal(a.status.counters['committed'], 0)
   enter(join(a, 'c'), 'ann')
@@ -149,8 +149,8 @@ test('a graceful restart makes only the users of that node unknown, and only if 
 })
 
 /** Stops these nodes together, each in the order of `NodeRuntime.close`. */
-const stop = (...nodes: SimulatedNode[]): void => {
-  const left = new Set<SimulatedNode>()
+const stop = (...nodes: ScriptedNode[]): void => {
+  const left = new Set<ScriptedNode>()
   for (const node of nodes) trackerOf(node).isStopping = true
   nodes[0]?.net.until(() => {
     for (const node of nodes.filter((each) => each.up && trackerOf(each).mayLeave)) {
@@ -165,7 +165,7 @@ const stop = (...nodes: SimulatedNode[]): void => {
 for (const names of ['ab', 'abc'])
   for (const delayMs of [0, 30, 200])
     test(`rolling restarts of ${names.length} members, with a delay of ${delayMs} ms, leave nobody unknown`, (t) => {
-      const net = new SimulatedNetwork()
+      const net = new ScriptedNetwork()
       const members = net.start([...names], tracking)
       let observer = net.observe('o', members, tracking)
       net.pass(35_000)
@@ -176,7 +176,7 @@ for (const names of ['ab', 'abc'])
           net.pass(pauseMs)
           // An observer may stop while the member that it follows stops, too.
           stop(old, ...(i === 0 ? [observer] : []))
-          const other = members.at(i - 1) as SimulatedNode
+          const other = members.at(i - 1) as ScriptedNode
           enter(other, 'ann')
           members[i] = join(other, old.name)
           if (i === 0) observer = net.observe('o', members, tracking)
@@ -203,7 +203,7 @@ test('a node that stops during a view change waits for its last heartbeat', (t) 
 })
 
 test('a node that has never reported may leave immediately', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const node = net.add('a', { ...tracking, quorum: 2 })
   net.pass(5000)
   t.ok(trackerOf(node).mayLeave)
@@ -267,8 +267,8 @@ test('clients get time to reconnect after the quorum was lost', (t) => {
 })
 
 test('slow replication is not mistaken for an outage', (t) => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a', 'b'], tracking) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b'], tracking) as [ScriptedNode]
   net.delay = () => 650
   t.doesNotThrow(() => net.until(() => trackerOf(a).table.isSettled(a.now.ms)))
   t.end()

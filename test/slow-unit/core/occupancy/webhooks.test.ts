@@ -1,7 +1,7 @@
 // The rules for webhooks in src/core/occupancy/README.md, in virtual time with the default timeouts.
 import { test } from 'tap'
 import { type WebhookFeed, webhookLimits } from '../../../../src/core/occupancy/webhook-feed.js'
-import { Cluster, enter, start, trackerOf, tracking } from '../../../scenarios/support/webhook-cluster.js'
+import { enter, start, trackerOf, tracking, WebhookCluster } from '../../../scenarios/support/webhook-cluster.js'
 import * as scenarios from '../../../scenarios/webhooks.js'
 import { compare } from '../../../support/compare.js'
 
@@ -12,7 +12,7 @@ for (const { title, run } of Object.values(scenarios))
   })
 
 test('one node sends the state of all tenants once clients could reconnect, and then only the changes', (t) => {
-  const cluster = new Cluster()
+  const cluster = new WebhookCluster()
   const { state, net, nodes } = cluster
   const leaves = enter(net.observe('o', [nodes[1]], tracking), 'bö', ['feed:1', 'other'], 'shop:eu')
   const reloads = enter(nodes[2], 'ann')

@@ -5,18 +5,18 @@ import type { Owned } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { completeDedupKeys, maxDedupRecords } from '../../../../src/core/retention/dedup-keys.js'
 import type { Outcome } from '../../../../src/core/step.js'
-import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../../../scenarios/dedup-keys.js'
+import { numbered, retried, retrySettledNumber, retrySkippedNumber } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
 import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 import { blockOn, TestStore, times } from '../../../unit/core/channels/test-store.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const start = (options: Partial<CoreOptions> = {}, names = ['a']) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(names, options) as Three
   /** Returns a function that gives the outcome, once there is one. */
   const send = (messages: readonly Owned[], node = nodes[0]): (() => Outcome | undefined) => {
@@ -70,7 +70,7 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
 })
 
 play(retrySkippedNumber)
-play(wakeOldAttempt)
+play(retrySettledNumber)
 
 test("a producer's number belongs to one user, and is refused with a different message", (t) => {
   const { publish } = start()

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../../src/core/log/node-id.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Committed, Fetch, Forward, ObserverState, PeerMessage } from '../../../../src/core/peer-messages.js'
 import { flattenInfo, noInfo } from '../../../../src/core/status.js'
-import { SimulatedNetwork } from '../../../support/scripted-network.js'
+import { ScriptedNetwork } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const stateOf = (name: string): ObserverState => ({
@@ -17,7 +17,7 @@ const stateOf = (name: string): ObserverState => ({
 
 test('observers that follow each other in a ring are known once each', (t) => {
   const [b, c] = ['b', 'c'].map(stateOf) as [ObserverState, ObserverState]
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const a = net.add('a')
   const announce = (from: NodeId, observers: readonly ObserverState[]): void =>
     net.step(a, { type: 'received', from, message: { type: 'observers', observers } })
@@ -30,7 +30,7 @@ test('observers that follow each other in a ring are known once each', (t) => {
 })
 
 test('a member stops listing an observer that follows another member', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'])
   const observer = net.observe('web', members)
   const counts = (): number[] => members.map((member) => member.gauge('observers'))
@@ -43,7 +43,7 @@ test('a member stops listing an observer that follows another member', (t) => {
 })
 
 test('members and observers know all observers of the cluster, until one of them dies', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'])
   const observers = members.map((member) => net.observe(`at-${member.name}`, [member]))
   const known = (): string[] =>
@@ -59,7 +59,7 @@ test('members and observers know all observers of the cluster, until one of them
 })
 
 test('an observer shows members as suspect when it can reach none', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const observer = net.observe('web', net.start(['a']))
   net.pass(1000)
   t.match(observer.status.members, [{ name: 'a', state: 'alive' }])
@@ -70,7 +70,7 @@ test('an observer shows members as suspect when it can reach none', (t) => {
 })
 
 test('an observer is listed whatever its URL, and a worker never', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const url = 'https://push.example.org'
   const members = net.start(['a', 'b'], { url })
   const first = net.observe('first', members.slice(0, 1), { url })
@@ -183,7 +183,7 @@ test('the first part of a forwarded publish is used at most once, and not after 
 })
 
 test('a duplicate reaches observers without its payload, and leaves no hole in their logs', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const members = net.start(['a', 'b'])
   const observer = net.observe('web', members.slice(0, 1))
   net.until(() => observer.engine.ready)

@@ -7,7 +7,7 @@ import { Entry } from '../../../../src/core/log/record-store.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Fetch, Page } from '../../../../src/core/peer-messages.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const request: Fetch = { type: 'fetch', transfer: 5, taken: 0, purpose: 'join', have: [], until: [] }
@@ -42,7 +42,7 @@ const start = (options: Partial<CoreOptions> = {}) => {
 }
 
 /** Asks one member of a cluster for a copy in the name of another, and intercepts the pages that it sends. */
-const fetchPages = (sender: SimulatedNode, receiver: SimulatedNode): Page[] => {
+const fetchPages = (sender: ScriptedNode, receiver: ScriptedNode): Page[] => {
   const { net } = sender
   const pages: Page[] = []
   net.lose = (_, __, frame) => frame.type === 'page' && pages.push(frame) > 0
@@ -165,8 +165,8 @@ test('a record that a broken transfer could not read is reported as lost by the 
 })
 
 test('a transfer does not vouch for uncommitted records that a broken one has sent', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const pages: Page[] = []
   net.lose = (_, __, frame) => frame.type !== 'page' || pages.push(frame) > 0
   a.publish(message('a', 1))
@@ -214,8 +214,8 @@ test('a page ends between two batches if it can', (t) => {
 })
 
 test('the records of several origins are sent in Lamport order', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [ScriptedNode, ScriptedNode]
   for (const [i, node] of [a, b, b, a, b].entries()) {
     node.publish(message(`${i}`, i))
     net.pass(20)
@@ -294,8 +294,8 @@ test('a page does not end within a batch that fits, even if its messages are sto
 })
 
 test('the batches of two origins that overlap in time are sent in Lamport order', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 2500 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 2500 }) as [ScriptedNode, ScriptedNode]
   net.pass(20)
   for (const node of [a, b]) node.publish([1, 2].map(() => message('a', 'x'.repeat(1000))))
   net.pass(20)
@@ -314,8 +314,8 @@ test('the batches of two origins that overlap in time are sent in Lamport order'
 })
 
 test('a page takes a whole batch in one piece, although another origin has later records', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   for (const node of [a, b]) {
     node.publish([1, 2, 3].map((n) => message('a', n)))
     net.pass(20)

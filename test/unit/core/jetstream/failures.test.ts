@@ -10,14 +10,14 @@ import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { membership, room } from '../../../scenarios/presence.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 
 const { publishTimeoutMs } = coreDefaults
 
 /** Starts a ready node with one open stream on the channel `a`, and a function that stores messages in NATS. */
 const begin = (options: Partial<CoreOptions> = {}, replicas = 3) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   site.log.replicas = replicas
   const stream = site.log.stream('main')
   const node = site.start('one', options)
@@ -29,16 +29,16 @@ const begin = (options: Partial<CoreOptions> = {}, replicas = 3) => {
   }
   /** Returns what NATS sends to the node next, without delivering it. */
   const intercept = (): LogEvent[] => {
-    site.log.flow(node.line)
-    return node.line.events.splice(0)
+    site.log.deliver(node.link)
+    return node.link.events.splice(0)
   }
-  const received = (): unknown[] => node.told.get(subscriber)?.flatMap(textsOf) ?? []
+  const received = (): unknown[] => node.pushes.get(subscriber)?.flatMap(textsOf) ?? []
   return { site, node, stream, subscriber, store, intercept, received }
 }
 
-const statusOf = (node: SimulatedNode) => node.engine.status(node.now)
+const statusOf = (node: JetStreamNode) => node.engine.status(node.now)
 
-const membersOf = (node: SimulatedNode): string[] => statusOf(node).members.map(({ name, state }) => `${name} ${state}`)
+const membersOf = (node: JetStreamNode): string[] => statusOf(node).members.map(({ name, state }) => `${name} ${state}`)
 
 for (const isLast of [true, false])
   test(`a lost delivery is read again, ${isLast ? 'even if it was the last one' : 'before the next one'}`, (t) => {
@@ -46,7 +46,7 @@ for (const isLast of [true, false])
     store(1)
     intercept()
     if (!isLast) store(2)
-    node.listen()
+    node.receiveEvents()
     t.strictSame(received(), isLast ? [1] : [1, 2])
     t.equal(statusOf(node).counters['stream_restarts'], 1)
     t.end()
@@ -57,11 +57,11 @@ test('a repeated delivery is ignored', (t) => {
   store(1)
   const first = intercept()
   store(2)
-  node.line.events.push(...first, ...intercept(), ...first)
-  node.listen()
+  node.link.events.push(...first, ...intercept(), ...first)
+  node.receiveEvents()
   // This time, NATS counts the repeats as new deliveries.
-  for (const reading of node.line.readings.values()) reading.next = 1
-  node.listen()
+  for (const reading of node.link.readings.values()) reading.next = 1
+  node.receiveEvents()
   t.strictSame(received(), [1, 2])
   t.equal(statusOf(node).counters['stream_restarts'], 0)
   t.end()
@@ -74,27 +74,27 @@ for (const [how, checks] of [
   test(`a message that is deleted before its delivery is a gap: ${how}`, (t) => {
     const { site, node, stream, store } = begin()
     store(1)
-    node.listen()
-    const cursor = node.ask('now', ['a'])?.cursor ?? ''
+    node.receiveEvents()
+    const cursor = node.readPage('now', ['a'])?.cursor ?? ''
     store(2)
     stream[how](2)
     site.pass(checks * 5000)
-    t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'evicted')
+    t.equal(node.readPage({ cursor }, ['a'])?.gap?.reason, 'evicted')
     t.equal(statusOf(node).counters['stream_holes'], 1)
     t.end()
   })
 
 test("another program's message in the JetStream stream is passed without a gap", (t) => {
   const { site, node, stream, store } = begin()
-  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  const cursor = node.readPage('now', ['a'])?.cursor ?? ''
   stream.store('foreign', site.now.wall, 0, { batch: undefined })
-  node.listen()
-  t.strictSame(node.ask({ cursor }, ['a']), {
+  node.receiveEvents()
+  t.strictSame(node.readPage({ cursor }, ['a']), {
     messages: [],
     cursor: formatPosition({ time: endOf(1), origins: [stream.id], seqs: [endOf(1)] }),
   })
   store(1)
-  node.listen()
+  node.receiveEvents()
   t.strictSame(node.texts(), [1])
   t.end()
 })
@@ -102,29 +102,29 @@ test("another program's message in the JetStream stream is passed without a gap"
 test('a single NATS server that has lost its newest messages causes a gap', (t) => {
   const { site, node, stream, store } = begin({}, 1)
   for (const n of [1, 2]) store(n)
-  node.listen()
-  const cursor = node.ask('now', ['a'])?.cursor ?? ''
+  node.receiveEvents()
+  const cursor = node.readPage('now', ['a'])?.cursor ?? ''
   stream.remove(stream.last--)
   site.pass(5000)
   t.strictSame(node.reports, ['stream_replaced'])
-  t.match(node.ask({ cursor }, ['a']), { gap: { reason: 'unknown_cursor' }, messages: { length: 1 } })
+  t.match(node.readPage({ cursor }, ['a']), { gap: { reason: 'unknown_cursor' }, messages: { length: 1 } })
   t.end()
 })
 
 test('a cursor that is only ahead of its node causes no gap on a single NATS server', (t) => {
   const { site, node, store } = begin({}, 1)
   store(1)
-  const cursor = site.start('two').ask('now', ['a'])?.cursor ?? ''
-  t.strictSame(node.ask({ cursor }, ['a']), { messages: [], cursor })
+  const cursor = site.start('two').readPage('now', ['a'])?.cursor ?? ''
+  t.strictSame(node.readPage({ cursor }, ['a']), { messages: [], cursor })
   t.end()
 })
 
 test('a JetStream stream counts as deleted only when NATS has said so for a while', (t) => {
   const { site, node, stream, store, received } = begin()
   const hide = (): void => {
-    site.log.drop('main', [node.line])
+    site.log.drop('main', [node.link])
     node.heal()
-    node.listen()
+    node.receiveEvents()
   }
   hide()
   site.pass(missingMs - 1500)
@@ -156,14 +156,14 @@ test("a jump of the servers' clock neither expires a new message nor prolongs it
 test('a cursor of a mesh gets a gap that says so', (t) => {
   const { node } = begin()
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
-  t.equal(node.ask({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
+  t.equal(node.readPage({ cursor }, ['a'])?.gap?.reason, 'log_replaced')
   t.match(statusOf(node).counters, { gaps: 1, gaps_log_replaced: 1, gaps_unknown_cursor: 0 })
   t.end()
 })
 
 test('a publish that NATS keeps refusing has a known outcome, unless one attempt may have been stored', (t) => {
   const { site, node } = begin()
-  node.fates.push('lost')
+  node.storeOutcomes.push('lost')
   const doubtful = node.publish(message('a', 1))
   site.log.refusals.store.set('main', 'the disk is full')
   const refused = node.publish(message('a', 2))
@@ -180,10 +180,10 @@ test('a publish that NATS keeps refusing has a known outcome, unless one attempt
 test('a message that is too large for NATS is refused immediately, unless it may have been stored', (t) => {
   for (const sure of [true, false]) {
     const { node } = begin()
-    node.fates.push('lost')
+    node.storeOutcomes.push('lost')
     const publisher = node.publish(message('a', 1))
-    Object.assign(node.line.events.at(-1) ?? missing(), { sure, code: 'too_large' })
-    node.listen()
+    Object.assign(node.link.events.at(-1) ?? missing(), { sure, code: 'too_large' })
+    node.receiveEvents()
     t.strictSame(
       node.outcomes.get(publisher),
       sure ? { ok: false, code: 'too_large', reason: 'lost', unknown: false } : undefined,
@@ -196,7 +196,7 @@ test('a request that may be stored is repeated only while NATS would recognize t
   const { site, node } = begin()
   site.log.duplicateMs = 100
   site.pass(5000)
-  node.fates.push('lost')
+  node.storeOutcomes.push('lost')
   node.publish(message('a', 'doubtful'))
   site.log.refusals.store.set('main', 'no leader')
   node.publish(message('a', 'refused'))
@@ -219,17 +219,17 @@ test('a node opens no tenant while NATS is unreachable', (t) => {
 test('a stopping node answers every request that it still has', (t) => {
   const { node, store } = begin({ retentionBytes: 1 })
   store(1)
-  node.listen()
+  node.receiveEvents()
   const polls = [node.poll('earliest', ['a']), node.poll('now', ['a'], { tenant: 'other' })]
   const publisher = node.publish(message('a', 2))
-  node.hear({ type: 'drain' })
+  node.step({ type: 'drain' })
   t.strictSame(
     polls.map((poll) => node.refusals.get(poll)?.code),
     ['draining', 'draining'],
   )
   t.match(statusOf(node), { state: 'draining', unready: 'this node is stopping' })
   t.equal(node.engine.serves, false)
-  node.hear({ type: 'leave' })
+  node.step({ type: 'leave' })
   t.match(node.outcomes.get(publisher), { code: 'outcome_unknown' })
   t.end()
 })
@@ -237,7 +237,7 @@ test('a stopping node answers every request that it still has', (t) => {
 test('a node that has left is shown as such for a while, and is not reported as lost', (t) => {
   const { site, node } = begin({ leftMs: 5000 })
   const other = site.start('two')
-  other.hear({ type: 'leave' })
+  other.step({ type: 'leave' })
   site.kill(other)
   site.pass(1500)
   t.strictSame(membersOf(node), ['one alive', 'two left'])
@@ -255,7 +255,7 @@ test('a silent node is reported once, and is shown until an operator removes it'
   site.pass(10_000)
   t.strictSame(membersOf(node), ['one alive', 'two suspect'])
   t.strictSame(node.reports, ['member_lost'])
-  node.hear({ type: 'info', info: { ...noInfo, removed: [other.engine.id] } })
+  node.step({ type: 'info', info: { ...noInfo, removed: [other.engine.id] } })
   site.pass(1000)
   t.strictSame(membersOf(node), ['one alive'])
   t.end()
@@ -288,7 +288,7 @@ test('a poll that is cancelled while its tenant opens gets no answer', (t) => {
   const { site, node, subscriber } = begin()
   const queued = node.poll('now', ['a'], { tenant: 'other' })
   t.match(statusOf(node).gauges, { subscribers: 2, publishing: 0 })
-  for (const each of [queued, subscriber]) node.hear({ type: 'cancel', subscriber: each })
+  for (const each of [queued, subscriber]) node.step({ type: 'cancel', subscriber: each })
   t.match(statusOf(node).gauges, { subscribers: 0, publishing: 0 })
   site.pass(100)
   t.equal(node.deliveries.get(queued), undefined)
@@ -302,11 +302,11 @@ test('the status says how far a node has read its JetStream stream', (t) => {
     return log.kind === 'jetstream' && log.streams.map(({ committed, lag }) => `${committed} read, ${lag} left`)
   }
   store(1)
-  node.listen()
+  node.receiveEvents()
   t.strictSame(progress(), ['1 read, 0 left'])
   store(2)
   node.heal()
-  node.listen(2)
+  node.receiveEvents(2)
   node.poll('now', ['a'], { tenant: 'other' })
   t.strictSame(progress(), ['1 read, 1 left', '0 read, 0 left'])
   t.end()
@@ -315,17 +315,17 @@ test('the status says how far a node has read its JetStream stream', (t) => {
 test('a node asks for a tick when its first retry is due, whichever tenant it has used since', (t) => {
   const { site, node } = begin()
   site.pass(250, 250)
-  node.fates.push('lost', 'lost')
+  node.storeOutcomes.push('lost', 'lost')
   const dueMs = site.ms + 200
   for (const n of [1, 2]) {
     node.publish(message('a', n))
-    node.listen()
+    node.receiveEvents()
     site.ms += 10
   }
   node.poll('now', ['a'], { tenant: 'other' })
   t.equal(node.engine.wakeAt, dueMs)
   site.ms = dueMs
-  node.hear({ type: 'tick' })
+  node.step({ type: 'tick' })
   t.equal(node.engine.wakeAt, dueMs + 10)
   t.end()
 })
@@ -333,13 +333,13 @@ test('a node asks for a tick when its first retry is due, whichever tenant it ha
 test('a publish shows that the JetStream stream was replaced, and the requests for the old stream end', (t) => {
   const { site, node, store } = begin({ retentionBytes: 1 })
   store(1)
-  node.listen()
+  node.receiveEvents()
   const poll = node.poll('earliest', ['a'])
-  node.line.events.length = 0
-  site.log.drop('main', [node.line])
+  node.link.events.length = 0
+  site.log.drop('main', [node.link])
   site.log.stream('main')
   const publisher = node.publish(message('a', 2))
-  node.listen()
+  node.receiveEvents()
   t.strictSame(node.reports, ['stream_replaced'])
   t.equal(node.refusals.get(poll)?.reason, 'the stream was deleted')
   t.match(node.outcomes.get(publisher), { code: 'outcome_unknown' })
@@ -361,11 +361,11 @@ test('while a JetStream stream is lost, publishes are refused, and so are cursor
 test('a subscriber that is refused, or that polls again, gets no old messages for its first request', (t) => {
   const { node, store, subscriber } = begin({ retentionBytes: 1, maxSubscribers: 1 })
   store(1)
-  node.listen()
+  node.receiveEvents()
   node.deliveries.clear()
   const refused = node.poll('earliest', ['a'])
   for (const from of ['earliest', 'now'] as const) node.poll(from, ['a'], { subscriber, isPush: true })
-  node.listen()
+  node.receiveEvents()
   t.equal(node.refusals.get(refused)?.code, 'overloaded')
   t.equal(node.deliveries.size, 0)
   t.end()
@@ -373,10 +373,10 @@ test('a subscriber that is refused, or that polls again, gets no old messages fo
 
 test('a healthy consumer is never restarted, and loses nothing, although messages arrive during the checks', (t) => {
   const { site, node, store, received } = begin({}, 1)
-  const [reading] = node.line.readings.values()
+  const [reading] = node.link.readings.values()
   for (let n = 0; n < 12; n++, site.pass(1000, 1000)) store(n)
   site.pass(12_000, 1000)
-  t.equal(node.line.readings.get('main'), reading)
+  t.equal(node.link.readings.get('main'), reading)
   t.equal(received().length, 12)
   t.strictSame(node.reports, [])
   t.end()
@@ -387,19 +387,19 @@ test('a message that is deleted between two deliveries is a gap for a waiting su
   const poll = node.poll('now', ['b'], { waitMs: 60_000 })
   for (const n of [1, 2, 3]) store(n)
   stream.remove(2)
-  node.listen()
+  node.receiveEvents()
   t.equal(node.deliveries.get(poll)?.gap?.reason, 'evicted')
   t.end()
 })
 
 test('a silent consumer is replaced, and its late failure is ignored', (t) => {
   const { site, node, store, received } = begin()
-  const { epoch } = node.line.readings.get('main') ?? missing()
-  node.line.readings.clear()
+  const { epoch } = node.link.readings.get('main') ?? missing()
+  node.link.readings.clear()
   store(1)
   site.pass(3900)
   t.strictSame(received(), [1])
-  node.hear({ type: 'log', event: { type: 'broken', tenant: 'main', epoch, reason: 'late' } })
+  node.step({ type: 'log', event: { type: 'broken', tenant: 'main', epoch, reason: 'late' } })
   t.strictSame(node.reports, ['stream_lost'])
   t.end()
 })
@@ -408,11 +408,11 @@ test('a JetStream stream that keeps failing is opened again after pauses that do
   const { site, node } = begin()
   const pauses = [1, 2, 3, 4].map(() => {
     const sinceMs = site.ms
-    node.line.events.length = 0
-    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no leader' } })
-    while (site.ms < sinceMs + 5000 && !node.line.events.some(({ type }) => type === 'opened')) {
+    node.link.events.length = 0
+    node.step({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no leader' } })
+    while (site.ms < sinceMs + 5000 && !node.link.events.some(({ type }) => type === 'opened')) {
       site.ms += 50
-      node.hear({ type: 'tick' })
+      node.step({ type: 'tick' })
     }
     return site.ms - sinceMs
   })
@@ -422,13 +422,14 @@ test('a JetStream stream that keeps failing is opened again after pauses that do
 
 test('a Tryton client with a cursor of another log gets only the messages of the retention time', (t) => {
   const { site, node, store } = begin({ retentionMs: 1000, jetStreamRetentionMs: 60_000, retentionBytes: 1 })
-  const own = node.ask('now', ['a'])?.cursor ?? ''
+  const own = node.readPage('now', ['a'])?.cursor ?? ''
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
   store('old')
   site.pass(2000)
   store('new')
-  node.listen()
-  const read = (cursor: string, lenientMs?: number) => textsOf(node.ask({ cursor }, ['a'], { lenientMs }) ?? missing())
+  node.receiveEvents()
+  const read = (cursor: string, lenientMs?: number) =>
+    textsOf(node.readPage({ cursor }, ['a'], { lenientMs }) ?? missing())
   t.strictSame(read(cursor, 5000), ['new'])
   t.strictSame(read(cursor), ['old', 'new'])
   t.strictSame(read(own, 5000), ['old', 'new'])
@@ -447,8 +448,8 @@ test('a node serves nobody before its first connection, and ignores the inputs o
 test('a node that starts while NATS briefly lacks the JetStream stream gives a cursor no gap', (t) => {
   const { site, node, stream, store } = begin()
   store(1)
-  node.listen()
-  const cursor = node.ask('earliest', ['a'])?.cursor ?? ''
+  node.receiveEvents()
+  const cursor = node.readPage('earliest', ['a'])?.cursor ?? ''
   site.kill(node)
   site.log.drop('main', [])
   const other = site.start('two')
@@ -462,10 +463,10 @@ test('a node that starts while NATS briefly lacks the JetStream stream gives a c
 
 test('a consumer that is gone is replaced without a refusal, even if the first request for that is lost', (t) => {
   const { site, node, store, received } = begin()
-  const { epoch } = node.line.readings.get('main') ?? missing()
-  node.line.readings.clear()
+  const { epoch } = node.link.readings.get('main') ?? missing()
+  node.link.readings.clear()
   site.log.leaderless.add('main')
-  node.hear({ type: 'log', event: { type: 'gone', tenant: 'main', epoch } })
+  node.step({ type: 'log', event: { type: 'gone', tenant: 'main', epoch } })
   site.log.leaderless.clear()
   store(1)
   site.pass(500)
@@ -476,9 +477,9 @@ test('a consumer that is gone is replaced without a refusal, even if the first r
 for (const channel of ['a', 'value'])
   test(`a write that NATS drops without a response is repeated within half a second: ${channel}`, (t) => {
     const { site, node } = begin({ channelRetention: ['value=newest:1d'] })
-    const ask = site.log.ask.bind(site.log)
+    const ask = site.log.handle.bind(site.log)
     let drops = 1
-    site.log.ask = (line, request, fate) => {
+    site.log.handle = (line, request, fate) => {
       if (request.type !== (channel === 'a' ? 'store' : 'save') || drops-- <= 0) ask(line, request, fate)
     }
     const publisher = node.publish(message(channel, 1))
@@ -489,15 +490,15 @@ for (const channel of ['a', 'value'])
 
 test('a NATS that is merely slow soon gets each write only once', (t) => {
   const { site, node } = begin()
-  const ask = site.log.ask.bind(site.log)
+  const ask = site.log.handle.bind(site.log)
   const delayed: Parameters<typeof ask>[] = []
-  site.log.ask = (...given) => void (given[1].type === 'store' ? delayed.push(given) : ask(...given))
+  site.log.handle = (...given) => void (given[1].type === 'store' ? delayed.push(given) : ask(...given))
   const attempts = [1, 2, 3].map((n) => {
     node.publish(message('a', n))
     site.pass(1500)
     const { length } = delayed
     for (const given of delayed.splice(0)) ask(...given)
-    node.listen()
+    node.receiveEvents()
     return length
   })
   t.strictSame(attempts, [3, 1, 1])
@@ -510,10 +511,10 @@ test('a load from a lagging replica waits for the newest messages of a JetStream
   const keyed = message('a', 4, { key: 'key', digest: 'digest' })
   for (const each of [message('a', 1), message('a', 2), message('a', 3), keyed]) node.publish(each)
   stream.remove(2)
-  const other = site.simulatedNode('two')
+  const other = site.add('two')
   other.poll('now', ['a'])
   const delayed = stream.messages.splice(-1)
-  other.listen(5)
+  other.receiveEvents(5)
   stream.messages.push(...delayed)
   site.pass(1000)
   const retry = other.publish(keyed)
@@ -525,8 +526,8 @@ test('a load from a lagging replica waits for the newest messages of a JetStream
 test('a replicated JetStream stream that is quickly replaced by its backup is loaded again', (t) => {
   const { site, node, stream, store } = begin()
   for (const n of [1, 2, 3]) store(n)
-  node.listen()
-  site.log.drop('main', [node.line])
+  node.receiveEvents()
+  site.log.drop('main', [node.link])
   node.heal()
   site.pass(1000)
   stream.remove(stream.last--)
@@ -543,7 +544,7 @@ test('a replicated JetStream stream that is quickly replaced by its backup is lo
 
 test('nodes agree on a JetStream stream that was deleted and created again', (t) => {
   const { site, node } = begin()
-  site.log.drop('main', [node.line])
+  site.log.drop('main', [node.link])
   site.log.stream('main')
   const other = site.start('two')
   site.pass(10_000)
@@ -562,7 +563,7 @@ test('a node says only once that another node uses a different JetStream stream'
   site.pass(1000)
   site.log.onAnnouncement = (sent) => {
     const tenants = sent.tenants.map((tenant) => ({ ...tenant, stream: 'elsewhere' }))
-    node.line.events.push({ type: 'heard', announcement: { ...sent, tenants } })
+    node.link.events.push({ type: 'heard', announcement: { ...sent, tenants } })
   }
   site.pass(10_000)
   t.strictSame(node.reports, ['stream_lost'])

@@ -3,30 +3,30 @@ import { Engine } from '../../../../src/core/engine.js'
 import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
 import { sizeOf } from '../../../../src/core/log/block.js'
 import { coreDefaults } from '../../../../src/core/options.js'
-import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, textsOf, wallMs } from '../../../support/single-node.js'
 
 test('a message published on one node is read on every other, in one order', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const [one, two] = [site.start('one'), site.start('two')]
   const waiting = two.poll('now', ['a'], { waitMs: 60_000 })
   const publisher = one.publish(message('a', 1))
-  one.listen()
+  one.receiveEvents()
   t.match(one.outcomes.get(publisher), { ok: true, replicas: 2, duplicates: [false] })
   site.pass(100)
   const delivery = two.deliveries.get(waiting)
   t.strictSame(delivery && textsOf(delivery), [1])
   two.publish([message('a', 2), message('b', 3), message('a', 4)])
-  two.listen()
-  one.listen()
+  two.receiveEvents()
+  one.receiveEvents()
   t.strictSame(one.texts(['a', 'b']), [1, 2, 3, 4])
   const outcome = one.outcomes.get(publisher)
   const id = outcome?.ok ? outcome.ids[0] : ''
   t.equal(delivery?.cursor, id)
-  const next = one.ask({ cursor: id ?? '' }, ['a'], { limit: 1 })
+  const next = one.readPage({ cursor: id ?? '' }, ['a'], { limit: 1 })
   t.strictSame(next && textsOf(next), [2])
   t.strictSame(
-    textsOf(two.ask({ cursor: next?.cursor ?? '' }, ['a', 'b']) as never),
+    textsOf(two.readPage({ cursor: next?.cursor ?? '' }, ['a', 'b']) as never),
     [3, 4],
     'within a batch, on another node',
   )
@@ -53,33 +53,33 @@ test('unacknowledgedBytes limits publishes that wait for a JetStream stream, and
 })
 
 test('the heartbeat of a subscription has a cursor of its own tenant', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const node = site.start('one')
   node.publish([message('a', 1, { tenant: 'other' })])
-  node.listen()
+  node.receiveEvents()
   const subscriber = node.poll('now', ['a'], { isPush: true, waitMs: 1000 })
   const other = node.poll('now', ['a'], { isPush: true, waitMs: 1000, tenant: 'other' })
-  node.listen()
-  node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
+  node.receiveEvents()
+  node.step({ type: 'refreshCursors', subscribers: [subscriber, other] })
   t.strictSame(
-    node.told.get(subscriber)?.map(({ cursor }) => cursor),
-    [node.stays.get(subscriber)],
+    node.pushes.get(subscriber)?.map(({ cursor }) => cursor),
+    [node.subscribedCursors.get(subscriber)],
   )
   t.strictSame(
-    node.told.get(other)?.map(({ cursor }) => cursor),
-    [node.stays.get(other)],
+    node.pushes.get(other)?.map(({ cursor }) => cursor),
+    [node.subscribedCursors.get(other)],
   )
-  t.not(node.stays.get(subscriber), node.stays.get(other))
+  t.not(node.subscribedCursors.get(subscriber), node.subscribedCursors.get(other))
   t.end()
 })
 
 test('a client that leaves before the JetStream stream is open does not cancel its publish', (t) => {
-  const site = new SimulatedCluster()
-  const node = site.simulatedNode('one')
+  const site = new ScriptedJetStreamCluster()
+  const node = site.add('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
-  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
-  node.hear({ type: 'cancel', subscriber: client })
-  node.listen()
+  node.step({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
+  node.step({ type: 'cancel', subscriber: client })
+  node.receiveEvents()
   t.match(node.outcomes.get(client), { ok: true })
   t.strictSame(node.texts(), [1])
   t.end()
@@ -87,14 +87,14 @@ test('a client that leaves before the JetStream stream is open does not cancel i
 
 /** A node whose first publish and poll wait for the stream of a new tenant. */
 const waitForStream = () => {
-  const site = new SimulatedCluster()
-  const node = site.simulatedNode('one')
+  const site = new ScriptedJetStreamCluster()
+  const node = site.add('one')
   const publisher = node.publish(message('a', 1))
   const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
   const failToOpen = (): void => {
-    node.line.events.length = 0
-    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no capacity' } })
-    node.hear({ type: 'tick' })
+    node.link.events.length = 0
+    node.step({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no capacity' } })
+    node.step({ type: 'tick' })
   }
   return { site, node, publisher, subscriber, failToOpen }
 }
@@ -121,13 +121,13 @@ test('requests for a new JetStream stream are refused with the reason of its sec
 
 test('requests for a new JetStream stream go on waiting if its id changes before it is read', (t) => {
   const { site, node, publisher } = waitForStream()
-  node.listen(1)
+  node.receiveEvents(1)
   site.ms++
-  site.log.drop('main', [node.line])
+  site.log.drop('main', [node.link])
   site.log.stream('main')
-  while (node.line.events.length > 0) {
-    node.listen(1)
-    node.hear({ type: 'tick' })
+  while (node.link.events.length > 0) {
+    node.receiveEvents(1)
+    node.step({ type: 'tick' })
   }
   site.pass(500)
   t.strictSame(node.reports, ['stream_replaced'])
@@ -136,16 +136,16 @@ test('requests for a new JetStream stream go on waiting if its id changes before
 })
 
 test('a read from a replica that lacks the last message skips nothing', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   site.log.stream('main')
   const [one, two] = [site.start('one'), site.start('two')]
   const subscriber = two.poll('now', ['a'], { waitMs: 60_000 })
   two.cut()
   one.publish(message('a', 1))
   two.heal()
-  while (two.line.events[0]?.type !== 'reading') two.listen(1)
-  two.line.events[0] = { ...two.line.events[0], pending: 0 }
-  two.listen()
+  while (two.link.events[0]?.type !== 'reading') two.receiveEvents(1)
+  two.link.events[0] = { ...two.link.events[0], pending: 0 }
+  two.receiveEvents()
   t.match(two.deliveries.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
   t.equal(two.engine.status(two.now).counters.stream_holes, 0)
   t.end()

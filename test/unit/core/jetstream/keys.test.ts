@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import type { NewMessage } from '../../../../src/core/log/record.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 const retentionMs = 15_000
@@ -8,20 +8,20 @@ const retentionMs = 15_000
 const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
 const publish = (
-  site: SimulatedCluster,
-  simulatedNode: SimulatedNode,
+  site: ScriptedJetStreamCluster,
+  jetStreamNode: JetStreamNode,
   messages: NewMessage | readonly NewMessage[],
 ) => {
-  const publisher = simulatedNode.publish(messages)
+  const publisher = jetStreamNode.publish(messages)
   site.pass(200)
-  return simulatedNode.outcomes.get(publisher)
+  return jetStreamNode.outcomes.get(publisher)
 }
 
 const isNew = { ok: true, duplicates: [false] }
 const isDuplicate = { ok: true, duplicates: [true] }
 
 test('on JetStream, a key is free after the retention time, although nothing else is published', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs })]
   t.match(publish(site, one, keyed(1)), isNew)
   t.match(publish(site, two, keyed(1)), isDuplicate)
@@ -37,13 +37,13 @@ test('on JetStream, a key is free after the retention time, although nothing els
 })
 
 test('on JetStream, nodes that differ in their retention time agree on every message', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs: 4 * retentionMs })]
-  const cursor = { cursor: two.ask('now', ['a'])?.cursor ?? '' }
+  const cursor = { cursor: two.readPage('now', ['a'])?.cursor ?? '' }
   t.match(publish(site, one, keyed(1)), isNew)
   site.pass(retentionMs)
   t.match(publish(site, one, keyed(1)), isNew)
-  t.equal(two.ask(cursor, ['a'])?.messages.length, 2)
+  t.equal(two.readPage(cursor, ['a'])?.messages.length, 2)
   t.match(publish(site, two, keyed(1)), isDuplicate)
   t.end()
 })
@@ -51,13 +51,13 @@ test('on JetStream, nodes that differ in their retention time agree on every mes
 test('a node with a wrong wall clock keeps messages and keys as long as the others', (t) => {
   const hourMs = 3_600_000
   for (const aheadMs of [hourMs, -hourMs]) {
-    const site = new SimulatedCluster()
+    const site = new ScriptedJetStreamCluster()
     const [right, wrong] = [site.start('right', { retentionMs }), site.start('wrong', { retentionMs }, aheadMs)]
     t.match(publish(site, right, keyed(1)), isNew)
     t.match(publish(site, wrong, keyed(1)), isDuplicate, 'read as it came')
     const late = site.start('late', { retentionMs }, aheadMs)
     t.match(publish(site, late, keyed(1)), isDuplicate, 'read at the start')
-    for (const simulatedNode of [right, wrong, late]) t.strictSame(simulatedNode.texts(), [1])
+    for (const jetStreamNode of [right, wrong, late]) t.strictSame(jetStreamNode.texts(), [1])
     site.pass(retentionMs)
     t.match(publish(site, late, keyed(1)), isNew, 'the key is free again')
     t.match(publish(site, wrong, keyed(1)), isDuplicate)
@@ -66,11 +66,11 @@ test('a node with a wrong wall clock keeps messages and keys as long as the othe
 })
 
 test('a read that goes back to check a key reports no gap for the messages of other channels', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const options = { retentionCount: 1 }
   const [one, two] = [site.start('one', options), site.start('two', options)]
   publish(site, one, message('b', 0))
-  const cursor = two.ask('now', ['a'])?.cursor ?? ''
+  const cursor = two.readPage('now', ['a'])?.cursor ?? ''
   publish(site, one, message('b', 1))
   // The second node has not read this message when it stores its own.
   one.publish(message('b', 2))

@@ -4,37 +4,37 @@ import { leaseTenantOf, occupancyTenant } from '../../../../src/core/channels/na
 import type { LogRequest } from '../../../../src/core/jetstream-messages.js'
 import type { OccupancyTracker } from '../../../../src/core/occupancy/tracker.js'
 import { membership, room } from '../../../scenarios/presence.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 
 const options = { trackUsers: true }
 
-const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
+const trackerOf = (node: JetStreamNode) => node.engine.occupancy as OccupancyTracker
 
 /** Connects Ann, and returns a function that disconnects her. */
-const connectAnn = (node: SimulatedNode): (() => void) => {
+const connectAnn = (node: JetStreamNode): (() => void) => {
   const subscriber = node.poll('now', [room], { isPush: true, waitMs: 600_000, memberships: [membership('ann')] })
   const names = trackerOf(node).enter('main', [], 'ann')
   return () => {
-    node.hear({ type: 'cancel', subscriber })
+    node.step({ type: 'cancel', subscriber })
     trackerOf(node).leave(names, false)
   }
 }
 
-const isListed = (node: SimulatedNode): boolean =>
-  /"ann"/.test(`${node.ask({ last: 1 }, [room])?.messages[0]?.tail}`) &&
-  /"count":1/.test(`${node.ask({ last: 1 }, [room])?.messages[0]?.tail}`)
+const isListed = (node: JetStreamNode): boolean =>
+  /"ann"/.test(`${node.readPage({ last: 1 }, [room])?.messages[0]?.tail}`) &&
+  /"count":1/.test(`${node.readPage({ last: 1 }, [room])?.messages[0]?.tail}`)
 
 for (const from of ['the same node', 'another node'])
   test(`a user stays present who reconnects from ${from} to a node whose consumers of leases are silent`, (t) => {
-    const cluster = new SimulatedCluster()
+    const cluster = new ScriptedJetStreamCluster()
     const [a, b] = [cluster.start('a', options), cluster.start('b', options)]
     connectAnn(b)()
     const disconnect = connectAnn(from === 'another node' ? a : b)
     cluster.pass(35_000)
-    const flow = cluster.log.flow.bind(cluster.log)
+    const flow = cluster.log.deliver.bind(cluster.log)
     let isSilent = true
-    cluster.log.flow = (line) => {
-      if (isSilent && line === b.line)
+    cluster.log.deliver = (line) => {
+      if (isSilent && line === b.link)
         for (const tenant of [leaseTenantOf('main'), occupancyTenant]) line.readings.delete(tenant)
       flow(line)
     }
@@ -54,23 +54,23 @@ for (const from of ['the same node', 'another node'])
   })
 
 /** Connects Ann to a new node, for which NATS takes 3 s to respond. Returns a function that disconnects her. */
-const connectWhileLoading = (cluster: SimulatedCluster): (() => void) => {
+const connectWhileLoading = (cluster: ScriptedJetStreamCluster): (() => void) => {
   // The node hears of no other node, so it preloads no tenant.
   cluster.log.onAnnouncement = () => {}
-  const node = cluster.simulatedNode('new', options)
+  const node = cluster.add('new', options)
   cluster.pass(5000)
   const disconnect = connectAnn(node)
-  const { listen } = node
-  node.listen = () => {}
+  const { receiveEvents } = node
+  node.receiveEvents = () => {}
   cluster.pass(3000)
-  node.listen = listen
+  node.receiveEvents = receiveEvents
   cluster.pass(6000)
   return disconnect
 }
 
 test('a node that is still loading the leases tells a reconnect that times out from a closed tab', (t) => {
   const staysAfter = (hasFailedOver: boolean): boolean => {
-    const cluster = new SimulatedCluster()
+    const cluster = new ScriptedJetStreamCluster()
     const [a, b] = [cluster.start('a', options), cluster.start('b', options)]
     if (hasFailedOver) connectAnn(b)
     cluster.pass(35_000)
@@ -85,18 +85,18 @@ test('a node that is still loading the leases tells a reconnect that times out f
 })
 
 test('a member list that NATS stores after the list of the next announcer is dropped', (t) => {
-  const cluster = new SimulatedCluster()
+  const cluster = new ScriptedJetStreamCluster()
   const a = cluster.start('a')
   cluster.pass(1000)
   const b = cluster.start('b')
-  const join = (node: SimulatedNode, id: string) =>
+  const join = (node: JetStreamNode, id: string) =>
     node.poll('now', [room], { isPush: true, waitMs: 600_000, memberships: [membership(id)] })
   const ann = join(b, 'ann')
   cluster.pass(5000)
-  const ask = cluster.log.ask.bind(cluster.log)
+  const ask = cluster.log.handle.bind(cluster.log)
   const delayed: LogRequest[] = []
-  cluster.log.ask = (line, request, fate) => {
-    if (line === a.line && request.type === 'store' && request.tenant === 'main') delayed.push(request)
+  cluster.log.handle = (line, request, fate) => {
+    if (line === a.link && request.type === 'store' && request.tenant === 'main') delayed.push(request)
     else ask(line, request, fate)
   }
   join(b, 'bob')
@@ -105,19 +105,19 @@ test('a member list that NATS stores after the list of the next announcer is dro
   join(b, 'cyd')
   cluster.pass(10_000)
   t.ok(delayed.length > 0, 'the first announcer has written a list without Cyd')
-  for (const request of delayed) ask(b.line, { ...request, ticket: 0 } as LogRequest)
+  for (const request of delayed) ask(b.link, { ...request, ticket: 0 } as LogRequest)
   cluster.pass(3000)
-  const counts = b.told.get(ann)?.flatMap(({ messages }) => messages.map(({ tail }) => JSON.parse(`{${tail}`).count))
+  const counts = b.pushes.get(ann)?.flatMap(({ messages }) => messages.map(({ tail }) => JSON.parse(`{${tail}`).count))
   t.strictSame(counts, [1, 3])
   t.strictSame(b.engine.audit(), [])
   join(b, 'dan')
   cluster.pass(2000)
-  t.match(b.told.get(ann)?.at(-1)?.messages, [{ tail: /"count":4/ }])
+  t.match(b.pushes.get(ann)?.at(-1)?.messages, [{ tail: /"count":4/ }])
   t.end()
 })
 
 test('a new node waits for the renewal of leases that a full JetStream stream has dropped', (t) => {
-  const cluster = new SimulatedCluster()
+  const cluster = new ScriptedJetStreamCluster()
   const a = cluster.start('a', options)
   connectAnn(a)
   cluster.pass(47_000)

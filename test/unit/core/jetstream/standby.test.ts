@@ -4,16 +4,16 @@ import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs, slowLoadMs } from '../../../../src/core/jetstream/reader.js'
 import type { Announcement } from '../../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../../src/core/status.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
+import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message } from '../../../support/single-node.js'
 
 const forever = { waitMs: 1e9, isPush: true } as const
 
 /** A node with a subscriber in each of these tenants. Together, their streams have `bytes`. */
 const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   site.log.messageBytes = bytes / tenants.length
-  const one = site.simulatedNode('one')
+  const one = site.add('one')
   const subscribers = tenants.map((tenant) => {
     one.publish(message('a', 1, { tenant, key: 'k' }))
     return one.poll('now', ['a'], { ...forever, tenant })
@@ -23,18 +23,18 @@ const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
 }
 
 /** Lets time pass, during which the node gets no message of its streams. */
-const passWithoutMessages = (site: SimulatedCluster, node: SimulatedNode, ms: number): void => {
+const passWithoutMessages = (site: ScriptedJetStreamCluster, node: JetStreamNode, ms: number): void => {
   for (const endMs = site.ms + ms; site.ms < endMs; site.ms += 100)
-    for (const simulatedNode of site.simulatedNodes) {
-      simulatedNode.hear({ type: 'tick' })
-      if (simulatedNode === node) while (node.line.events.length > 0) node.listen(1)
-      else simulatedNode.listen()
+    for (const jetStreamNode of site.nodes) {
+      jetStreamNode.step({ type: 'tick' })
+      if (jetStreamNode === node) while (node.link.events.length > 0) node.receiveEvents(1)
+      else jetStreamNode.receiveEvents()
     }
 }
 
 test('a starting node refuses clients until it has loaded the tenants of the others', (t) => {
   const { site } = busySite()
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   t.equal(two.engine.ready, false, 'it has not heard the others yet')
   const early = two.publish(message('a', 2))
   passWithoutMessages(site, two, 1500)
@@ -49,7 +49,7 @@ test('a starting node refuses clients until it has loaded the tenants of the oth
 
 test('a running node stands by without refusing its own clients, for as long as the other node has clients', (t) => {
   const { site, one, subscribers } = busySite(['main'], 0)
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(1000)
   site.log.messageBytes = tenantLimits.standbyBytes
   while (two.tenants.length === 0 && site.ms < 60_000) passWithoutMessages(site, two, 100)
@@ -57,7 +57,7 @@ test('a running node stands by without refusing its own clients, for as long as 
   t.equal(two.refusals.get(two.poll('now', ['a'], { tenant: 'other' })), undefined)
   site.pass(2 * tenantLimits.idleMs, 1000)
   t.strictSame(two.tenants, ['main'])
-  one.hear({ type: 'cancel', subscriber: subscribers[0] ?? {} })
+  one.step({ type: 'cancel', subscriber: subscribers[0] ?? {} })
   site.pass(tenantLimits.idleMs + 5000, 1000)
   t.strictSame(one.tenants, [], 'a node does not stand by for itself')
   site.pass(tenantLimits.idleMs, 1000)
@@ -69,7 +69,7 @@ test('the sizes of all tenants of a node decide whether others stand by', (t) =>
   const opened = [tenantLimits.standbyBytes - 2, tenantLimits.standbyBytes].map((bytes) => {
     const { site, one } = busySite(['first', 'second'], bytes)
     one.poll('now', ['a'], { ...forever, tenant: 'without-stream' })
-    const two = site.simulatedNode('two')
+    const two = site.add('two')
     site.pass(1000)
     return two.tenants
   })
@@ -80,24 +80,24 @@ test('the sizes of all tenants of a node decide whether others stand by', (t) =>
 test("tenants that are loaded for standby leave capacity for those of the node's own clients", (t) => {
   t.intercept(tenantLimits, 'standbyOpen', { value: 1 })
   const { site } = busySite(['first', 'second'])
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(1000)
   t.strictSame(two.tenants, ['first'])
-  const reading = two.line.readings.get('first')
+  const reading = two.link.readings.get('first')
   site.pass(tenantLimits.idleMs + 5000, 1000)
-  t.ok(reading && reading === two.line.readings.get('first'), 'at the limit, an open tenant is not loaded again')
+  t.ok(reading && reading === two.link.readings.get('first'), 'at the limit, an open tenant is not loaded again')
   t.end()
 })
 
 test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
   const { site, one } = busySite()
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(1000)
   two.poll('now', ['a'], { ...forever, tenant: 'other' })
-  for (const node of [one, two]) node.hear({ type: 'info', info: { ...noInfo, subscribers: 1 } })
+  for (const node of [one, two]) node.step({ type: 'info', info: { ...noInfo, subscribers: 1 } })
   site.pass(tenantLimits.idleMs + 5000, 1000)
   t.strictSame(two.tenants, ['other'])
-  const three = site.simulatedNode('three')
+  const three = site.add('three')
   site.pass(1000)
   t.strictSame(three.tenants, [], 'a node with routed clients asks nobody')
   three.publish(message('a', 1, { tenant: 'third' }))
@@ -109,7 +109,7 @@ test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
 test('a JetStream stream that no node can read does not keep a node from starting', (t) => {
   const { site } = busySite(['main', 'broken'])
   site.log.leaderless.add('broken')
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(outageMs - 5000)
   t.equal(two.engine.ready, false, 'the other node still serves the tenant')
   site.pass(10_000, 500)
@@ -119,7 +119,7 @@ test('a JetStream stream that no node can read does not keep a node from startin
 
 test('a starting node that loses the others is not ready before it has loaded their tenants', (t) => {
   const { site, one } = busySite()
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   passWithoutMessages(site, two, 300)
   site.kill(one)
   two.poll('now', ['a'], { tenant: 'other' })
@@ -130,7 +130,7 @@ test('a starting node that loses the others is not ready before it has loaded th
 
 test('a node is not ready while its only tenant takes long to load', (t) => {
   const { site } = busySite(['main'], 0)
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(1000)
   const subscriber = two.poll('earliest', ['a'])
   passWithoutMessages(site, two, slowLoadMs)
@@ -143,9 +143,9 @@ test('a node is not ready while its only tenant takes long to load', (t) => {
 })
 
 test('a node stays ready while it loads a tenant only for another node', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   site.log.messageBytes = tenantLimits.standbyBytes
-  const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
+  const [one, two] = [site.add('one'), site.add('two')]
   site.pass(tenantLimits.greetingMs + 500)
   one.publish(message('a', 1))
   one.poll('now', ['a'], forever)
@@ -157,19 +157,19 @@ test('a node stays ready while it loads a tenant only for another node', (t) => 
 
 test('a node that cannot reach NATS does not finish its start, and stands by for nobody', (t) => {
   const { site } = busySite()
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   two.cut()
   const announcements: Announcement[] = []
   site.log.onAnnouncement = (announcement) => announcements.push(announcement)
   site.pass(1500)
-  for (const announcement of announcements) two.hear({ type: 'log', event: { type: 'heard', announcement } })
+  for (const announcement of announcements) two.step({ type: 'log', event: { type: 'heard', announcement } })
   t.strictSame([announcements.length > 0, two.tenants, two.engine.ready], [true, [], false])
   t.end()
 })
 
 test('a node announces as used only the tenants of its own clients', (t) => {
   const { site } = busySite(['main', 'other'])
-  const two = site.simulatedNode('two')
+  const two = site.add('two')
   site.pass(2000)
   two.poll('now', ['a'])
   let used: unknown[] = []

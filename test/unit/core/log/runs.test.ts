@@ -7,7 +7,7 @@ import { Arena } from '../../../../src/core/log/arena.js'
 import { Entry, OriginLog } from '../../../../src/core/log/record-store.js'
 import type { From, Outcome } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
 
 const range = (from: number, end: number): number[] => Array.from({ length: end - from }, (_, i) => from + i)
@@ -20,10 +20,10 @@ const produce = (from: number, end: number) => {
 
 const codeOf = (outcome: Outcome | undefined) => (outcome?.ok ? 'ok' : outcome?.code)
 const idsOf = (outcome: Outcome | undefined) => (outcome?.ok ? outcome.ids : missing())
-const read = (node: SimulatedNode, from: From = 'earliest', limit = 1000) =>
+const read = (node: ScriptedNode, from: From = 'earliest', limit = 1000) =>
   node.deliveries.get(node.poll(from, ['a'], { limit })) ?? missing()
 
-const join = (net: SimulatedNetwork, member: SimulatedNode): SimulatedNode => {
+const join = (net: ScriptedNetwork, member: ScriptedNode): ScriptedNode => {
   const joiner = net.add('joiner', { founder: false })
   net.link(member, joiner)
   net.until(() => joiner.engine.ready)
@@ -63,7 +63,7 @@ test('the limit on revocations counts every message of a block', (t) => {
 })
 
 test('a batch from a node that has not yet received a last value replaces it, and is kept whole', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [old = missing()] = net.start(['old'], { channelRetention: ['a=newest:1d'] })
   const withoutRule = join(net, old)
   net.pass(50)
@@ -86,7 +86,7 @@ test('a retry is recognized in the middle of a block', (t) => {
 })
 
 test('a node that has joined answers a retry with the ids of the original run', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a'])
   const ids = idsOf(a.outcomes.get(a.publish(produce(0, 70))))
   const joiner = join(net, a)
@@ -98,7 +98,7 @@ test('a node that has joined answers a retry with the ids of the original run', 
 })
 
 test('a node that has joined recognizes each message of a block that came after higher numbers', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a'])
   a.publish(produce(10, 12))
   a.publish(produce(0, 5))
@@ -111,7 +111,7 @@ test('a node that has joined recognizes each message of a block that came after 
 })
 
 test('interleaved batches have the ids that their publishers were told, also at a node that joins', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
   net.delay = () => 5
   const publisher = a.publish(batch(0, 9))
@@ -134,7 +134,7 @@ test('the histogram of delivery times counts every message of a run', (t) => {
 })
 
 test('after a partition, runs give the same messages and ids as single reads, and late ones are marked', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
   net.reject(a, b)
   net.until(() => a.view === 'a' && b.view === 'b' && a.engine.ready && b.engine.ready)
@@ -190,7 +190,7 @@ for (const [where, plantBug] of Object.entries(bugsOnTheWayIn))
   })
 
 test('a run that throws when it is sent is lost at all members alike', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
   plant(t, Entry.prototype, 'borrow')
   const publisher = a.publish(batch(0, 5))
@@ -202,7 +202,7 @@ test('a run that throws when it is sent is lost at all members alike', (t) => {
 })
 
 test('a run that throws when it is copied gives a gap up to its last record', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a'])
   const ids = idsOf(a.outcomes.get(a.publish(batch(0, 5))))
   a.publish(batch(5, 8))

@@ -9,10 +9,10 @@ import { maintenanceLimits } from '../../../../src/core/retention/channel-regist
 import { missing } from '../../../../src/shared/missing.js'
 import { SharedLimit } from '../../../../src/shared/quota.js'
 import { leaveOf } from '../../../scenarios/presence.js'
-import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
@@ -166,12 +166,12 @@ test('a channel that a subscriber keeps open stays charged to the user who creat
 })
 
 test('a closed tenant leaves all its capacity to the next one', (t) => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const node = site.start('one', { retentionBytes: 10_000, maxChannels: 100 })
   const fill = (tenant: string) => {
     for (const i of range(100)) {
       node.publish(message(`${i % 50}`, 'x'.repeat(200), { tenant }))
-      node.listen()
+      node.receiveEvents()
     }
     return node.engine.status(node.now).gauges
   }
@@ -236,8 +236,8 @@ test('ordinary channels do not count towards the limit on patterns, and a truste
 })
 
 test("a publisher's oldest messages are evicted first, whichever node has accepted them", (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionBytes: 5000 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionBytes: 5000 }) as [ScriptedNode, ScriptedNode]
   for (const n of range(80)) {
     const node = n % 7 < 4 ? a : b
     node.publish(message('a', n))

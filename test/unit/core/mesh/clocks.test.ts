@@ -1,18 +1,18 @@
 import { type Test, test } from 'tap'
 import type { Outcome } from '../../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 const minute = 60_000
 const hour = 60 * minute
 
-const settled = (net: SimulatedNetwork, node: SimulatedNode, publisher: object): Outcome | undefined => {
+const settled = (net: ScriptedNetwork, node: ScriptedNode, publisher: object): Outcome | undefined => {
   net.until(() => node.outcomes.has(publisher))
   return node.outcomes.get(publisher)
 }
 
 /** Each node publishes, all of them hold it, and no link closes. */
-const agree = (t: Test, net: SimulatedNetwork, nodes: readonly SimulatedNode[], what: string): void => {
+const agree = (t: Test, net: ScriptedNetwork, nodes: readonly ScriptedNode[], what: string): void => {
   const channel = `${what}-${net.ms}`
   for (const node of nodes) {
     const outcome = settled(net, node, node.publish(message(channel, node.name)))
@@ -29,24 +29,24 @@ const agree = (t: Test, net: SimulatedNetwork, nodes: readonly SimulatedNode[], 
   )
 }
 
-const join = (net: SimulatedNetwork, name: string, others: readonly SimulatedNode[], aheadMs = 0): SimulatedNode => {
+const join = (net: ScriptedNetwork, name: string, others: readonly ScriptedNode[], aheadMs = 0): ScriptedNode => {
   const node = net.add(name, { founder: false }, aheadMs)
   for (const other of others) net.link(node, other)
   return node
 }
 
-const together = (net: SimulatedNetwork, nodes: readonly SimulatedNode[]): void => {
+const together = (net: ScriptedNetwork, nodes: readonly ScriptedNode[]): void => {
   const all = nodes.map(({ name }) => name).sort()
   net.until(() => nodes.every((node) => node.engine.ready && node.view === all.join('')))
 }
 
-const abandoned = (nodes: readonly SimulatedNode[]): number =>
+const abandoned = (nodes: readonly ScriptedNode[]): number =>
   nodes.flatMap(({ reports }) => reports).filter(({ event }) => event === 'view_abandoned').length
 
 for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * minute])
   test(`a node whose clock is off by ${aheadMs / hour} hours joins, and its messages reach all nodes`, (t) => {
-    const net = new SimulatedNetwork()
-    const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
     const c = join(net, 'c', [a, b], aheadMs)
     const nodes = [a, b, c]
     together(net, nodes)
@@ -66,7 +66,7 @@ for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * 
   })
 
 test('after all clocks are set back by hours every node can be restarted', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   net.wallMs += 2 * hour
   let nodes = net.start(['a', 'b', 'c'])
   agree(t, net, nodes, 'ahead')
@@ -85,9 +85,9 @@ test('after all clocks are set back by hours every node can be restarted', (t) =
 })
 
 test('a clock that jumps while its node runs changes neither the order nor the age of keys', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'])
-  const [a, b, c] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [a, b, c] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
   const keyed = (n: number) => message('keyed', n, { key: 'k', digest: 'd' })
   settled(net, a, a.publish(keyed(1)))
   for (const jumpMs of [10 * minute, 2 * hour, -5 * hour]) {
@@ -106,9 +106,9 @@ test('nodes that start together with different clocks begin with the middle one'
     [0, 2 * hour, 2 * hour],
     [-2 * hour, 0, 2 * hour],
   ]) {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const nodes = skews.map((aheadMs, i) => net.add('abc'.charAt(i), { founder: false }, aheadMs))
-    const [a, b, c] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const [a, b, c] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
     net.link(a, b)
     net.link(b, c)
     net.link(a, c)
@@ -128,7 +128,7 @@ test('nodes that start together with different clocks begin with the middle one'
 })
 
 test('two clusters whose clocks are hours apart become one', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const a = net.add('a')
   const b = net.add('b', {}, 3 * hour)
   for (const node of [a, b]) settled(net, node, node.publish(message('before', node.name)))
@@ -140,11 +140,11 @@ test('two clusters whose clocks are hours apart become one', (t) => {
 })
 
 test('a subscriber loses nothing when all nodes restart with clocks that were set back', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   net.wallMs += 2 * hour
   const old = net.start(['a', 'b'])
   agree(t, net, old, 'ahead')
-  const [first] = old as [SimulatedNode]
+  const [first] = old as [ScriptedNode]
   const before = first.deliveries.get(first.poll('now', ['news']))
   for (const node of old) net.kill(node)
   net.wallMs -= 2 * hour

@@ -2,18 +2,18 @@ import { test } from 'tap'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { compare } from '../../../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
-const statesAt = ({ status }: SimulatedNode): string => status.members.map(({ state }) => state).join()
+const statesAt = ({ status }: ScriptedNode): string => status.members.map(({ state }) => state).join()
 
-const lossesAt = ({ reports }: SimulatedNode): readonly unknown[] =>
+const lossesAt = ({ reports }: ScriptedNode): readonly unknown[] =>
   reports.filter(({ event }) => event === 'member_lost').map(({ detail }) => detail?.['name'])
 
 test('a node that stops cleanly is shown as left, without a warning, and then forgotten', (t) => {
   for (const options of [{ leftMs: 5000 }, { deadNodeTimeoutMs: 5000 }]) {
-    const net = new SimulatedNetwork()
+    const net = new ScriptedNetwork()
     const [a, , c] = net.start(['a', 'b', 'c'], options) as Three
     for (const type of ['drain', 'leave'] as const) net.step(c, { type })
     net.pass(200)
@@ -28,7 +28,7 @@ test('a node that stops cleanly is shown as left, without a warning, and then fo
 })
 
 test('a crashed node is reported once, and shown until --dead-node-timeout', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, , c] = net.start(['a', 'b', 'c'], { deadNodeTimeoutMs: 8000, leftMs: 1000 }) as Three
   net.kill(c)
   net.pass(7000)
@@ -40,7 +40,7 @@ test('a crashed node is reported once, and shown until --dead-node-timeout', (t)
 })
 
 test('a node that restarts before it is suspected is not reported with each of its heartbeats', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   net.suspend(b)
   const next = net.add('b', { founder: false })
@@ -51,7 +51,7 @@ test('a node that restarts before it is suspected is not reported with each of i
 })
 
 test('a removal reaches a node that was cut off at the time, and never hides a running node', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as Three
   net.kill(c)
   net.cut(a, b)
@@ -66,7 +66,7 @@ test('a removal reaches a node that was cut off at the time, and never hides a r
 })
 
 test('a node that once crashed is shown as left after a clean stop, and is still dialled when it is forgotten', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b'], { leftMs: 5000 }) as Three
   net.kill(b)
   const next = net.add('b', { founder: false })

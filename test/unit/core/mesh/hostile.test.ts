@@ -3,13 +3,13 @@ import { joinMessages, sizeOf } from '../../../../src/core/log/block.js'
 import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { StampedBlock } from '../../../../src/core/log/record.js'
 import type { Page, PeerMessage, RecordBatch, Sync } from '../../../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 /** Two nodes in a view; `b` says what the test makes it say. */
-const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; say: (message: PeerMessage) => void } => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+const pair = (): { net: ScriptedNetwork; a: ScriptedNode; b: ScriptedNode; say: (message: PeerMessage) => void } => {
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 'mine'))
   net.pass(10)
   return { net, a, b, say: (message) => net.step(a, { type: 'received', from: b.id, message }) }
@@ -17,13 +17,13 @@ const pair = (): { net: SimulatedNetwork; a: SimulatedNode; b: SimulatedNode; sa
 
 const view = { ballot: 1, proposer: nodeId(0) }
 
-const record = (net: SimulatedNetwork, seq: number, aheadMs = 0): StampedBlock => ({
+const record = (net: ScriptedNetwork, seq: number, aheadMs = 0): StampedBlock => ({
   ...message('a', `forged ${seq}`),
   seq,
   time: (net.now.wall + aheadMs) * ticksPerMs + seq,
 })
 
-const batch = (node: SimulatedNode, records: readonly StampedBlock[], ackVector: readonly number[]): RecordBatch => {
+const batch = (node: ScriptedNode, records: readonly StampedBlock[], ackVector: readonly number[]): RecordBatch => {
   const [ballot, proposer] = node.engine.status(node.net.now).view.id.split('.')
   const id = { ballot: Number(ballot), proposer: (proposer ?? '') as typeof view.proposer }
   return { type: 'batch', view: id, ackVector, first: records[0]?.seq ?? 1, records }
@@ -193,7 +193,7 @@ test('a relay is forwarded one hop, and only on behalf of the neighbour that sen
   const c = net.add('c', { founder: false })
   net.link(a, c)
   net.until(() => c.engine.ready)
-  const effects = (from: SimulatedNode, message: PeerMessage): string[] =>
+  const effects = (from: ScriptedNode, message: PeerMessage): string[] =>
     a.engine.step({ type: 'received', from: from.id, message }, net.now).map(({ type }) => type)
   const leave = { type: 'leave', promised: { ballot: 0, proposer: b.id } } as const
   t.strictSame(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])
@@ -253,8 +253,8 @@ test("an acknowledgement counts only once its sender's own earlier records have 
 })
 
 test('an acknowledgement that arrives late does not take back a newer one', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   net.lose = (from) => from === c
   const publisher = a.publish(message('a', 1))
   net.pass(20)

@@ -1,13 +1,13 @@
 // What a new view makes of the records that its members have accepted, committed or evicted while they were apart.
 import { test } from 'tap'
 import type { CoreOptions } from '../../../../src/core/options.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
-type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const start = (options: Partial<CoreOptions>) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'], {
     suspectTimeoutMs: 300,
     proposeMs: 100,
@@ -27,7 +27,7 @@ const start = (options: Partial<CoreOptions>) => {
     for (const node of [b, c]) net.heal(a, node)
     passUntil(() => nodes.every(({ view, state }) => view === 'abc' && state === 'ready'))
   }
-  const send = (node: SimulatedNode, channel: string, text: unknown): object => {
+  const send = (node: ScriptedNode, channel: string, text: unknown): object => {
     const publisher = node.publish(message(channel, text))
     net.pass(10)
     return publisher
@@ -35,10 +35,10 @@ const start = (options: Partial<CoreOptions>) => {
   return { net, nodes, a, b, split, heal, send }
 }
 
-const idsOf = (node: SimulatedNode, channel: string): string[] =>
+const idsOf = (node: ScriptedNode, channel: string): string[] =>
   node.deliveries.get(node.poll('earliest', [channel]))?.messages.map(({ id }) => id) ?? []
 
-const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
+const tipOf = (node: ScriptedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
 
 test('a publish that only a minority has accepted is dropped, and answered when its node returns', (t) => {
   const { nodes, a, b, split, heal, send } = start({ quorum: 2 })

@@ -4,7 +4,7 @@ import type { Outcome } from '../../../../src/core/step.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
 import { useKeyAgain } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
 const retentionMs = 15_000
@@ -12,7 +12,7 @@ const retentionMs = 15_000
 const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
 
 /** Publishes, waits for the outcome, and says what it was. */
-const publish = (net: SimulatedNetwork, node: SimulatedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
+const publish = (net: ScriptedNetwork, node: ScriptedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
   const publisher = node.publish(messages)
   net.until(() => node.outcomes.has(publisher))
   net.pass(20)
@@ -42,7 +42,7 @@ test('a key is free after the retention time, though nothing else is published',
 play(useKeyAgain)
 
 test('nodes that differ in their retention time agree on every message', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const a = net.add('a', { retentionMs })
   const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
   net.link(a, b)
@@ -58,8 +58,8 @@ test('nodes that differ in their retention time agree on every message', (t) => 
 })
 
 test('after a partition has healed, a key is free for all nodes or for none', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   publish(net, a, keyed(1))
@@ -76,8 +76,8 @@ test('after a partition has healed, a key is free for all nodes or for none', (t
 })
 
 test('if both sides of a partition accepted a key, every node names the same message', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   publish(net, a, keyed(1))
@@ -96,8 +96,8 @@ test('if both sides of a partition accepted a key, every node names the same mes
 
 test('concurrent publishes of one key store one message, even at nodes whose clocks differ', (t) => {
   for (const aheadMs of [0, 600_000]) {
-    const net = new SimulatedNetwork()
-    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
     publish(net, a, message('a', 0))
     b.aheadMs = aheadMs
     const publishers = [a, b].map((node) => [node, node.publish(keyed(1))] as const)
@@ -111,8 +111,8 @@ test('concurrent publishes of one key store one message, even at nodes whose clo
 })
 
 test('a node with a clock ten minutes ahead ends no keys', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [ScriptedNode, ScriptedNode, ScriptedNode]
   c.aheadMs = 600_000
   t.match(publish(net, a, keyed(1)), isNew)
   t.match(publish(net, c, keyed(2, 'other')), isNew)
@@ -123,8 +123,8 @@ test('a node with a clock ten minutes ahead ends no keys', (t) => {
 })
 
 test('a clock that was ahead for a moment makes no key last longer', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
   b.aheadMs = 120_000
   publish(net, b, keyed(0, 'other'))
   b.aheadMs = 0
@@ -137,8 +137,8 @@ test('a clock that was ahead for a moment makes no key last longer', (t) => {
 
 test('a node that joins near the end of a key decides like the others', (t) => {
   for (const aheadMs of [0, 60_000]) {
-    const net = new SimulatedNetwork()
-    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
     b.aheadMs = aheadMs
     publish(net, a, keyed(1))
     publish(net, b, keyed(2, 'other'))
@@ -156,8 +156,8 @@ test('a node that joins near the end of a key decides like the others', (t) => {
 })
 
 test('a retention time with a fraction of a millisecond fits into a frame', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1500.5 }) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1500.5 }) as [ScriptedNode, ScriptedNode]
   net.lose = (_, __, message) => {
     t.notOk(decode(encode(message)) instanceof Error)
     return false

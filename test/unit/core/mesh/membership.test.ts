@@ -2,13 +2,13 @@ import { test } from 'tap'
 import * as scenarios from '../../../scenarios/membership.js'
 import { playAll } from '../../../scenarios/support/play.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 playAll(scenarios)
 
 test('a new node without a peer port reports a gap immediately, because no cluster can find it', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const cursor = tipOf(net.add('former'))
   net.pass(10_000)
   t.equal(read(net.add('a', { address: '' }), cursor).gap, 'unknown_cursor')
@@ -16,7 +16,7 @@ test('a new node without a peer port reports a gap immediately, because no clust
 })
 
 /** Lets time pass for nodes that are short of CPU time: they run only briefly, and not quite once a second. */
-const starve = (net: SimulatedNetwork, seconds: number): void => {
+const starve = (net: ScriptedNetwork, seconds: number): void => {
   for (let second = 0; second < seconds; second++) {
     net.ms += 900
     net.pass(5)
@@ -24,8 +24,8 @@ const starve = (net: SimulatedNetwork, seconds: number): void => {
 }
 
 test('nodes that are all short of CPU time do not exclude each other', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   starve(net, 2)
 
   // Each message waits for several turns of both event loops.
@@ -47,9 +47,9 @@ test('nodes that are all short of CPU time do not exclude each other', (t) => {
 })
 
 test('a slow member agrees to exclude a silent one as soon as a healthy member proposes that', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'], { quorum: 2 }).sort((x, y) => (x.id < y.id ? -1 : 1))
-  const [oldest, healthy, slow] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [oldest, healthy, slow] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
   net.pass(1500)
   net.suspend(oldest)
 

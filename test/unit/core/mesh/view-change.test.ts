@@ -5,7 +5,7 @@ import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Direct, PeerMessage, ViewId } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 type Step = Extract<Direct, { id: ViewId }>
@@ -16,14 +16,14 @@ const unknownNode = nodeId(9)
  * Kills one of three members, and withholds the first frame of this type in the view change of the other two. What
  * `prepare` publishes is committed before.
  */
-const pauseAt = <Type extends Step['type']>(type: Type, prepare?: (net: SimulatedNetwork) => void) => {
-  const net = new SimulatedNetwork()
+const pauseAt = <Type extends Step['type']>(type: Type, prepare?: (net: ScriptedNetwork) => void) => {
+  const net = new ScriptedNetwork()
   const [, , c] = net.start(['a', 'b', 'c'])
   if (prepare) {
     prepare(net)
     net.pass(20)
   }
-  let held: { from: SimulatedNode; to: SimulatedNode; frame: Extract<Step, { type: Type }> } | undefined
+  let held: { from: ScriptedNode; to: ScriptedNode; frame: Extract<Step, { type: Type }> } | undefined
   const sent: string[] = []
   net.lose = (from, to, frame) => {
     if (frame.type !== 'heartbeat') sent.push(frame.type)
@@ -115,7 +115,7 @@ test('a member that is leaving refuses a proposal', (t) => {
 
 /** Lets a node join two members, and returns when their view change begins. */
 const beginJoin = (options: Partial<CoreOptions> = {}) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const [proposer = missing(), slow = missing()] = net.start(['a', 'b'], options)
   const joiner = net.add('c', { ...options, founder: false })
   /** Loses the slow member's responses of this type. */
@@ -173,7 +173,7 @@ for (const [lost, failed, limitMs] of [
   })
 
 test('a member with clients does not wait that long if it finds a greater view', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c', 'd', 'e'])
   const [majority, minority] = [nodes.slice(0, 3), nodes.slice(3)]
   const [proposer = missing(), member = missing()] = minority

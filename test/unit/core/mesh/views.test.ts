@@ -2,14 +2,14 @@ import { test } from 'tap'
 import { play } from '../../../scenarios/support/play.js'
 import {
   firstNodeIsRefused,
-  nodeIsHeardLate,
   nodeIsRefused,
   oldestNodeJoins,
   outageMeetsViewChange,
+  peerRespondsLate,
   read,
   wrongClock,
 } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
 play(oldestNodeJoins)
@@ -17,11 +17,11 @@ play(firstNodeIsRefused)
 play(outageMeetsViewChange)
 play(wrongClock)
 play(nodeIsRefused)
-play(nodeIsHeardLate)
+play(peerRespondsLate)
 
 test('a subscriber that starts with the last messages after a partition gets no older ones later', (t) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   for (const [node, text] of [

@@ -3,13 +3,13 @@ import { test } from 'tap'
 import { countAll } from '../../../../src/core/log/block.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { Forward } from '../../../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 /** Starts two members, and an observer that follows `a`. */
 const start = (options: Partial<CoreOptions> = {}) => {
-  const net = new SimulatedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
   const observer = net.observe('o', [a], options)
   net.until(() => observer.engine.ready)
   /** Collects the forwarded frames from now on, instead of delivering them. */

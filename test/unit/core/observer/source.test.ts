@@ -6,15 +6,15 @@ import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import type { Input } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
 const { suspectTimeoutMs, maxObserverLagMs } = coreDefaults
 
 /** Starts a member with one message, and an observer that has not heard from it yet. */
 const start = () => {
-  const net = new SimulatedNetwork()
-  const [a] = net.start(['a']) as [SimulatedNode]
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a']) as [ScriptedNode]
   a.publish(message('a', 1))
   const observer = net.observe('o', [a])
   /** Withholds the first frame to the observer that `isWanted` accepts, and returns it. */

@@ -18,7 +18,7 @@ import {
   stateOf,
   withAnn,
 } from '../../../scenarios/presence.js'
-import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { compare } from '../../../support/compare.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
@@ -371,13 +371,13 @@ test('a resent state replaces the copy of an older one', (t) => {
 
 test('a state in a new JetStream stream has a higher version than those in the deleted one', (t) => {
   const versionAt = (ms: number, updates: number): number => {
-    const site = new SimulatedCluster()
+    const site = new ScriptedJetStreamCluster()
     site.ms = ms
     const node = site.start('one')
     node.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
     for (let n = 0; n < updates; n++) node.publish(stateOf('ann', { n }))
     site.pass(3000)
-    return Number(node.ask({ last: 1 }, [room])?.messages[0]?.tail.match(/"state_version":(\d+)/)?.[1])
+    return Number(node.readPage({ last: 1 }, [room])?.messages[0]?.tail.match(/"state_version":(\d+)/)?.[1])
   }
   compare(t, versionAt(60_000, 1), '>', versionAt(1000, 5))
   t.end()

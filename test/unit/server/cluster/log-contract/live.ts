@@ -1,6 +1,6 @@
 // Publishes and polls for `World`, on nodes that have ports.
 import type { NodeRuntime } from '../../../../../src/server/node/node.js'
-import { SimulatedCluster } from '../../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedJetStreamCluster } from '../../../../scenarios/support/jetstream-cluster.js'
 import { ask, type Reply } from '../../../../support/request.js'
 import { message, SingleNode } from '../../../../support/single-node.js'
 import type { Page, Published, PublishRequest, Refused } from './world.js'
@@ -14,11 +14,11 @@ export const ofAnotherMesh = (): string => {
 
 /** A cursor of another stream. */
 export const ofAStream = (): string => {
-  const site = new SimulatedCluster()
+  const site = new ScriptedJetStreamCluster()
   const seat = site.start('foreign')
   seat.publish(message('a', 'elsewhere'))
   site.pass(200)
-  return seat.ask('earliest', ['a'])?.cursor ?? ''
+  return seat.readPage('earliest', ['a'])?.cursor ?? ''
 }
 
 interface PublishBody {

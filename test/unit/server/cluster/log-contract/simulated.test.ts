@@ -1,7 +1,7 @@
 // Runs the contract of the log on both backends, in virtual time.
 import { test } from 'tap'
-import { SimulatedCluster } from '../../../../scenarios/support/jetstream-cluster.js'
-import { SimulatedNetwork } from '../../../../support/scripted-network.js'
+import { ScriptedJetStreamCluster } from '../../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedNetwork } from '../../../../support/scripted-network.js'
 import { checkLog } from './contract.js'
 import { ofAnotherMesh, ofAStream } from './live.js'
 import { fromOf, pageOf, publishedOf, refused, toNewMessages } from './simulated.js'
@@ -14,7 +14,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 /** The mesh in virtual time, which passes while a request waits. */
 const mesh = (): World => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const nodes = net.start(names, { retentionCount })
   const findNode = (node: number) => nodes[node] ?? net.add('none')
   const agreed = () => nodes.every((node) => node.engine.ready && node.view === names.join(''))
@@ -52,43 +52,43 @@ const mesh = (): World => {
 
 /** Nodes on a simulated JetStream log. Only the core is real. */
 const streams = (): World => {
-  const site = new SimulatedCluster()
-  const simulatedNodes = names.map((name) => site.start(name, { retentionCount }))
-  const simulatedNodeOf = (node: number) => simulatedNodes[node] ?? site.start('none')
+  const site = new ScriptedJetStreamCluster()
+  const jetStreamNodes = names.map((name) => site.start(name, { retentionCount }))
+  const jetStreamNodeOf = (node: number) => jetStreamNodes[node] ?? site.start('none')
   return {
     nodes: names.length,
     keepsHistory: true,
     publish: async (node, tenant, requests, minReplicas = 1) => {
       await turn()
-      const simulatedNode = simulatedNodeOf(node)
-      const publisher = simulatedNode.publish(toNewMessages(tenant, requests), { minReplicas })
-      for (let i = 0; i < 200 && !simulatedNode.outcomes.has(publisher); i++) site.pass(100)
-      return publishedOf(simulatedNode, publisher)
+      const jetStreamNode = jetStreamNodeOf(node)
+      const publisher = jetStreamNode.publish(toNewMessages(tenant, requests), { minReplicas })
+      for (let i = 0; i < 200 && !jetStreamNode.outcomes.has(publisher); i++) site.pass(100)
+      return publishedOf(jetStreamNode, publisher)
     },
     poll: async (node, tenant, channels, from, limit = 1000) => {
       await turn()
-      const simulatedNode = simulatedNodeOf(node)
-      const subscriber = simulatedNode.poll(fromOf(from), channels, { tenant, limit })
+      const jetStreamNode = jetStreamNodeOf(node)
+      const subscriber = jetStreamNode.poll(fromOf(from), channels, { tenant, limit })
       for (
         let i = 0;
-        i < 50 && !simulatedNode.deliveries.has(subscriber) && !simulatedNode.refusals.has(subscriber);
+        i < 50 && !jetStreamNode.deliveries.has(subscriber) && !jetStreamNode.refusals.has(subscriber);
         i++
       )
         site.pass(100)
-      const delivery = simulatedNode.deliveries.get(subscriber)
-      return delivery ? pageOf(delivery) : refused(simulatedNode.refusals.get(subscriber)?.code)
+      const delivery = jetStreamNode.deliveries.get(subscriber)
+      return delivery ? pageOf(delivery) : refused(jetStreamNode.refusals.get(subscriber)?.code)
     },
     restart: async (node) => {
       await turn()
-      site.simulatedNodes.splice(site.simulatedNodes.indexOf(simulatedNodeOf(node)), 1)
-      simulatedNodes[node] = site.start(names[node] ?? '', { retentionCount })
+      site.nodes.splice(site.nodes.indexOf(jetStreamNodeOf(node)), 1)
+      jetStreamNodes[node] = site.start(names[node] ?? '', { retentionCount })
       site.pass(200)
     },
     lose: async () => {
       await turn()
-      for (const simulatedNode of simulatedNodes) simulatedNode.cut()
+      for (const jetStreamNode of jetStreamNodes) jetStreamNode.cut()
       site.pass(1000)
-      for (const simulatedNode of simulatedNodes) simulatedNode.heal()
+      for (const jetStreamNode of jetStreamNodes) jetStreamNode.heal()
       site.pass(1000)
     },
     forget: async (tenant) => {

@@ -11,7 +11,7 @@ import type { Prng } from '../../../../../src/tools/verify/prng.js'
 import { compare } from '../../../../support/compare.js'
 import { fuzz, must } from '../../../../support/fuzz.js'
 import { mutated } from '../../../../support/mutate.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../../support/scripted-network.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../../support/scripted-network.js'
 import { fc } from '../../../../support/seed.js'
 import { message } from '../../../../support/single-node.js'
 import { anyMessage } from './messages.js'
@@ -76,7 +76,7 @@ test('any bytes are a valid message or are refused', async (t) => {
 })
 
 /** Changes frames of one node on their way to another. */
-const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
+const disturb = (net: ScriptedNetwork, prng: Prng, rate: number): void => {
   net.lose = (from, to, message) => {
     if (!prng.chance(rate)) return false
     const read = decode(spoil(message, prng))
@@ -90,8 +90,8 @@ const disturb = (net: SimulatedNetwork, prng: Prng, rate: number): void => {
 test('mutated frames between nodes crash no node', async (t) => {
   let bad = 0
   await fuzz(t, { short: 30, long: 150 }, (prng) => {
-    const net = new SimulatedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
     a.publish(message('a', 'before'))
     net.pass(20)
     disturb(net, prng, prng.between(0.01, 0.3))

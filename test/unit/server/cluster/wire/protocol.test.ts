@@ -6,7 +6,7 @@ import { closeCodes, PeerError } from '../../../../../src/server/cluster/wire/pe
 import { agree, announce, protocols } from '../../../../../src/server/cluster/wire/versions.js'
 import { refusalCodes, refusalLimits } from '../../../../../src/shared/errors.js'
 import { compare } from '../../../../support/compare.js'
-import { SimulatedNetwork } from '../../../../support/scripted-network.js'
+import { ScriptedNetwork } from '../../../../support/scripted-network.js'
 import { idOf } from '../mesh/support.js'
 
 test('two nodes speak the highest protocol that both know', (t) => {
@@ -38,7 +38,7 @@ test('this build announces a valid range of protocols', (t) => {
 })
 
 test('a node that its peers refuse is not ready, so that it founds no second cluster', (t) => {
-  const net = new SimulatedNetwork()
+  const net = new ScriptedNetwork()
   const refusals = [{ address: 'b:1', reason: 'it belongs to another cluster (--cluster)' }]
   const node = net.add('a', { founder: false, bootstrapMs: 2000 })
   net.step(node, { type: 'dialled', refusals: [], isUndecided: true })

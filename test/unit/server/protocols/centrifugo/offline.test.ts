@@ -3,8 +3,8 @@ import { test } from 'tap'
 import { historyLimits } from '../../../../../src/core/jetstream/history/limits.js'
 import type { Delivery, From, Subscribe } from '../../../../../src/core/step.js'
 import { computeOffset, recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
-import { SimulatedCluster } from '../../../../scenarios/support/jetstream-cluster.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../../support/scripted-network.js'
+import { ScriptedJetStreamCluster } from '../../../../scenarios/support/jetstream-cluster.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../../support/scripted-network.js'
 import { message } from '../../../../support/single-node.js'
 
 type Ask = (from: From, more: Partial<Subscribe>) => Delivery | undefined
@@ -20,9 +20,9 @@ const recoverAfter = (id: string | undefined, ask: Ask): unknown[] | undefined =
 }
 
 test('a client recovers after all nodes were replaced, unless a message that it missed has been evicted', (t) => {
-  const network = new SimulatedNetwork()
+  const network = new ScriptedNetwork()
   let nodes = network.start(['a', 'b'], options)
-  const publish = (node: SimulatedNode): string | undefined => {
+  const publish = (node: ScriptedNode): string | undefined => {
     const publisher = node.publish(message('a', 1))
     network.until(() => node.outcomes.has(publisher))
     const outcome = node.outcomes.get(publisher)
@@ -33,14 +33,14 @@ test('a client recovers after all nodes were replaced, unless a message that it 
   const missed = nodes.map(publish)
   network.pass(5500)
   for (const name of ['c', 'd']) {
-    const [oldest, other] = nodes as [SimulatedNode, SimulatedNode]
+    const [oldest, other] = nodes as [ScriptedNode, ScriptedNode]
     const node = network.add(name, { ...options, founder: false })
     network.link(node, other)
     network.until(() => node.engine.ready)
     network.kill(oldest)
     nodes = [other, node]
   }
-  const node = nodes[1] as SimulatedNode
+  const node = nodes[1] as ScriptedNode
   const ask: Ask = (from, more) => node.deliveries.get(node.poll(from, ['a'], more))
   t.strictSame(recoverAfter(last, ask), missed)
   t.equal(recoverAfter(older, ask), undefined)
@@ -58,7 +58,7 @@ const ages = {
 for (const [age, retention] of Object.entries(ages))
   for (const count of [0, 2])
     test(`on JetStream, a client that was away recovers ${count} messages at any node: ${age}`, (t) => {
-      const cluster = new SimulatedCluster()
+      const cluster = new ScriptedJetStreamCluster()
       const first = cluster.start('a', retention)
       const publish = (channel = 'a'): string | undefined => {
         const publisher = first.publish(message(channel, 1))
@@ -75,7 +75,7 @@ for (const [age, retention] of Object.entries(ages))
       const loaded = cluster.start('b', retention)
       cluster.pass(600)
       for (const node of [first, loaded]) {
-        const ask: Ask = (from, more) => node.ask(from, ['a'], more)
+        const ask: Ask = (from, more) => node.readPage(from, ['a'], more)
         t.strictSame(recoverAfter(last, ask), missed)
         t.equal(recoverAfter(older, ask), undefined)
       }
@@ -83,16 +83,16 @@ for (const [age, retention] of Object.entries(ages))
     })
 
 test('on JetStream, the search for a position ends at the first message that is too old', (t) => {
-  const cluster = new SimulatedCluster()
+  const cluster = new ScriptedJetStreamCluster()
   const node = cluster.start('a', { retentionMs: 2000, retentionCount: 1, channelRetention: ['long=1:1d'] })
   const publish = (count: number): void => {
-    for (let n = 0; n < count; n++, node.listen()) node.publish(message('a', n))
+    for (let n = 0; n < count; n++, node.receiveEvents()) node.publish(message('a', n))
   }
   publish(2 * historyLimits.window.first)
   cluster.pass(3000)
   publish(2)
   cluster.log.pageSize = Number.POSITIVE_INFINITY
-  const delivery = node.ask({ last: 8 }, ['a'], { showsEvicted: true })
+  const delivery = node.readPage({ last: 8 }, ['a'], { showsEvicted: true })
   t.match(delivery, { messages: { length: 2 }, evictedId: String })
   t.equal(node.engine.status(node.now).counters['stream_fetches'], 1)
   t.end()
