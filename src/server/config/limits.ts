@@ -5,7 +5,7 @@ import { type CoreOptions, coreDefaults } from '../../core/options.js'
 import { type JetStreamLimits, jetStreamDefaults } from '../cluster/jetstream/nats.js'
 import { type PeerOptions, peerDefaults } from '../cluster/mesh/limits.js'
 import { type HttpOptions, httpDefaults } from '../http/limits.js'
-import { type Options, parseTrytondUrl } from './options.js'
+import { type OptionName, type Options, parseTrytondUrl } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
 export const authDefaults = {
@@ -63,7 +63,10 @@ export interface Limits {
   readonly monitor: MonitorLimits
 }
 
-/** Replacements for fixed limits. Only tests use them: to reach a limit quickly, or to tolerate a busy machine. */
+/**
+ * Replacements for default limits. Options set some, and tests set others: to reach a limit quickly, or to tolerate a
+ * busy machine.
+ */
 export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[Part]> }
 
 /** The environment variable with `LimitOverrides` as JSON. It also reaches workers and embedded nodes. Not public. */
@@ -80,70 +83,132 @@ const presenceTimeoutMsOf = (options: Options): number =>
   toMs(Math.min(options.presenceTimeout, options.retentionSeconds))
 
 /**
- * Returns the options that have the same name as one of these limits. Such an option sets that limit directly. `name`
- * and `url` are left out, because the node sets them later, when it knows its ports.
- */
-const selectSameNames = <Part extends object>(options: Options, limits: Part) => {
-  const entries = Object.entries(options).filter(([name]) => name in limits && name !== 'name' && name !== 'url')
-  return Object.fromEntries(entries) as Pick<Options, keyof Options & keyof Part>
-}
-
-/** Returns the options of the core: its defaults, overridden by the node's options, with times in milliseconds. */
-const coreLimitsFor = (options: Options): CoreOptions => ({
-  ...coreDefaults,
-  ...selectSameNames(options, coreDefaults),
-  maxObserverLagMs: toMs(options.maxObserverLag),
-  suspectTimeoutMs: toMs(options.suspectTimeout),
-  deadNodeTimeoutMs: toMs(options.deadNodeTimeout),
-  publishTimeoutMs: toMs(options.publishTimeout),
-  presenceTimeoutMs: presenceTimeoutMsOf(options),
-  presenceGraceMs: toMs(options.presenceGrace),
-  retentionMs: toMs(options.retentionSeconds),
-  retentionBytes: options.retentionBytes || coreDefaults.retentionBytes,
-  jetStreamRetentionMs: toMs(options.jetstreamRetentionSeconds),
-  maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections),
-})
-
-/**
  * The proxies that are trusted by default with `--auth trytond`, because Tryton clients often reach a node through a
  * local proxy.
  */
 const localProxies = ['127.0.0.0/8', '::1']
 
-/** Returns the settings of the client port that SIGHUP reloads. */
-export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy, proxyHops }: Options) => {
+/** The settings of the client port that SIGHUP reloads. */
+type AccessSettings = Pick<HttpOptions, 'corsOrigins' | 'allowHost' | 'trustProxy' | 'proxyHops'>
+
+export const accessSettingsFor = ({
+  auth,
+  url,
+  corsOrigin,
+  allowHost,
+  trustProxy,
+  proxyHops,
+}: Options): AccessSettings => {
   const trustsLocal = parseTrytondUrl(auth) !== undefined && trustProxy.length === 0 && proxyHops === 0
   return {
     corsOrigins: corsOrigin,
     allowHost: url === '' ? allowHost : [...allowHost, new URL(url).hostname],
     trustProxy: trustsLocal ? localProxies : trustProxy,
-    proxyHops: proxyHops,
+    proxyHops,
   }
 }
 
+/** The options that set no limit, because the code that they configure reads them from `Options`. */
+// biome-ignore format: grouped as in the table of options
+type DirectOption =
+  | 'listen' | 'url' | 'adminListen' | 'healthListen' | 'workers' | 'name' | 'machine' | 'drainTimeout'
+  | 'logLevel' | 'logFormat'
+  | 'peerListen' | 'advertise' | 'join' | 'observe' | 'cluster' | 'balance'
+  | 'jetstream' | 'jetstreamPrefix' | 'jetstreamReplicas' | 'jetstreamStorage' | 'jetstreamRetentionBytes'
+  | 'jetstreamCredentials' | 'jetstreamTokenFile' | 'jetstreamTlsCa'
+  | 'secret' | 'secretFile' | 'tlsCert' | 'tlsKey' | 'peerCa' | 'auth' | 'authCacheTtl' | 'apiKey' | 'apiKeyFile'
+  | 'jwtSecret' | 'jwtSecretFile' | 'jwtKeyFile' | 'jwksUrl' | 'jwksCacheTtl' | 'jwtIssuer' | 'jwtAudience'
+  | 'jwtLeeway' | 'jwtCookie' | 'revokedTokens' | 'insecure'
+  | 'stateFile' | 'trytonListen' | 'webhookUrl' | 'webhookSecretFile'
+
 /**
- * Returns the limits of the port that serves clients. The built-in limits are raised as needed to match the configured
- * sizes, so that a request of a configured size is never refused.
+ * Returns the limits that each option sets. A new option does not compile until it has a row here, or is listed in
+ * `DirectOption`.
  */
-const httpLimitsFor = (options: Options): HttpOptions => ({
-  ...httpDefaults,
-  ...selectSameNames(options, httpDefaults),
-  ...accessSettingsFor(options),
-  jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
-  maxClientFrameBytes: options.maxBatchBytes,
-  inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
-  longPollTimeoutMs: toMs(options.longPollTimeout),
-  presenceTimeoutMs: presenceTimeoutMsOf(options),
-  heartbeatIntervalMs: toMs(options.heartbeatInterval),
-  keepAliveTimeoutMs: toMs(options.keepAliveTimeout),
+const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOption>, LimitOverrides> => {
+  const access = accessSettingsFor(options)
+  const presenceTimeoutMs = presenceTimeoutMsOf(options)
+  return {
+    quorum: { core: { quorum: options.quorum } },
+    maxObserverLag: { core: { maxObserverLagMs: toMs(options.maxObserverLag) } },
+    suspectTimeout: { core: { suspectTimeoutMs: toMs(options.suspectTimeout) } },
+    deadNodeTimeout: { core: { deadNodeTimeoutMs: toMs(options.deadNodeTimeout) } },
+    jetstreamRetentionSeconds: { core: { jetStreamRetentionMs: toMs(options.jetstreamRetentionSeconds) } },
+
+    example: { http: { example: options.example } },
+    allowHost: { http: { allowHost: access.allowHost } },
+    corsOrigin: { http: { corsOrigins: access.corsOrigins } },
+
+    retentionCount: { core: { retentionCount: options.retentionCount } },
+    channelRetention: { core: { channelRetention: options.channelRetention } },
+    retentionSeconds: { core: { retentionMs: toMs(options.retentionSeconds) } },
+    retentionBytes: { core: { retentionBytes: options.retentionBytes || coreDefaults.retentionBytes } },
+    maxMemory: { core: { maxMemory: options.maxMemory } },
+    maxChannels: { core: { maxChannels: options.maxChannels } },
+    maxTenantShare: {
+      core: { maxTenantShare: options.maxTenantShare },
+      http: { maxTenantShare: options.maxTenantShare },
+    },
+
+    // These two also raise fixed limits, so that a request of the configured size is never refused.
+    maxMessageBytes: {
+      http: {
+        maxMessageBytes: options.maxMessageBytes,
+        jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
+      },
+    },
+    maxBatchBytes: {
+      http: {
+        maxBatchBytes: options.maxBatchBytes,
+        maxClientFrameBytes: options.maxBatchBytes,
+        inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
+      },
+    },
+    publishTimeout: { core: { publishTimeoutMs: toMs(options.publishTimeout) } },
+    publishRate: { http: { publishRate: options.publishRate } },
+    publishBurst: { http: { publishBurst: options.publishBurst } },
+
+    maxPresenceMembers: { core: { maxPresenceMembers: options.maxPresenceMembers } },
+    presenceTimeout: { core: { presenceTimeoutMs }, http: { presenceTimeoutMs } },
+    presenceGrace: { core: { presenceGraceMs: toMs(options.presenceGrace) } },
+    trackChannels: { core: { trackChannels: options.trackChannels } },
+    trackUsers: { core: { trackUsers: options.trackUsers } },
+    longPollTimeout: { http: { longPollTimeoutMs: toMs(options.longPollTimeout) } },
+    maxStreamingConnections: { http: { maxStreamingConnections: options.maxStreamingConnections } },
+    heartbeatInterval: { http: { heartbeatIntervalMs: toMs(options.heartbeatInterval) } },
+
+    maxConnections: {
+      core: { maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections) },
+      http: { maxConnections: options.maxConnections },
+    },
+    maxConnectionsPerAddress: { http: { maxConnectionsPerAddress: options.maxConnectionsPerAddress } },
+    trustProxy: { http: { trustProxy: access.trustProxy } },
+    proxyHops: { http: { proxyHops: access.proxyHops } },
+    standardSockets: { http: { standardSockets: options.standardSockets } },
+    maxHeaderBytes: { http: { maxHeaderBytes: options.maxHeaderBytes } },
+    maxUrlBytes: { http: { maxUrlBytes: options.maxUrlBytes } },
+    keepAliveTimeout: { http: { keepAliveTimeoutMs: toMs(options.keepAliveTimeout) } },
+  }
+}
+
+const defaultLimits: Limits = {
+  core: coreDefaults,
+  http: httpDefaults,
+  peer: peerDefaults,
+  auth: authDefaults,
+  jetStream: jetStreamDefaults,
+  monitor: monitorDefaults,
+}
+
+const applyOverrides = (limits: Limits, overrides: LimitOverrides): Limits => ({
+  core: { ...limits.core, ...overrides.core },
+  http: { ...limits.http, ...overrides.http },
+  peer: { ...limits.peer, ...overrides.peer },
+  auth: { ...limits.auth, ...overrides.auth },
+  jetStream: { ...limits.jetStream, ...overrides.jetStream },
+  monitor: { ...limits.monitor, ...overrides.monitor },
 })
 
 /** Returns the limits of all parts of a node with these options. Only tests pass `overrides`. */
-export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({
-  core: { ...coreLimitsFor(options), ...overrides.core },
-  http: { ...httpLimitsFor(options), ...overrides.http },
-  peer: { ...peerDefaults, ...overrides.peer },
-  auth: { ...authDefaults, ...overrides.auth },
-  jetStream: { ...jetStreamDefaults, ...overrides.jetStream },
-  monitor: { ...monitorDefaults, ...overrides.monitor },
-})
+export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits =>
+  [...Object.values(limitsByOption(options)), overrides].reduce(applyOverrides, defaultLimits)

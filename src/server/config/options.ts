@@ -1,5 +1,5 @@
 // The table of all options of a node. Flags, environment variables, configuration files, `--help`, the validation and
-// the reference page are all derived from this table, so an option is added or changed here only.
+// the reference page are all derived from this table. `limits.ts` says which limits each option sets.
 import { coreDefaults as core } from '../../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
