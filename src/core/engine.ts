@@ -22,6 +22,7 @@ import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
 import { costs, type Reclaimable, Usage } from './memory/usage.js'
+import type { CounterValues, GaugeValues } from './metric-names.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
 import type { CoreOptions } from './options.js'
 import { Leases } from './presence/leases.js'
@@ -380,7 +381,7 @@ export class Engine {
     const { counters, gauges, ...state } = this.#log.status(now)
     const { publishTimes, deliveryTimes } = this.#results
     const { keys, producers } = this.#usage.budgets
-    const evicted = { keys_evicted: keys.evicted, producers_evicted: producers.evicted }
+    const evicted: CounterValues = { keys_evicted: keys.evicted, producers_evicted: producers.evicted }
     return {
       id: this.id,
       name: this.#options.name,
@@ -394,19 +395,19 @@ export class Engine {
   }
 
   /** Returns the gauges that all kinds of log have: the node's limits, and its usage over all message stores. */
-  #gauges(): Status['gauges'] {
+  #gauges(): GaugeValues {
     const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
-    const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
-    const capacities = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
     const { maxMemory, maxChannels } = this.#options
-    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: eviction.maxBytes }
-    const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
-
     const gauges = {
-      ...kept,
-      ...capacities,
-      ...limits,
-      ...dedupKeys,
+      subscriptions: subscriptions.used,
+      memory_bytes: memory.used + eviction.total.heap,
+      capacity_memory: memoryCapacity,
+      capacity_subscribers: subscribers.leastCapacity,
+      max_memory: maxMemory,
+      max_channels: maxChannels,
+      max_retained_bytes: eviction.maxBytes,
+      keys: budgets.keys.dedupRecords,
+      producers: budgets.producers.dedupRecords,
       streams: 0,
       channels: 0,
       retained_messages: 0,
@@ -415,7 +416,7 @@ export class Engine {
       last_values_usage: 0,
       revocations_usage: this.revocations.quota.usageBelow(0),
       purges_usage: this.#usage.markers.usageBelow(0),
-    }
+    } satisfies GaugeValues
 
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.pushCount

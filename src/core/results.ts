@@ -4,6 +4,7 @@ import { internalError, type Refusal } from '../shared/errors.js'
 import { missing } from '../shared/missing.js'
 import type { Report } from '../shared/report.js'
 import type { NodeId } from './log/node-id.js'
+import type { CounterValues } from './metric-names.js'
 import type { CoreOptions } from './options.js'
 import type { ForwardId } from './peer-messages.js'
 import type { HistogramData } from './status.js'
@@ -83,7 +84,7 @@ export class Results {
     gaps_log_replaced: 0,
     gaps_data_lost: 0,
     gaps_purged: 0,
-  }
+  } satisfies CounterValues
   /** The latency from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()
   /**

@@ -1,6 +1,7 @@
 // What a node reports about itself and its cluster: the data types behind `/cluster` and the metrics.
 import type { JetStreamDescription } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
+import type { CounterValues, GaugeValues } from './metric-names.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
 import type { DialRefusal } from './step.js'
 
@@ -31,8 +32,8 @@ export interface Status {
    * difference is too large.
    */
   readonly clock_ahead_seconds?: number
-  readonly counters: { readonly [name: string]: number }
-  readonly gauges: { readonly [name: string]: number }
+  readonly counters: CounterValues
+  readonly gauges: GaugeValues
   /**
    * Latency histograms in milliseconds: from a publish to its result, and from a message's acceptance to its delivery
    * at this node.

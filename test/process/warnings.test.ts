@@ -28,7 +28,8 @@ test('a node warns of certificates that have expired or expire soon, and measure
   await until('ready', () => node.ready)
   const { warnings = [], gauges } = node.status()
   t.match(warnings, [/^the certificate of --tls-cert expires on \d{4}-\d\d-\d\d: renew it/, /--peer-ca expires on/])
-  for (const name of ['tls_cert_seconds', 'peer_ca_seconds']) t.ok(Math.round((gauges[name] ?? 0) / 86_400) === 2, name)
+  for (const name of ['tls_cert_seconds', 'peer_ca_seconds'] as const)
+    t.ok(Math.round((gauges[name] ?? 0) / 86_400) === 2, name)
   const ends = [{ option: '--tls-cert', endMs: Date.parse('2026-12-01T10:00:00Z') }] as const
   t.match(certificateWarnings(ends, Date.parse('2026-12-02T00:00:00Z')), [/^.*--tls-cert expired on 2026-12-01: renew/])
   t.strictSame(certificateWarnings(ends, Date.parse('2026-10-02T00:00:00Z')), [])

@@ -4,7 +4,7 @@ import { compare } from '../support/compare.js'
 import { attackNode, bytesInUse, type Plan } from './attacked-node.js'
 
 /** Limits that the attackers reach, and the refusals that they must get. */
-const counted = ['limit_publish_rate', 'limit_channels', 'http_refused', 'http_cut', 'streams_slow']
+const counted = ['limit_publish_rate', 'limit_channels', 'http_refused', 'http_cut', 'streams_slow'] as const
 const attempted = [
   ...['flood 429', 'socket flood 429', 'slowloris 408', 'bad inputs', 'polls abandoned'],
   ...['polls of many channels', 'streams with requests behind them', 'common deadlines'],

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import tap, { type Test, test } from 'tap'
+import type { CounterName, GaugeName } from '../../src/core/metric-names.js'
 import type { Status } from '../../src/core/status.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
@@ -42,10 +43,10 @@ const ask = async (path: string, body?: object, from = host): Promise<Reply> => 
   return connection.reply().finally(() => connection.close())
 }
 
-const count = async (name: string): Promise<number> => {
+const count = async (name: CounterName | GaugeName): Promise<number> => {
   const { status, body } = await ask('/cluster')
   const { counters, gauges }: Status = JSON.parse((await expectStatus({ status, text: body })).text)
-  return counters[name] ?? gauges[name] ?? 0
+  return { ...gauges, ...counters }[name] ?? 0
 }
 
 /** Another user may wait in the same tenant. */

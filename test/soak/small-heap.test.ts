@@ -1,6 +1,8 @@
 // Attacks on one node with a heap of 192 MiB. All tests share it, so each attack must leave it as it was.
 import { type Test, test } from 'tap'
+import type { GaugeName } from '../../src/core/metric-names.js'
 import type { Status } from '../../src/core/status.js'
+import type { Limit } from '../../src/shared/errors.js'
 import { compare } from '../support/compare.js'
 import { limitsEnv } from '../support/limits.js'
 import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
@@ -13,8 +15,8 @@ const cluster = await ProcessCluster.launch(1, ['--max-channels', '5000', '--log
 const [{ cli, port, url }] = cluster.nodes as [TestProcess]
 
 const statusOf = async (): Promise<Status> => JSON.parse((await expectStatus(ask(url, 'GET', '/cluster'))).text)
-const gauge = async (name: string): Promise<number> => (await statusOf()).gauges[name] ?? Number.NaN
-const refusals = async (limit: string): Promise<number> => (await statusOf()).counters[`limit_${limit}`] ?? 0
+const gauge = async (name: GaugeName): Promise<number> => (await statusOf()).gauges[name] ?? Number.NaN
+const refusals = async (limit: Limit): Promise<number> => (await statusOf()).counters[`limit_${limit}`] ?? 0
 const send = (path: string, body: unknown): Promise<Reply> => ask(url, 'POST', path, body)
 
 /** Checks that another client can publish and read. */

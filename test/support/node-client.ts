@@ -1,4 +1,6 @@
 // Requests and push connections to one node, without the client library.
+
+import type { CounterName, GaugeName } from '../../src/core/metric-names.js'
 import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/server/node/node.js'
 import { EventReader, SocketReader } from './push-clients.js'
@@ -45,11 +47,11 @@ export class NodeClient {
   }
 
   /** One number of `/cluster`. Nodes with access control need the token of an admin. */
-  async count(name: string, token = ''): Promise<number> {
+  async count(name: CounterName | GaugeName, token = ''): Promise<number> {
     const headers = { Authorization: `Bearer ${token}` }
     const { counters, gauges } = (await (
       await expectStatus(fetch(`${this.url}/cluster`, { headers }))
     ).json()) as Status
-    return counters[name] ?? gauges[name] ?? Number.NaN
+    return { ...gauges, ...counters }[name] ?? Number.NaN
   }
 }

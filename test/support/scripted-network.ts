@@ -3,6 +3,7 @@ import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
+import type { GaugeName } from '../../src/core/metric-names.js'
 import { ObserverLog } from '../../src/core/observer/observer-log.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
@@ -112,7 +113,7 @@ export class ScriptedNode {
     return delivery ? textsOf(delivery) : []
   }
 
-  gauge(name: string): number {
+  gauge(name: GaugeName): number {
     return this.status.gauges[name] ?? Number.NaN
   }
 }

@@ -4,6 +4,7 @@ import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, Owned } from '../../src/core/log/record.js'
 import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
+import type { GaugeName } from '../../src/core/metric-names.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type {
@@ -129,7 +130,7 @@ export class SingleNode {
     return this.step({ type: 'received', from, message })
   }
 
-  gauge(name: string): number {
+  gauge(name: GaugeName): number {
     return this.engine.status(this.now).gauges[name] ?? Number.NaN
   }
 }

@@ -10,6 +10,7 @@ import type { Announcement, LogEvent, LogRequest, OpenTenant, TenantEvent } from
 import { detachString } from '../log/block.js'
 import type { Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
+import type { CounterValues } from '../metric-names.js'
 import { shownMs } from '../options.js'
 import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
@@ -82,7 +83,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * JetStream all nodes read the same JetStream stream, so the value is constant.
    */
   readonly announcerTerm = ''
-  readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
+  readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 } satisfies CounterValues
   readonly unconfirmed = { bytes: 0 }
   /** The open tenants by name, including the internal tenants that hold presence leases. */
   readonly #tenants = new Map<string, JetStreamTenant>()

@@ -1,38 +1,21 @@
 // Merges the status and metrics of a node's main process and its worker processes into one report for the node.
 
+import { isSummedCounter, isSummedGauge } from '../../core/metric-names.js'
 import type { HistogramData } from '../../core/status.js'
 import { missing } from '../../shared/missing.js'
-import type { Numbers, Snapshot, Traffic } from './metrics.js'
+import type { Snapshot, Traffic } from './metrics.js'
 
-/**
- * The counters that describe the message log. They are not summed over processes, because every process counts the same
- * messages.
- */
-const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
+type Values<Name extends string> = { readonly [Key in Name]?: number }
 
-/**
- * The gauges that are summed over a node's processes. The remaining gauges describe the message log; every process has
- * a copy of that log, so a sum would count each message several times.
- */
-const clientGauges: ReadonlySet<string> = new Set([
-  'subscriptions',
-  'memory_bytes',
-  'resident_bytes',
-  'streams',
-  'subscribers',
-  'publishing',
-])
-
-const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
-
-/**
- * Returns the sum of two sets of metrics, adding the values that have the same name. A value of the second set, `more`,
- * is included only if `isWanted` accepts its name.
- */
-const plus = (numbers: Numbers, more: Numbers, isWanted = (_name: string) => true): Numbers => {
-  const sums: { [name: string]: number } = { ...numbers }
-  for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value
-  return sums
+/** Adds up the values that have the same name. A value of `more` is included only if `isSummed` accepts its name. */
+const plus = <Name extends string, Sums extends Values<Name>>(
+  values: Sums,
+  more: Sums,
+  isSummed = (_name: Name) => true,
+): Sums => {
+  const entries = Object.entries(more) as [Name, number][]
+  const sums = entries.filter(([name]) => isSummed(name)).map(([name, value]) => [name, (values[name] ?? 0) + value])
+  return { ...values, ...Object.fromEntries(sums) }
 }
 
 const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
@@ -70,8 +53,8 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
     status: {
       ...status,
       node_internals: status.node_internals === true || worker.status.node_internals === true,
-      counters: plus(status.counters, counters, isOfClients),
-      gauges: plus(status.gauges, gauges, (name) => clientGauges.has(name)),
+      counters: plus(status.counters, counters, isSummedCounter),
+      gauges: plus(status.gauges, gauges, isSummedGauge),
       times: { ...status.times, delivery: addHistograms(status.times.delivery, times.delivery) },
     },
     traffic: plusTraffic(traffic, worker.traffic),

@@ -3,6 +3,7 @@
 // takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
 import type { Gauge, Histogram, Registry } from 'prom-client'
+import type { CounterName, GaugeName } from '../../core/metric-names.js'
 import type { HistogramData, Status } from '../../core/status.js'
 
 export interface Numbers {
@@ -65,14 +66,14 @@ interface HistogramsByName {
 
 export type Family = Values | HistogramsByName
 
-const counted = (name: string, counter: string, help: string): Family => ({
+const counted = (name: string, counter: CounterName, help: string): Family => ({
   type: 'counter',
   name,
   help,
   read: ({ status }) => status.counters[counter],
 })
 
-const measured = (name: string, gauge: string, help: string): Family => ({
+const measured = (name: string, gauge: GaugeName, help: string): Family => ({
   type: 'gauge',
   name,
   help,
@@ -97,15 +98,14 @@ const subscribers = ({ status, traffic }: Snapshot): Series[] => {
  * Returns the gaps by reason. `evicted` has no counter of its own, and is what the other reasons leave of the total.
  */
 const gaps = ({ status: { counters } }: Snapshot): Series[] => {
-  const others = ['unknown_cursor', 'log_replaced', 'data_lost', 'purged'].map(
-    (why): Series => [why, counters[`gaps_${why}`] ?? 0],
-  )
+  const reasons = ['unknown_cursor', 'log_replaced', 'data_lost', 'purged'] as const
+  const others = reasons.map((reason): Series => [reason, counters[`gaps_${reason}`] ?? 0])
   const evicted = others.reduce((rest, [, count]) => rest - count, counters.gaps ?? 0)
   return [['evicted', evicted], ...others]
 }
 
 const quotaUsages = ({ status }: Snapshot): Series[] =>
-  ['last_values', 'revocations', 'purges'].map((quota) => [quota, status.gauges[`${quota}_usage`] ?? 0])
+  (['last_values', 'revocations', 'purges'] as const).map((quota) => [quota, status.gauges[`${quota}_usage`] ?? 0])
 
 const members = ({ status }: Snapshot): Series[] =>
   memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length])
@@ -130,11 +130,10 @@ const feeds = ({ status }: Snapshot): Series[] =>
   (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')])
 
 /** Returns the seconds until each configured certificate expires. */
-const certificates = ({ status: { gauges } }: Snapshot): Series[] =>
-  ['tls-cert', 'peer-ca'].flatMap((file) => {
-    const seconds = gauges[`${file.replace('-', '_')}_seconds`]
-    return seconds === undefined ? [] : [[file, seconds] as const]
-  })
+const certificates = ({ status: { gauges } }: Snapshot): Series[] => {
+  const secondsByFile = { 'tls-cert': gauges.tls_cert_seconds, 'peer-ca': gauges.peer_ca_seconds }
+  return Object.entries(secondsByFile).flatMap(([file, seconds]) => (seconds === undefined ? [] : [[file, seconds]]))
+}
 
 /** Returns the values of the limits in effect, by name. */
 const maxima = ({ traffic, status: { gauges } }: Snapshot): Series[] => {

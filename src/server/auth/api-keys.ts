@@ -2,6 +2,7 @@
 // and, optionally, settings that limit it.
 import { hash, timingSafeEqual } from 'node:crypto'
 import { allTenants, type Revocations } from '../../core/channels/revocations.js'
+import type { CounterValues } from '../../core/metric-names.js'
 import { refuseOption } from '../../shared/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
@@ -258,7 +259,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.next.close?.()
   }
 
-  counters(): { readonly [name: string]: number } {
+  counters(): CounterValues {
     return this.next.counters?.() ?? {}
   }
 

@@ -3,6 +3,7 @@
 // has not expired and is not revoked. Verified tokens are cached, because a signature check costs more than a request.
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
+import type { CounterValues } from '../../core/metric-names.js'
 import { NodeError } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
@@ -166,7 +167,7 @@ export class TokenAuthenticator implements Authenticator {
     return Math.floor(ms / 1000) > Math.ceil(Date.now() / 1000 + this.options.jwtLeeway)
   }
 
-  counters(): { readonly [name: string]: number } {
+  counters(): CounterValues {
     return { auth_checks: this.#checks, auth_failures: this.#failures }
   }
 

@@ -2,6 +2,7 @@
 // JetStream.
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
+import type { CounterValues } from '../../core/metric-names.js'
 import type { CoreOptions } from '../../core/options.js'
 import type { Survey } from '../../core/peer-messages.js'
 import type { Effect, Input } from '../../core/step.js'
@@ -57,7 +58,7 @@ export type CreateBackend = (options: BackendOptions) => Backend
  * over a connection to NATS JetStream.
  */
 export interface Backend {
-  readonly counters: { readonly [name: string]: number }
+  readonly counters: CounterValues
   /**
    * Warnings about configuration problems that the backend has noticed. Each is a sentence that also says how to fix
    * the problem.

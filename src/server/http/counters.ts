@@ -1,6 +1,7 @@
 // The request and error counters of a port, and the log of client errors.
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
+import type { CounterName, CounterValues } from '../../core/metric-names.js'
 import type { Limit } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import { ClientEvents, type Concerned } from './client-events.js'
@@ -91,11 +92,16 @@ export class Counters {
   }
 
   /** Returns the counters under the names with which the node's status reports them. */
-  counters(): { readonly [name: string]: number } {
-    const { requests, fastPath, refused, cut } = this
-    const limits = [...this.limits].map(([limit, count]) => [`limit_${limit}`, count] as const)
-    const http = { http_requests: requests, http_fast_path: fastPath, http_refused: refused, http_cut: cut }
-    return { ...http, http_slow_path: this.slowPath, ...Object.fromEntries(limits) }
+  counters(): CounterValues {
+    const values: { [Name in CounterName]?: number } = {
+      http_requests: this.requests,
+      http_fast_path: this.fastPath,
+      http_refused: this.refused,
+      http_cut: this.cut,
+      http_slow_path: this.slowPath,
+    }
+    for (const [limit, count] of this.limits) values[`limit_${limit}`] = count
+    return values
   }
 
   /** Forgets the errors whose last log entry is old enough that they may be logged again. */

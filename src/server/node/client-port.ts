@@ -2,6 +2,7 @@
 
 import { RetentionRules } from '../../core/channels/retention-rules.js'
 import { capacityMargin } from '../../core/memory/usage.js'
+import type { CounterValues } from '../../core/metric-names.js'
 import { type CoreOptions, coreDefaults } from '../../core/options.js'
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
@@ -147,12 +148,12 @@ export class ClientPort {
   }
 
   /** Returns the counters of the port, of its push connections and of the authenticator, for the node's status. */
-  counters(): Numbers {
+  counters(): CounterValues {
     const { context, connections, pushRegistry } = this.server
-    const open = { http_connections: connections.size, moved: this.server.moved }
     return {
       ...context.counters.counters(),
-      ...open,
+      http_connections: connections.size,
+      moved: this.server.moved,
       ...pushRegistry.counters(),
       ...context.authenticator?.counters?.(),
     }

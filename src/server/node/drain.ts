@@ -39,7 +39,7 @@ const incompleteHandover =
  */
 export const handOver = async (node: NodeHandle, limitMs: number): Promise<number> => {
   const startMs = performance.now()
-  const copyMs = (node.status().gauges['retained_messages'] ?? 0) * copyMsPerMessage
+  const copyMs = (node.status().gauges.retained_messages ?? 0) * copyMsPerMessage
   await waitUntil(() => !isOnlySource(node), limitMs + copyMs)
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
   return Math.min(copyMs, performance.now() - startMs)

@@ -1,5 +1,7 @@
 // The options and secrets that are in effect at a running node, and the values derived from them. A reload replaces
 // them atomically.
+
+import type { GaugeName, GaugeValues } from '../../core/metric-names.js'
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
@@ -56,11 +58,11 @@ export class LiveConfig {
   }
 
   /** The seconds until each certificate expires. */
-  get gauges(): { readonly [name: string]: number } {
+  get gauges(): GaugeValues {
     const secondsUntil = (ms: number): number => Math.round((ms - clock.now().wall) / 1000)
-    return Object.fromEntries(
-      this.#certificateEnds.map(({ option, endMs }) => [gaugeNames[option], secondsUntil(endMs)]),
-    )
+    const gauges: { [Name in GaugeName]?: number } = {}
+    for (const { option, endMs } of this.#certificateEnds) gauges[gaugeNames[option]] = secondsUntil(endMs)
+    return gauges
   }
 
   /**

@@ -7,6 +7,7 @@ import type { Purges } from '../../core/channels/purges.js'
 import type { Revocations } from '../../core/channels/revocations.js'
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
+import type { GaugeValues } from '../../core/metric-names.js'
 import type { Status } from '../../core/status.js'
 import type { Input, Membership } from '../../core/step.js'
 import { NodeError } from '../../shared/errors.js'
@@ -257,7 +258,7 @@ export class NodeRuntime implements NodeHandle {
         ...processGauges(),
         skew,
         failover_shortfall: shortfall,
-        ...(failure && { state_file_failing: 1 }),
+        ...(failure && ({ state_file_failing: 1 } satisfies GaugeValues)),
       },
       ...(lastingSkew && { skew: lastingSkew }),
       quorum: this.config.options.quorum,
@@ -480,8 +481,8 @@ export class NodeRuntime implements NodeHandle {
 }
 
 /** Returns the uptime and the resident memory of this process. */
-const processGauges = (): Status['gauges'] => {
-  const uptime = { uptime_seconds: Math.round(process.uptime()) }
+const processGauges = (): GaugeValues => {
+  const uptime: GaugeValues = { uptime_seconds: Math.round(process.uptime()) }
   try {
     return { ...uptime, resident_bytes: process.memoryUsage.rss() }
   } catch {

@@ -3,6 +3,7 @@
 import { createHmac } from 'node:crypto'
 import http from 'node:http'
 import https from 'node:https'
+import type { GaugeValues } from '../../core/metric-names.js'
 import type { OccupancyTracker } from '../../core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed, type WebhookResponse } from '../../core/occupancy/webhook-feed.js'
 import type { NodeHandle } from '../http/node-handle.js'
@@ -51,7 +52,7 @@ export class WebhookSender {
     return `webhooks fail (${this.#reason}): ${advice}`
   }
 
-  get gauges(): { readonly [name: string]: number } {
+  get gauges(): GaugeValues {
     return { webhook_sender: Number(this.#feed.isSender), webhook_failing: Number(this.failure !== undefined) }
   }
 

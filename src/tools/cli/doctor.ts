@@ -286,15 +286,15 @@ const describeCapacities = (reports: readonly DoctorReport[]): readonly DoctorFi
 /** The doctor warns when this fraction of a storage quota is used, as does the alert CarillonQuotaNearlyFull. */
 const quotaWarningUsage = 0.75
 
-const quotaAdvice = {
-  last_values: 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.',
-  purges: 'Purge fewer and broader patterns, or raise the heap size.',
-  revocations: 'Prefer short-lived tokens to revoking, or raise the heap size.',
-}
+const quotaAdvice = [
+  ['last_values', 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.'],
+  ['purges', 'Purge fewer and broader patterns, or raise the heap size.'],
+  ['revocations', 'Prefer short-lived tokens to revoking, or raise the heap size.'],
+] as const
 
 /** Warns about each quota (for last values, purges or revocations) that this node has nearly used up. */
 const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =>
-  Object.entries(quotaAdvice).flatMap(([quota, advice]) => {
+  quotaAdvice.flatMap(([quota, advice]) => {
     const usage = gauges[`${quota}_usage`] ?? 0
     const state = `${name} uses ${Math.round(100 * usage)}% of its quota for ${quota.replace('_', ' ')}.`
     return usage >= quotaWarningUsage ? warning(`${state} Requests that exceed it are refused. ${advice}`) : []

@@ -1,4 +1,6 @@
 // The table of nodes on the status page.
+
+import type { GaugeName } from '../../../core/metric-names.js'
 import { el, elementById, showChildren } from './dom.js'
 import { bytes, duration, perSecond, phases, whole } from './format.js'
 import type { NodeModel } from './model.js'
@@ -16,7 +18,7 @@ const describeWorkers = ({ own }: NodeModel): string | undefined => {
 }
 
 const gauge =
-  (name: string, format: (value: number) => string) =>
+  (name: GaugeName, format: (value: number) => string) =>
   ({ own }: NodeModel): string | undefined =>
     own?.gauges[name] === undefined ? undefined : format(own.gauges[name])
 

@@ -1,4 +1,6 @@
 // Computes rates and latencies for the status page from two successive reports of a node.
+
+import type { CounterName } from '../../../core/metric-names.js'
 import type { HistogramData, Status } from '../../../core/status.js'
 
 /** A node's activity between two of its status reports: its message rates per second, and a latency in milliseconds. */
@@ -41,7 +43,7 @@ export const quantile = (share: number, now: HistogramData, before: HistogramDat
  */
 export const computePoint = (last: CounterSample, { status, atMs }: CounterSample): Point | undefined => {
   if (last.status.id !== status.id) return undefined
-  const rate = (name: string): number =>
+  const rate = (name: CounterName): number =>
     (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)
   return {
     // Report no publish rate for an observer. It forwards publishes to a cluster member, which already

@@ -9,6 +9,7 @@ import { Engine } from '../../../core/engine.js'
 import { JetStreamLog } from '../../../core/jetstream/jetstream-log.js'
 import type { LogEvent, LogRequest } from '../../../core/jetstream-messages.js'
 import type { NodeId } from '../../../core/log/node-id.js'
+import type { CounterValues } from '../../../core/metric-names.js'
 import type { CoreOptions } from '../../../core/options.js'
 import type { Survey } from '../../../core/peer-messages.js'
 import type { Effect } from '../../../core/step.js'
@@ -61,7 +62,7 @@ interface JetStreamDependencies extends BackendOptions {
  * left to the core.
  */
 class JetStreamBackend implements Backend {
-  readonly counters = {}
+  readonly counters: CounterValues = {}
   readonly founds = true
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, JetStreamConsumer>()

@@ -7,6 +7,7 @@
 import { randomBytes } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../../core/log/node-id.js'
+import type { CounterValues } from '../../../core/metric-names.js'
 import type { LinkMessage } from '../../../core/peer-messages.js'
 import type { Report } from '../../../shared/report.js'
 import type { Tls } from '../../runtime/tls.js'
@@ -61,7 +62,7 @@ export class Links {
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
   /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
-  readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 }
+  readonly counters = { peer_frames_sent: 0, peer_bytes_sent: 0 } satisfies CounterValues
   #tls: Tls | undefined
   #trust: readonly string[]
   #trustRemovedMs = Number.NEGATIVE_INFINITY

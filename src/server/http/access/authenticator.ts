@@ -1,6 +1,7 @@
 // The interface between the HTTP layer and the kinds of access control: tokens, API keys, login sessions and trytond
 // (the server of the Tryton ERP system).
 import type { IncomingHttpHeaders } from 'node:http'
+import type { CounterValues } from '../../../core/metric-names.js'
 
 /**
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
@@ -133,7 +134,7 @@ export interface Authenticator {
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close?(): void
-  counters?(): { readonly [name: string]: number }
+  counters?(): CounterValues
 }
 
 export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true, isSelfContained: true }

@@ -1,6 +1,7 @@
 // All push connections of a port and their subscriptions: their quota, and the periodic check that sends heartbeats and
 // ends the clients that read too slowly or have lost access.
 
+import type { CounterValues } from '../../../core/metric-names.js'
 import type { Delivery } from '../../../core/step.js'
 import { displaced, NodeError, shareHint } from '../../../shared/errors.js'
 import { Quota } from '../../../shared/quota.js'
@@ -116,7 +117,7 @@ export class PushRegistry {
     return counts
   }
 
-  counters(): { readonly [name: string]: number } {
+  counters(): CounterValues {
     return { streams_opened: this.#opened, streams_slow: this.#slow }
   }
 

@@ -3,6 +3,7 @@
 // overload trytond through the nodes.
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
+import type { CounterValues } from '../../../core/metric-names.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Report } from '../../../shared/report.js'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
@@ -90,7 +91,7 @@ export class TrytondAuthenticator implements Authenticator {
     return this.#awaitVerdict(check, credentials, caller)
   }
 
-  counters(): { readonly [name: string]: number } {
+  counters(): CounterValues {
     return { auth_checks: this.#checks, auth_failures: this.#outage.failures }
   }
 

@@ -98,7 +98,15 @@ class Pair {
   }
 }
 
-const held = ['subscribers', 'channels', 'keys', 'publishing', 'unacknowledged_bytes', 'queued_bytes', 'staged_bytes']
+const held = [
+  'subscribers',
+  'channels',
+  'keys',
+  'publishing',
+  'unacknowledged_bytes',
+  'queued_bytes',
+  'staged_bytes',
+] as const
 
 /** What a node reports to hold for clients, without the share of the good clients. */
 const heldBy = (node: NodeRuntime): object => {

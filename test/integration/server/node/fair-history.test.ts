@@ -1,5 +1,6 @@
 // One user's messages and channels never evict the history of others. All requests go over HTTP with real tokens.
 import { test } from 'tap'
+import type { GaugeName } from '../../../../src/core/metric-names.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { expectStatus } from '../../../support/request.js'
@@ -19,7 +20,7 @@ const post = async ({ url }: NodeRuntime, path: string, claims: TokenClaims, bod
 const read = (node: NodeRuntime, tenant: string, channels: readonly string[], cursor?: string): Promise<Batch> =>
   post(node, `/${tenant}/bus/poll`, bob, { channels, cursor, timeout: 0 })
 
-const gauge = (node: NodeRuntime, name: string): number => node.status().gauges[name] ?? Number.NaN
+const gauge = (node: NodeRuntime, name: GaugeName): number => node.status().gauges[name] ?? Number.NaN
 
 test('large messages of one user evict only its own history, also at a new member and an observer', async (t) => {
   const options: TestOptions = { ...access, retentionBytes: 2 ** 23, channelRetention: ['metric:*=newest'] }

@@ -1,5 +1,6 @@
 // Each limit of a node refuses the request that exceeds it, and appears in the status and the metrics.
 import { type Test, test } from 'tap'
+import type { CounterName, GaugeName } from '../../../../src/core/metric-names.js'
 import type { Status } from '../../../../src/core/status.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import type { Limit } from '../../../../src/shared/errors.js'
@@ -35,7 +36,7 @@ const post = async (t: Test, node: NodeRuntime, action: string, body: string): P
   (await connectTo(t, node)).send('POST', `/main/bus/${action}`, body)
 
 /** One number of `/cluster`. */
-type Count = (name: string) => Promise<number>
+type Count = (name: CounterName | GaugeName) => Promise<number>
 
 interface Case {
   readonly limit: Limit
@@ -132,7 +133,7 @@ for (const { limit, options, reach } of cases) {
     const admin = `http://${host}:${port}`
     const count: Count = async (name) => {
       const { counters, gauges }: Status = JSON.parse((await expectStatus(ask(admin, 'GET', '/cluster'))).text)
-      return counters[name] ?? gauges[name] ?? 0
+      return { ...gauges, ...counters }[name] ?? 0
     }
     await until('it is ready', () => node.ready)
     await reach(t, node, count)

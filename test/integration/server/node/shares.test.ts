@@ -2,6 +2,7 @@
 // can.
 
 import { type Test, test } from 'tap'
+import type { GaugeName } from '../../../../src/core/metric-names.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { bearer, type Claims, mint, secret } from '../../../support/auth-server.js'
 import { compare } from '../../../support/compare.js'
@@ -40,7 +41,7 @@ const start = async (t: Test, options: TestOptions = {}) => {
     const lost = () => reader.frames.find((frame) => frame.type === 'error' && frame['subscription'] === 0)
     return { taken, lost }
   }
-  return { node, open, post, socket, hoard, gauge: (name: string) => node.node.status().gauges[name] ?? 0 }
+  return { node, open, post, socket, hoard, gauge: (name: GaugeName) => node.node.status().gauges[name] ?? 0 }
 }
 
 const smallMemory = { limits: { core: { maxMemory: 2 ** 22 } } }

@@ -85,7 +85,7 @@ test('nothing is left of a room that everybody has left', (t) => {
   node.step({ type: 'cancel', subscriber })
   node.pass(400_000)
   t.strictSame(
-    ['channels', 'memory_bytes'].map((name) => node.gauge(name)),
+    (['channels', 'memory_bytes'] as const).map((name) => node.gauge(name)),
     [0, 0],
   )
   t.end()
