@@ -17,7 +17,7 @@ import type {
   Subscribe,
   Subscriber,
 } from '../../src/core/step.js'
-import { toByteString } from '../../src/server/json/latin1.js'
+import { toByteString } from '../../src/server/json/to-byte-string.js'
 import { headText } from '../../src/server/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
 

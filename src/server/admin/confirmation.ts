@@ -8,7 +8,7 @@ import { createErrorResponse, type ErrorResponse } from '../http/errors.js'
 import type { NodeHandle } from '../http/node-handle.js'
 import type { HttpRequest } from '../http/request.js'
 import { json } from '../http/response.js'
-import { toByteString } from '../json/latin1.js'
+import { toByteString } from '../json/to-byte-string.js'
 import { FairQueue } from '../runtime/fair-queue.js'
 import { type Replies, surveyLimits } from './inspect/surveys.js'
 

@@ -1,6 +1,6 @@
 // The secrets that a node works with, as they are passed between its parts.
 import type { KeyObject } from 'node:crypto'
-import type { NatsLogin } from '../cluster/backend.js'
+import type { NatsLogin } from '../cluster/transport.js'
 import type { Tls } from '../runtime/tls.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 

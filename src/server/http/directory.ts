@@ -1,7 +1,7 @@
 // The list of nodes that client libraries use for failover and load balancing. `/cluster` returns it on request, and a
 // push connection receives it whenever it changes, so that an idle subscriber never has to poll for it.
 import type { Status } from '../../core/status.js'
-import { toByteString } from '../json/latin1.js'
+import { toByteString } from '../json/to-byte-string.js'
 import { isForwarded } from './access/client-address.js'
 import type { HttpOptions } from './limits.js'
 import type { HttpRequest } from './request.js'

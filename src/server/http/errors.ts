@@ -9,7 +9,7 @@ import {
   type Limit,
   NodeError,
 } from '../../shared/errors.js'
-import { toByteString } from '../json/latin1.js'
+import { toByteString } from '../json/to-byte-string.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle } from './node-handle.js'
 

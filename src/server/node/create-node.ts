@@ -2,8 +2,8 @@
 // node.
 
 import { refuseOption } from '../../shared/errors.js'
-import type { CreateBackend } from '../cluster/backend.js'
 import { Mesh, type MeshOptions } from '../cluster/mesh/mesh.js'
+import type { CreateBackend } from '../cluster/transport.js'
 import { type LimitOverrides, type Limits, limitsFor, limitsVariable } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
@@ -33,7 +33,7 @@ const backendFor = async (options: Options, limits: Limits, role?: ProcessRole):
   const mesh = meshOptionsFor(options, limits)
   if (role?.part === 'worker') return workerBackend(mesh, role.member)
   if (options.jetstream === '') return (parts) => new Mesh(mesh, parts)
-  const { loadJetStream } = await import('../cluster/jetstream/jetstream-backend.js')
+  const { loadJetStream } = await import('../cluster/jetstream/jetstream-transport.js')
   return loadJetStream({ ...options, ...limits.jetStream })
 }
 

@@ -22,8 +22,8 @@ import {
   refuse,
   wrongType,
 } from '../json/fields.js'
-import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import { toByteString } from '../json/to-byte-string.js'
 import { readChannels } from './subscribing.js'
 import { parseTraceparent } from './traceparent.js'
 

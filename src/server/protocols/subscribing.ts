@@ -10,8 +10,8 @@ import { type Authorized, type BaseRequest, isUnnamed } from '../http/base-reque
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, fits } from '../http/names.js'
 import { isNull, readList, readString, refuse, wrongType } from '../json/fields.js'
-import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import { toByteString } from '../json/to-byte-string.js'
 
 /** Parses a list of channel names, and removes duplicates. */
 export const readChannels = (reader: JsonReader, options: HttpOptions): readonly string[] => {

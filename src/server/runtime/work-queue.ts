@@ -18,7 +18,7 @@ import { performance } from 'node:perf_hooks'
 import { missing } from '../../shared/missing.js'
 import { Ledger } from './ledger.js'
 import { Queue } from './queue.js'
-import { Rotation } from './rotation.js'
+import { Rotation } from './round-robin-queue.js'
 
 type Work = () => void
 

@@ -3,7 +3,7 @@ import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
 import { NodeError } from '../../../shared/errors.js'
-import type { BackendOptions } from '../backend.js'
+import type { BackendOptions } from '../transport.js'
 
 /** The NATS packages. They are optional and loaded only with `--jetstream`. */
 export interface Nats {

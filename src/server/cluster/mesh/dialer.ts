@@ -9,7 +9,7 @@ import { isIP } from 'node:net'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { DialRefusal } from '../../../core/step.js'
 import { parseAddress } from '../../runtime/address.js'
-import type { BackendOptions } from '../backend.js'
+import type { BackendOptions } from '../transport.js'
 import type { PeerOptions } from './limits.js'
 
 /** Resolves a host name to all its IP addresses. */

@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { missing } from '../../../shared/missing.js'
-import { Rotation } from '../../runtime/rotation.js'
+import { Rotation } from '../../runtime/round-robin-queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'

@@ -2,8 +2,8 @@
 // encoding. The names of all fields are those of the protocol (`client.proto` in the repository centrifugal/protocol).
 import type { HttpOptions } from '../../http/limits.js'
 import { Fields, isNull, readInteger, readString, wrongType } from '../../json/fields.js'
-import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
+import { toByteString } from '../../json/to-byte-string.js'
 
 /** The parameters of all supported commands. Each command uses some of them. */
 export type Params = Readonly<ReturnType<typeof paramFields.read>>
