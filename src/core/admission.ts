@@ -86,7 +86,7 @@ export class PendingPublish {
     this.duplicates[message] = first !== undefined
 
     const { origin, seq } = lastOf(run)
-    if (origin.failedSeq === seq) this.#hasFailed = true
+    if (origin.floors.failed === seq) this.#hasFailed = true
     if (!first?.conflict) return
     this.#conflicts ??= new Array(this.ids.length)
     this.#conflicts[message] = first.conflict

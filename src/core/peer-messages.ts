@@ -149,7 +149,7 @@ export type Floor =
   /** A floor for all channels whose names share a prefix. See `PrefixFloors`. */
   | { readonly kind: 'prefix'; readonly prefix: string; readonly seq: number }
   /**
-   * A floor for all channels that are not long-lived: the sender's `OriginLog.expiredUpTo`. `fingerprint` identifies
+   * A floor for all channels that are not long-lived: the sender's `Floors.expired`. `fingerprint` identifies
    * the sender's retention rules (`RetentionRules.fingerprint`), which decide what is long-lived.
    */
   | { readonly kind: 'expired'; readonly fingerprint: string; readonly seq: number }
@@ -532,7 +532,7 @@ export interface Following {
   readonly committed: readonly LogEnd[]
   /**
    * For each node's log in `committed`, the sequence number up to which records may have been evicted without a note of
-   * which channels they were on. See `OriginLog.evictedUpTo`.
+   * which channels they were on. See `Floors.evicted`.
    */
   readonly lost: readonly number[]
   /** The Lamport time of the latest record committed by the source, which is the node that the observer copies from. */

@@ -1,5 +1,6 @@
 // The interface of the pure core: the inputs that `Engine.step` takes, and the effects that it returns. The shell
 // (sockets, timers) and the simulator talk to the core only through these plain objects.
+import type { ByteString } from '../shared/byte-string.js'
 import type { Outcome, Refusal } from '../shared/errors.js'
 import type { Report } from '../shared/report.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
@@ -72,10 +73,8 @@ export interface Membership {
    * clients that give no presence session count as one presence session.
    */
   readonly presenceSession?: string | undefined
-  /**
-   * The JSON object that represents this user in the room's member list, as a latin1 string (one character per byte).
-   */
-  readonly entry: string
+  /** The JSON object that represents this user in the room's member list. */
+  readonly entry: ByteString
 }
 
 /**
@@ -207,7 +206,7 @@ export interface DeliveredMessage extends MessageBody {
   /**
    * Further JSON fields that are delivered with the message, such as `traceparent`, as text that begins with a comma.
    */
-  readonly attributes?: string | undefined
+  readonly attributes?: ByteString | undefined
   /** Who published the message, and how many milliseconds ago. It is never sent to subscribers. */
   readonly provenance?: { readonly publisher: string | undefined; readonly ageMs: number }
 }

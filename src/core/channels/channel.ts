@@ -5,12 +5,13 @@
 // reads them.
 
 import { type Cursor, formatId, type IdSource } from '../log/cursor.js'
+import type { MergedFloor } from '../log/floors.js'
 import type { Mutable } from '../log/record.js'
-import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
+import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
-import type { Retention } from './retention-rules.js'
+import { type Retention, retainsOnlyNewest } from './retention-rules.js'
 import { RingBuffer } from './ring-buffer.js'
 
 /**
@@ -22,6 +23,11 @@ interface LocalFloor {
   seq: number
   atMs: number
 }
+
+/** Identifies an evicted message. If another node has evicted it and sent its floor, only its id is known. */
+type EvictedMessage =
+  | ({ readonly kind: 'local' } & Mutable<IdSource>)
+  | { readonly kind: 'copied'; readonly origin: OriginLog; readonly id: string }
 
 /** One empty map that all channels without evicted messages share, to save memory. It is never changed. */
 const noFloors = new Map<OriginLog, LocalFloor>()
@@ -80,11 +86,8 @@ export class Channel implements ChannelRef {
    * channel then retains no other message.
    */
   hasValue = false
-  /**
-   * The message that was evicted last from the channel, for as long as this node has its floor. If that floor came from
-   * another node, only the message's id is known.
-   */
-  lastEvicted: IdSource | { readonly origin: OriginLog; readonly id: string } | undefined
+  /** The message that was evicted last from the channel, for as long as this node has its floor. */
+  lastEvicted: EvictedMessage | undefined
 
   constructor(
     readonly tenant: string,
@@ -101,7 +104,7 @@ export class Channel implements ChannelRef {
    * because other nodes may have different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
-    const hasCurrentState = this.hasValue || (this.retention.isState && this.ring.length > 0)
+    const hasCurrentState = this.hasValue || (retainsOnlyNewest(this.retention) && this.ring.length > 0)
     return hasCurrentState ? noFloors : this.floors
   }
 
@@ -114,7 +117,7 @@ export class Channel implements ChannelRef {
    * then retained as the channel's current value.
    */
   get isLastValue(): boolean {
-    return this.hasValue || this.retention.lastsMs !== undefined
+    return this.hasValue || this.retention.kind === 'lastValue'
   }
 
   /**
@@ -179,13 +182,13 @@ export class Channel implements ChannelRef {
   get evictedId(): string | undefined {
     const { lastEvicted } = this
     if (!lastEvicted) return undefined
-    return 'id' in lastEvicted ? lastEvicted.id : formatId(lastEvicted)
+    return lastEvicted.kind === 'copied' ? lastEvicted.id : formatId(lastEvicted)
   }
 
   /** Sets `lastEvicted`. It reuses the object, because a full channel evicts a message for each new one. */
   noteEvicted({ origin, seq, time, positionSource }: Entry): void {
-    if (!this.lastEvicted || 'id' in this.lastEvicted) this.lastEvicted = { origin, seq, time, positionSource }
-    const last: Mutable<IdSource> = this.lastEvicted
+    if (this.lastEvicted?.kind !== 'local') this.lastEvicted = { kind: 'local', origin, seq, time, positionSource }
+    const last = this.lastEvicted
     last.origin = origin
     last.seq = seq
     last.time = time
@@ -199,9 +202,8 @@ export class Channel implements ChannelRef {
   mergeFloors(atMs: number, into: MergedFloor): void {
     for (const [origin, floor] of this.floors) {
       const isRecent = floor.atMs > atMs
-      const isLogDiscarded = origin.slot < 0
-      if (isRecent && !isLogDiscarded) continue
-      origin[into] = Math.max(origin[into], floor.seq)
+      if (isRecent && !origin.isDiscarded) continue
+      origin.floors.raise(into, floor.seq)
       this.forget(origin)
     }
   }
@@ -215,7 +217,7 @@ export class Channel implements ChannelRef {
   markOldValue(acceptedAtMs: number, into: MergedFloor): void {
     const { value } = this
     if (!value || value.acceptedAtMs > acceptedAtMs || value.lastValue?.original) return
-    value.origin[into] = Math.max(value.origin[into], value.seq)
+    value.origin.floors.raise(into, value.seq)
   }
 
   /** Forgets which sequence numbers this channel has evicted from the given node's log. */

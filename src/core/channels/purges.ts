@@ -125,15 +125,23 @@ export class Purges {
     return added.length > this.quota.capacityFor(ownerOf(first)) ? full : undefined
   }
 
-  /** Updates the index for a marker's record: `count` is 1 when the record is stored, and -1 when it is removed. */
-  update(entry: Entry, count: 1 | -1): Marker {
+  /** Indexes a marker's record that was stored, and returns its marker. */
+  add(entry: Entry): Marker {
     const marker = this.learn(entry, orderPositionOf(entry).time)
-    this.quota.add(ownerOf(entry), count)
-    this.count += count
-    marker.records += count
-    if (marker.records === 0) this.#orphans.add(marker)
-    else this.#orphans.delete(marker)
+    this.quota.add(ownerOf(entry), 1)
+    this.count++
+    marker.records++
+    this.#orphans.delete(marker)
     return marker
+  }
+
+  /** Undoes `add` for a record that was removed. Its purge stays in force until the marker expires. */
+  remove(entry: Entry): void {
+    const marker = this.learn(entry, orderPositionOf(entry).time)
+    this.quota.add(ownerOf(entry), -1)
+    this.count--
+    marker.records--
+    if (marker.records === 0) this.#orphans.add(marker)
   }
 
   /** Puts the purge with this Lamport time into force, whether or not its record is stored. */

@@ -1,32 +1,28 @@
 // Decides how many messages each channel retains and for how long, according to the rules of `--channel-retention`.
 
 import { missing } from '../../shared/missing.js'
-import type { MergedFloor } from '../log/record-store.js'
+import type { MergedFloor } from '../log/floors.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isMarkerName, isPatternName, isPresenceName, kindOf, plainName, targetOf } from './names.js'
 import { keptMsOf } from './revocations.js'
 
 /**
- * The retention rule of one channel: which messages the channel retains, and whether subscribers are told when they
- * have missed older messages. All channels that follow the same rule share one such object.
+ * Which messages a channel retains:
+ * - `history`: its newest `count` messages. A subscriber that has missed an evicted message receives a gap.
+ * - `newest`: only its newest message. A replaced message is skipped, and no gap is reported.
+ * - `lastValue`: like `newest`, but a message that this node accepts is retained for `lifetimeMs` instead of `ageMs`.
+ * - `presence`: like `newest`, but the message is retained for `lifetimeMs`, and is never evicted to free memory.
  */
-export interface Retention {
+type RetentionKind =
+  | { readonly kind: 'history' | 'newest' }
+  | { readonly kind: 'lastValue' | 'presence'; readonly lifetimeMs: number }
+
+/** The retention rule of one channel. All channels that follow the same rule share one such object. */
+export type Retention = RetentionKind & {
   readonly count: number
-  /** The age at which a message is evicted. Presence messages and last values have their own limits instead. */
+  /** The age at which a message is evicted, unless the rule has a `lifetimeMs`. */
   readonly ageMs: number
-  /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
-  readonly isState: boolean
-  /**
-   * How long the messages of a presence channel are retained, or undefined for other channels. Presence messages are
-   * never evicted to make space for other messages.
-   */
-  readonly pinnedMs?: number
-  /**
-   * How long the channel's newest message is retained as its last value, or undefined if this is not a last-value
-   * channel. It applies to the messages that this node accepts from publishers.
-   */
-  readonly lastsMs?: number
   /**
    * The maximum age of the messages that are read back from the JetStream stream as history. Undefined for presence
    * channels.
@@ -34,7 +30,14 @@ export interface Retention {
   readonly jetStreamAgeMs?: number
 }
 
-type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
+/** One rule of `--channel-retention`. */
+type RetentionRule = RetentionKind & { readonly glob: Glob; readonly count: number; readonly ageMs?: number }
+
+export const retainsOnlyNewest = ({ kind }: Retention): boolean => kind !== 'history'
+
+/** Returns how long a last value is retained under this rule, or undefined if the rule is not for last values. */
+export const valueLifetimeOf = (rule: RetentionKind): number | undefined =>
+  rule.kind === 'lastValue' ? rule.lifetimeMs : undefined
 
 /** The groups are the pattern, the count (absent for `newest`), the age, and the unit of the age. */
 const ruleSyntax = /^(.+)=(?:([1-9]\d{0,6})|newest)(?::([1-9]\d{0,4})([smhd]))?$/
@@ -45,20 +48,27 @@ const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86
 export const parseRetentionRule = (text: string): RetentionRule | undefined => {
   const [, pattern, count, age, unit = ''] = ruleSyntax.exec(text) ?? []
   if (pattern === undefined) return undefined
-  const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
+  const glob = new Glob(pattern)
+  const rule: RetentionRule = count
+    ? { kind: 'history', glob, count: Number(count) }
+    : { kind: 'newest', glob, count: 1 }
   if (!age) return rule
 
   // With a count, the age limits all of the channel's messages. With `newest`, it is the lifetime of the last value.
   const ms = Number(age) * (unitMs[unit] ?? missing())
-  return count ? { ...rule, ageMs: ms } : { ...rule, lastsMs: ms }
+  return count ? { ...rule, ageMs: ms } : { ...rule, kind: 'lastValue', lifetimeMs: ms }
 }
 
-/**
- * Returns the longest age in these rules, or 0 if there is none. `age` selects the kind: `ageMs` for the ages of
- * ordinary messages, or `lastsMs` for the lifetimes of last values.
- */
-export const longestAgeMs = (rules: readonly string[], age: 'ageMs' | 'lastsMs'): number =>
-  Math.max(0, ...rules.map((text) => parseRetentionRule(text)?.[age] ?? 0))
+const parseRules = (texts: readonly string[]): RetentionRule[] =>
+  texts.flatMap((text) => parseRetentionRule(text) ?? [])
+
+/** Returns the longest age of ordinary messages in these rules, or 0 if there is none. */
+export const longestAgeMs = (texts: readonly string[]): number =>
+  Math.max(0, ...parseRules(texts).map((rule) => rule.ageMs ?? 0))
+
+/** Returns the longest lifetime of last values in these rules, or 0 if there is none. */
+export const longestValueLifetimeMs = (texts: readonly string[]): number =>
+  Math.max(0, ...parseRules(texts).map((rule) => valueLifetimeOf(rule) ?? 0))
 
 /** Returns a 32-bit hash of a text, with the prime of FNV-1a. Nodes compare the results, so it must not change. */
 const hashText = (text: string): number => {
@@ -86,16 +96,18 @@ export class RetentionRules {
   constructor(options: CoreOptions) {
     const { channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs } = options
     const jetStreamAgeMs = options.jetStreamRetentionMs || ageMs
-    this.#rules = channelRetention
-      .flatMap((text) => parseRetentionRule(text) ?? [])
-      .map((rule) => ({ ageMs, jetStreamAgeMs: rule.ageMs ?? jetStreamAgeMs, ...rule }))
-    this.usual = { count: retentionCount, ageMs, jetStreamAgeMs, isState: false }
+    this.#rules = parseRules(channelRetention).map((rule) => ({
+      ageMs,
+      jetStreamAgeMs: rule.ageMs ?? jetStreamAgeMs,
+      ...rule,
+    }))
+    this.usual = { kind: 'history', count: retentionCount, ageMs, jetStreamAgeMs }
 
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
     // that connection.
-    this.#lease = { count: 1, ageMs, isState: true, pinnedMs: 2 * presenceTimeoutMs }
-    this.#list = { count: 1, ageMs, isState: true, pinnedMs: ageMs }
+    this.#lease = { kind: 'presence', count: 1, ageMs, lifetimeMs: 2 * presenceTimeoutMs }
+    this.#list = { kind: 'presence', count: 1, ageMs, lifetimeMs: ageMs }
 
     const ages = new Set([ageMs, ...this.#rules.map((rule) => rule.ageMs)])
     this.ages = [...ages].sort((a, b) => b - a) as [number, ...number[]]
@@ -107,11 +119,11 @@ export class RetentionRules {
   }
 
   /**
-   * The field of `OriginLog` into which the floors of ordinary channels are merged. If there are long-lived channels,
-   * it is a separate field, so that evictions on ordinary channels cause no gaps for their subscribers.
+   * The floor of an origin into which the floors of ordinary channels are merged. If there are long-lived channels,
+   * it is a separate floor, so that evictions on ordinary channels cause no gaps for their subscribers.
    */
   get ordinaryFloor(): MergedFloor {
-    return this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
+    return this.hasLongLived ? 'expired' : 'evicted'
   }
 
   isLongLived({ ageMs }: Retention): boolean {
@@ -123,11 +135,11 @@ export class RetentionRules {
    */
   of(tenant: string, name: string): Retention {
     if (kindOf(tenant) === 'leases') return this.#lease
-    if (kindOf(tenant) === 'revocations') return { ...this.usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
+    if (kindOf(tenant) === 'revocations') return this.#ofLastValue(keptMsOf(name))
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name)) {
       const ages = this.allOf(tenant, name).map(({ ageMs }) => ageMs)
-      return { count: 0, ageMs: Math.min(...ages), isState: false }
+      return { kind: 'history', count: 0, ageMs: Math.min(...ages) }
     }
     if (isPresenceName(name)) return this.#list
     return this.#rules.find(({ glob }) => glob.matches(name)) ?? this.usual
@@ -139,9 +151,12 @@ export class RetentionRules {
    * only that of the purged channels, because a message with several channels has the longest of their ages.
    */
   #ofMarker(tenant: string, target: string): Retention {
-    const valueAges = this.allOf(tenant, target).map((rule) => rule.lastsMs ?? 0)
-    const lastsMs = Math.max(this.ages[0], ...valueAges)
-    return { ...this.usual, count: 1, isState: true, lastsMs }
+    const valueAges = this.allOf(tenant, target).map((rule) => valueLifetimeOf(rule) ?? 0)
+    return this.#ofLastValue(Math.max(this.ages[0], ...valueAges))
+  }
+
+  #ofLastValue(lifetimeMs: number): Retention {
+    return { ...this.usual, kind: 'lastValue', count: 1, lifetimeMs }
   }
 
   /** Returns the rule of a channel, or the rules of all channels that a pattern may match. */

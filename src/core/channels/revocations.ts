@@ -132,16 +132,27 @@ export class Revocations {
     return added.length > this.quota.capacityFor(owner) ? full : undefined
   }
 
-  /** Adds the revocation that `entry` holds to `byUser` if `count` is 1, or removes it if `count` is -1. */
-  update(entry: Entry, count: 1 | -1): void {
+  /** Adds the revocation that `entry` stores to `byUser`. */
+  add(entry: Entry): void {
     const revocation = { ...parse(entry), cell: entry.cell, key: entry.dedupKey?.key }
     const { user } = revocation
-    const ofUser = (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
-    this.quota.add(revocation.caller ?? revocation.tenant, count)
-    if (count > 0 && !this.has(revocation)) this.changed.add(user)
-    if (count > 0) ofUser.push(revocation)
-    if (ofUser.length > 0) this.byUser.set(user, ofUser)
+    this.quota.add(revocation.caller ?? revocation.tenant, 1)
+    if (!this.has(revocation)) this.changed.add(user)
+    this.byUser.set(user, [...this.#othersOf(user, entry), revocation])
+  }
+
+  /** Removes the revocation that `entry` stores from `byUser`. */
+  remove(entry: Entry): void {
+    const { user, caller, tenant } = parse(entry)
+    this.quota.add(caller ?? tenant, -1)
+    const others = this.#othersOf(user, entry)
+    if (others.length > 0) this.byUser.set(user, others)
     else this.byUser.delete(user)
+  }
+
+  /** Returns a user's revocations, except the one that `entry` stores. */
+  #othersOf(user: string, entry: Entry): StoredRevocation[] {
+    return (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
   }
 
   /** Returns the stored revocation that has the same user, kind and tenant as the given one. */

@@ -226,7 +226,7 @@ export abstract class ClusterLog {
   }
 
   lostUpTo(origin: OriginLog): number {
-    return Math.max(origin.floorFor(), this.staging.lostUpTo(origin))
+    return Math.max(origin.floors.forCursor(), this.staging.lostUpTo(origin))
   }
 
   get unready(): string | undefined {

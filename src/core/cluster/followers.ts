@@ -167,7 +167,7 @@ export class Followers implements CommitListener {
       transfer,
       memberHeartbeat: this.log.memberHeartbeat(),
       committed: orderedLog.origins.map(({ id, committed }) => [id, committed]),
-      lost: orderedLog.origins.map((origin) => origin.floorFor()),
+      lost: orderedLog.origins.map((origin) => origin.floors.forCursor()),
       time: orderedLog.lastTime,
       forgotten: tombstones.forgotten,
       horizon: orderedLog.horizon,

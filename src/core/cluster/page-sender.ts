@@ -233,7 +233,7 @@ class OutgoingTransfer {
     if (replaced && isForAllLogs && replaced.#resumes < maxResumes) this.#resume(replaced)
     this.#confirmed = this.#since
 
-    const owesFloors = orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor))
+    const owesFloors = orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.floors.highestOfChannels))
     if (owesFloors) this.#unsearched = channels.all()
   }
 
@@ -421,7 +421,7 @@ class OutgoingTransfer {
     // after its last record. The log positions sent in the page may refer to those sequence numbers.
     const to = next ? next.seq - 1 : end
     // Until all floors are sent, every eviction must be reported as one that may affect any channel.
-    const owed = isComplete ? 0 : Math.max(origin.highestFloor, origin.expiredUpTo)
+    const owed = isComplete ? 0 : Math.max(origin.floors.highestOfChannels, origin.floors.expired)
     const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, owed)
     this.#sent.set(id, to)
     const since = this.#since.get(id) ?? 0

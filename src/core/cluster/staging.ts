@@ -264,7 +264,7 @@ export class Staging {
       if (leavesHole) continue
 
       this.#moveRecords(staged, origin, to)
-      staged.lost = Math.max(staged.lost, staged.log.failedSeq)
+      staged.lost = Math.max(staged.lost, staged.log.floors.failed)
       this.#release(staged, to)
       staged.from = to
       if (to === staged.log.received) this.#empty(staged, to)

@@ -26,11 +26,6 @@ import type { FailureDetector } from './failure-detector.js'
 const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
 const maxForgotten = 1024
-/**
- * The maximum number of `proxyFloors` of one log. The oldest floors beyond that are merged into `evictedUpTo`, which
- * applies to every cursor. That does little harm, because a cursor from before those floors is very old.
- */
-const maxProxyFloors = 8
 
 /**
  * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
@@ -333,13 +328,8 @@ export class Tombstones {
     this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
     const member = seq > 0 && later && this.orderedLog.get(later.member)
-    // Replace the log by a floor at that later record. The oldest surplus floors are merged into `evictedUpTo`.
-    if (member) {
-      member.proxyFloors.push({ forgotten: id, seq: later.seq })
-      const excess = member.proxyFloors.length - maxProxyFloors
-      const dropped = member.proxyFloors.splice(0, excess)
-      for (const floor of dropped) member.evictedUpTo = Math.max(member.evictedUpTo, floor.seq)
-    }
+    // Replace the log by a floor at that later record.
+    if (member) member.floors.addProxy(id, later.seq)
 
     this.#ends.delete(id)
     // Remember where the log ended, so that old cursors can be checked. Only the newest such entries are kept.
@@ -369,7 +359,7 @@ export class Tombstones {
     const origin = this.orderedLog.get(id)
     if (!origin) return undefined
     origin.forgotten = Math.max(origin.forgotten, seq)
-    origin.evictedUpTo = Math.max(origin.evictedUpTo, Math.min(seq, origin.committed))
+    origin.floors.raise('evicted', Math.min(seq, origin.committed))
     return origin
   }
 }

@@ -5,6 +5,7 @@
 import { missing } from '../../shared/missing.js'
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
 import { isPresenceName } from '../channels/names.js'
+import { retainsOnlyNewest } from '../channels/retention-rules.js'
 import { maxJoinedBytes } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
@@ -19,7 +20,13 @@ import type { Results } from '../results.js'
 import type { Channels, PresenceListener } from '../retention/channels.js'
 import type { DeliveredMessage, Delivery, GapReason, Subscribe } from '../step.js'
 import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
-import { ReadPosition, type UnknownOrigins } from './read-position.js'
+import {
+  createCursorQuery,
+  ReadPosition,
+  type ReadQuery,
+  type UnknownOrigins,
+  waitingQueries,
+} from './read-position.js'
 import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
 
 export interface MessageStoreOptions {
@@ -68,44 +75,32 @@ export class DeliveryBuilder {
 
   constructor(readonly context: StoreContext) {}
 
-  /** The position after the newest committed message on this node. */
-  get tip(): ReadPosition {
+  /** Returns the position after the newest committed message on this node. */
+  atTip(query?: ReadQuery): ReadPosition {
     const { orderedLog } = this.context
-    return new ReadPosition(orderedLog, orderedLog.lastTime, orderedLog.committed.slice())
+    return new ReadPosition(orderedLog, query, orderedLog.lastTime, orderedLog.committed.slice())
   }
 
-  at(position: Position | Cursor): ReadPosition {
-    return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins)
-  }
-
-  /** Returns the position at which a poll starts reading, or undefined if its cursor is invalid. */
-  resolveStart(request: Subscribe): ReadPosition | undefined {
-    const start = this.#resolve(request)
-    if (!start) return undefined
-    const { rules } = this.context.channels
-    start.request = request
-    start.isLongLived =
-      rules.hasLongLived && request.channels.every((name) => rules.isLongLived(rules.of(request.tenant, name)))
-    return start
+  at(position: Position | Cursor, query?: ReadQuery): ReadPosition {
+    return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins, query)
   }
 
   /**
-   * Converts the request's `from` into a read position. Returns undefined for an invalid cursor, unless the request has
-   * `lenientMs`: it then starts with the messages of that many recent milliseconds.
+   * Returns the position at which a poll starts reading. Returns undefined for an invalid cursor, unless the request
+   * has `lenientMs`: it then starts with the messages of that many recent milliseconds.
    */
-  #resolve({ from, lenientMs }: Subscribe): ReadPosition | undefined {
+  resolveStart(request: Subscribe): ReadPosition | undefined {
+    const { from, lenientMs } = request
+    const { rules } = this.context.channels
+    const isLongLived =
+      rules.hasLongLived && request.channels.every((name) => rules.isLongLived(rules.of(request.tenant, name)))
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
-      if (cursor) return this.at(cursor)
+      if (cursor) return this.at(cursor, createCursorQuery(isLongLived, request))
       if (lenientMs === undefined) return undefined
     }
-    const start = from === 'now' ? this.tip : new ReadPosition(this.context.orderedLog)
-    start.isFresh = true
-    start.isEarliest = from === 'earliest'
-    if (typeof from === 'string') return start
-    if ('last' in from) start.last = from.last
-    else start.recentMs = 'recentMs' in from ? from.recentMs : lenientMs
-    return start
+    const query = createFreshQuery(isLongLived, request)
+    return from === 'now' ? this.atTip(query) : new ReadPosition(this.context.orderedLog, query)
   }
 
   /** Parses a cursor, or returns the cached result if the text is the same as last time. Undefined if it is invalid. */
@@ -126,8 +121,9 @@ export class DeliveryBuilder {
    */
   ofSubscription({ ahead }: WaitingSubscription, channels: readonly Channel[], before?: Position): ReadPosition {
     const start = before && ahead ? this.#withoutLogsReadElsewhere(before, ahead) : before
-    const reading = start ? this.at(start) : this.tip
-    reading.isLongLived = channels.every(({ retention }) => this.context.channels.rules.isLongLived(retention))
+    const isLongLived = channels.every(({ retention }) => this.context.channels.rules.isLongLived(retention))
+    const query = isLongLived ? waitingQueries.longLived : waitingQueries.ordinary
+    const reading = start ? this.at(start, query) : this.atTip(query)
     if (!ahead) return reading
 
     // Advance the position to the subscriber's own cursor wherever that cursor is further ahead.
@@ -161,7 +157,7 @@ export class DeliveryBuilder {
 
   /** Returns a delivery without messages, whose cursor is the current end of the log. */
   empty(): Delivery {
-    return this.make([], this.tip, [], undefined)
+    return this.make([], this.atTip(), [], undefined)
   }
 
   /** Returns the limits for one search: at most `limit` messages, `bytes` of payload and `maxWork` units of work. */
@@ -189,7 +185,7 @@ export class DeliveryBuilder {
     // Use the ordinary paginated read if the request has no `last` or `recentMs` option. It also serves a `last`
     // request for many last-value channels, because each of those channels holds only one message.
     const isOrdinaryRead =
-      start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options))
+      start.query.recentMs === undefined && (start.query.last === undefined || areManyLastValues(channels, options))
     if (isOrdinaryRead) return unread(channels, start, this.#createBudget(limit, bytes, options.maxStepWork))
 
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
@@ -203,7 +199,7 @@ export class DeliveryBuilder {
     page.step.work += all.length
     if (all.length > options.maxLastChannels) return undefined
 
-    const { recentMs, last = 1 } = start
+    const { recentMs, last = 1 } = start.query
     const found =
       recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
     if (found[0]) start.startAt(orderPositionOf(found[0]))
@@ -263,8 +259,8 @@ export class DeliveryBuilder {
     // Determine which losses the cursors in this delivery must not report again. See gaps.ts.
     const hasValues = this.context.channels.lastValues.count > 0
     if (hasValues) reading.limitExcuses()
-    const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
-    const startsReading = gap !== undefined || reading.isFresh
+    const needsHash = !gap && (reading.query.isFresh || reading.floorsHash > 0)
+    const startsReading = gap !== undefined || reading.query.isFresh
     if (startsReading && (hasValues || reading.hasMore))
       reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, store: this.context.channels })
     const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
@@ -312,7 +308,7 @@ export class DeliveryBuilder {
     floorsHash: number,
   ): string {
     const { results } = this.context
-    const showsProvenance = reading.request?.showsProvenance
+    const showsProvenance = reading.query.request?.showsProvenance
     const messageWork = deliveryWork.message + reading.unknownOrigins.length * deliveryWork.origin
     results.work += channels.length + messageWork
 
@@ -329,7 +325,7 @@ export class DeliveryBuilder {
       if (showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
 
       if (entry.channelRef instanceof SharedChannels) {
-        isSelected ??= selecting(reading.request?.channels ?? channels.map(({ name }) => name))
+        isSelected ??= selecting(reading.query.request?.channels ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
         // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
         // the names of the other channels.
@@ -357,7 +353,7 @@ export class DeliveryBuilder {
    * True if one of the subscriber's channels was purged after the subscriber's position. The gap then gets the reason
    * `purged`. The purge markers must be consulted for this, because a floor does not record why it was raised.
    */
-  #missesPurge(channels: readonly Channel[], { request, time }: ReadPosition): boolean {
+  #missesPurge(channels: readonly Channel[], { query: { request }, time }: ReadPosition): boolean {
     const selection = request ?? { tenant: channels[0]?.tenant ?? '', channels: channels.map(({ name }) => name) }
     return this.context.channels.purges.concerns(selection, ({ missedBefore }) => time < missedBefore)
   }
@@ -381,10 +377,22 @@ export class DeliveryBuilder {
   }
 }
 
+/** Returns the query of a request that has no valid cursor. */
+const createFreshQuery = (isLongLived: boolean, request: Subscribe): ReadQuery => {
+  const { from, lenientMs } = request
+  let last: number | undefined
+  let recentMs: number | undefined
+  if (typeof from === 'object') {
+    if ('last' in from) last = from.last
+    else recentMs = 'recentMs' in from ? from.recentMs : lenientMs
+  }
+  return { isFresh: true, isEarliest: from === 'earliest', isLongLived, recentMs, last, request }
+}
+
 /** True if the patterns match more channels than `from=last` may read, but each channel retains only one message. */
 const areManyLastValues = (channels: readonly Channel[], { maxLastChannels }: CoreOptions): boolean =>
   countMatches(channels) > maxLastChannels &&
-  channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
+  channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : retainsOnlyNewest(each.retention)))
 
 /**
  * Takes a message that was published to several channels, and returns it as seen by a subscriber that follows only the

@@ -54,7 +54,7 @@ export class DirectPush {
       const isTooMuch = bytes > options.deliveryBytes || messages.length === maxDirect.messages
       if (!isPlain || isTooMuch) return undefined
       const id = formatId(entry)
-      this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.tip.text()
+      this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.atTip().text()
       messages.push(toDelivered(entry, id, false))
     }
 

@@ -25,8 +25,8 @@ import { countMatches, listed } from './unread.js'
  */
 export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
-  if (reading.isFresh) {
-    const missesStart = reading.isEarliest && channels.some(({ losses }) => losses.size > 0)
+  if (reading.query.isFresh) {
+    const missesStart = reading.query.isEarliest && channels.some(({ losses }) => losses.size > 0)
     return missesStart ? 'evicted' : reading.missed
   }
   if (reading.hasNewGap) return 'unknown_cursor'

@@ -1,8 +1,9 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
+import type { MergedFloor } from '../log/floors.js'
 import { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Position } from '../log/record.js'
-import { type Entry, lastOf, type MergedFloor, type OriginLog, type Run } from '../log/record-store.js'
+import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import { Channels } from '../retention/channels.js'
 import type { Repeat } from '../retention/dedup-keys.js'
@@ -73,9 +74,7 @@ export class MessageStore {
     results.counters.committed += run.length
 
     try {
-      // No published message is empty, so a size of 0 means that the payload has been dropped.
-      const isPayloadGone = run[0].contentBytes === 0
-      if (isPayloadGone) return this.#dropAsLost(run)
+      if (!run[0].hasPayload) return this.#dropAsLost(run)
       this.listener?.commit(run, results.nowMs)
       if (run[0].lastValue?.original) this.channels.lastValues.raiseFloorForCopy(run[0])
       const original = this.channels.keep(run, results.nowMs)
@@ -94,7 +93,7 @@ export class MessageStore {
    */
   #dropAsLost(run: Run): undefined {
     const { origin, seq } = lastOf(run)
-    origin.failedSeq = Math.max(origin.failedSeq, seq)
+    origin.floors.raise('failed', seq)
     for (const entry of run) this.channels.abandon(entry)
     this.skip(origin, [], seq)
     this.listener?.restart()
@@ -106,10 +105,10 @@ export class MessageStore {
    */
   adopt(run: Run): void {
     const { results } = this.context
-    const { contentBytes, seq, origin } = run[0]
+    const { hasPayload, seq, origin } = run[0]
     try {
-      // A record without a payload is either a duplicate or, up to `failedSeq`, a message that a bug has lost.
-      const isLost = contentBytes === 0 && seq <= origin.failedSeq
+      // A record without a payload is either a duplicate or, up to `floors.failed`, a message that a bug has lost.
+      const isLost = !hasPayload && seq <= origin.floors.failed
       if (isLost) this.#dropAsLost(run)
       else this.channels.adopt(run, results.nowMs)
       this.#enforceBudgets()
@@ -131,36 +130,35 @@ export class MessageStore {
    */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
     for (const floor of floors) {
-      origin.highestFloor = Math.max(origin.highestFloor, floor.seq)
+      origin.floors.raise('highestOfChannels', floor.seq)
       if (floor.kind === 'channel') {
         this.channels.raise(origin, floor, this.context.results.nowMs)
       } else if (floor.kind === 'prefix' && this.subscribers.waiting === 0) {
         // Waiting subscribers are not checked against prefix floors. So while there are any, the last branch raises
         // the floor for all channels instead.
-        origin.prefixFloors.addPrefix(floor.prefix, floor.seq, origin.evictedUpTo)
+        origin.floors.addPrefix(floor.prefix, floor.seq)
       } else if (floor.kind === 'expired' && floor.fingerprint === this.channels.rules.fingerprint) {
-        // The sender must have the same retention rules. Otherwise its `expiredUpTo` may concern channels that are
+        // The sender must have the same retention rules. Otherwise its floor `expired` may concern channels that are
         // long-lived here.
-        this.#raiseSharedFloor(origin, 'expiredUpTo', floor.seq)
+        this.#raiseSharedFloor(origin, 'expired', floor.seq)
       } else {
-        this.#raiseSharedFloor(origin, 'evictedUpTo', floor.seq)
+        this.#raiseSharedFloor(origin, 'evicted', floor.seq)
       }
     }
-    this.#raiseSharedFloor(origin, 'evictedUpTo', lost)
+    this.#raiseSharedFloor(origin, 'evicted', lost)
   }
 
   /** Returns the floors of a log that cover many channels but not all, in the form in which `skip` accepts them. */
-  sharedFloors({ expiredUpTo, prefixFloors }: OriginLog): Floor[] {
-    const expired: Floor = { kind: 'expired', fingerprint: this.channels.rules.fingerprint, seq: expiredUpTo }
-    const prefixes = prefixFloors.all.map(({ prefix, seq }): Floor => ({ kind: 'prefix', prefix, seq }))
+  sharedFloors({ floors }: OriginLog): Floor[] {
+    const expired: Floor = { kind: 'expired', fingerprint: this.channels.rules.fingerprint, seq: floors.expired }
+    const prefixes = floors.prefixes.map(({ prefix, seq }): Floor => ({ kind: 'prefix', prefix, seq }))
     return [expired, ...prefixes]
   }
 
   /** Raises a floor that many channels share to `seq`, and has all waiting subscribers checked for a gap. */
   #raiseSharedFloor(origin: OriginLog, floor: MergedFloor, seq: number): void {
-    if (seq <= origin[floor]) return
-    origin[floor] = seq
-    this.channels.touchAll()
+    const hasRisen = origin.floors.raise(floor, seq)
+    if (hasRisen) this.channels.touchAll()
   }
 
   /**

@@ -15,7 +15,7 @@ import { orderPositionOf } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import { type NodeId, startTimeOf } from '../log/node-id.js'
 import type { OrderPosition, Position } from '../log/record.js'
-import type { Entry, OriginLog } from '../log/record-store.js'
+import { type Entry, noSlot, type OriginLog } from '../log/record-store.js'
 import type { GapReason, Subscribe } from '../step.js'
 
 const { none, gapReported, gapPending } = originMarks
@@ -32,6 +32,38 @@ interface UnknownOrigin {
   inGracePeriod: boolean
 }
 
+/** What a subscriber wants to read. Unlike its position, this does not change while messages are read. */
+export interface ReadQuery {
+  /** True if the subscriber came without a cursor, so that it cannot have missed anything. */
+  readonly isFresh: boolean
+  /** True if the subscriber starts from `earliest`, and so receives a gap if its channels have evicted anything. */
+  readonly isEarliest: boolean
+  /** True if all of the subscriber's channels are long-lived (see `RetentionRules`). */
+  readonly isLongLived: boolean
+  /** The maximum age of the messages in milliseconds, or undefined if there is no such limit. */
+  readonly recentMs: number | undefined
+  /** How many of the newest messages of each channel are wanted, or undefined if there is no such limit. */
+  readonly last: number | undefined
+  /**
+   * The fields of the poll request that is being served. Its channel list includes channels that do not exist at this
+   * node. Undefined for a subscriber that was already waiting for messages.
+   */
+  readonly request: Pick<Subscribe, 'tenant' | 'channels' | 'showsProvenance'> | undefined
+}
+
+/** Returns the query of a subscriber that continues from a cursor. */
+export const createCursorQuery = (isLongLived: boolean, request?: ReadQuery['request']): ReadQuery => ({
+  isFresh: false,
+  isEarliest: false,
+  isLongLived,
+  recentMs: undefined,
+  last: undefined,
+  request,
+})
+
+/** The queries that all waiting subscribers share. */
+export const waitingQueries = { ordinary: createCursorQuery(false), longLived: createCursorQuery(true) }
+
 /**
  * A subscriber's position in the log: one sequence number for each origin. Origins that this node does not know are
  * kept separately and copied into the next cursor. Otherwise their messages would be delivered twice when the
@@ -45,26 +77,6 @@ export class ReadPosition {
    * to the subscriber once, in a gap event.
    */
   missed: GapReason | undefined
-  /** True if the subscriber came without a cursor, so that it cannot have missed anything. */
-  isFresh = false
-  /** True if all of the subscriber's channels are long-lived (see `RetentionRules`). */
-  isLongLived = false
-  /** True if the subscriber starts from `earliest`, and so receives a gap if its channels have evicted anything. */
-  isEarliest = false
-  /**
-   * The maximum age, in milliseconds, of the messages that the subscriber wants to read. Undefined if there is no age
-   * limit.
-   */
-  recentMs: number | undefined
-  /**
-   * How many of the newest messages of each channel the subscriber wants to read. Undefined if there is no such limit.
-   */
-  last: number | undefined
-  /**
-   * The fields of the poll request that is being served. Its channel list includes channels that do not exist at this
-   * node. Undefined if this read position is for a subscriber that was already waiting for messages.
-   */
-  request: Pick<Subscribe, 'tenant' | 'channels' | 'showsProvenance'> | undefined
   /**
    * The log position up to which this subscriber has already been told of lost messages. It prevents the same gap event
    * from being repeated in every response while the subscriber catches up.
@@ -89,21 +101,39 @@ export class ReadPosition {
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
-  maxOrigins = Number.POSITIVE_INFINITY
+  #maxOrigins = Number.POSITIVE_INFINITY
   /** The origins that the subscriber's cursor names, unless they are those of this node. */
   #cursorOrigins: readonly NodeId[] | undefined
+  #query: ReadQuery
 
   constructor(
     readonly orderedLog: LamportOrderedLog,
+    query = waitingQueries.ordinary,
     public time = 0,
     readonly seqs: number[] = orderedLog.origins.map(() => 0),
-  ) {}
+  ) {
+    this.#query = query
+  }
+
+  get query(): ReadQuery {
+    return this.#query
+  }
+
+  /** Narrows the query to the messages of the last `recentMs` milliseconds. */
+  limitToRecent(recentMs: number): void {
+    this.#query = { ...this.#query, recentMs }
+  }
 
   /**
    * Converts a cursor or log position into a read position in this node's log. If the cursor lists other origins than
    * this node does, `unknownOrigins` decides whether the subscriber has missed messages.
    */
-  static at(orderedLog: LamportOrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
+  static at(
+    orderedLog: LamportOrderedLog,
+    cursor: Position | Cursor,
+    unknownOrigins: UnknownOrigins,
+    query?: ReadQuery,
+  ): ReadPosition {
     const hasSameOrigins = cursor.origins === orderedLog.ids
     // If the cursor has no entry for a node's log, start reading that log after its discarded part, which counts as
     // already read. The discarded part is empty, unless the cluster discarded the log of a node that has since
@@ -111,8 +141,8 @@ export class ReadPosition {
     const seqs = hasSameOrigins
       ? orderedLog.withRetired(cursor.seqs).slice()
       : orderedLog.origins.map(({ forgotten }) => forgotten)
-    const reading = new ReadPosition(orderedLog, cursor.time, seqs)
-    reading.maxOrigins = unknownOrigins.options.maxOrigins
+    const reading = new ReadPosition(orderedLog, query, cursor.time, seqs)
+    reading.#maxOrigins = unknownOrigins.options.maxOrigins
     if ('reported' in cursor) reading.reported = cursor.reported
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
@@ -148,7 +178,7 @@ export class ReadPosition {
     // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
     // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
     // gap is reported without delay.
-    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.maxOrigins
+    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.#maxOrigins
     // Treat the cursor as coming from another cluster if it names no node known here, or if an earlier request has
     // marked it as still owing the subscriber a gap event. The mark counts even if this node knows some of the cursor's
     // nodes, as an observer with the old cluster's data would.
@@ -165,7 +195,7 @@ export class ReadPosition {
    * had already discarded the log.
    */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
-    const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
+    const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? noSlot] ?? 0
     for (const { id, slot, committed, isRetired } of this.orderedLog.origins) {
       if (isRetired) continue
       const hasReadAll = unknownOrigins.options.isOver?.(id, reached)
@@ -248,17 +278,18 @@ export class ReadPosition {
    * individual channels do not remember.
    */
   mergedFloor(origin: OriginLog): number {
-    const { prefixFloors, slot } = origin
-    const evictedUpTo = Math.max(origin.floorFor(this.#cursorOrigins), this.isLongLived ? 0 : origin.expiredUpTo)
-    if (!this.request) return evictedUpTo
-    const hasPrefixFloorAhead = prefixFloors.highest > Math.max(evictedUpTo, this.seqs[slot] ?? missing())
+    const { floors, slot } = origin
+    const { isLongLived, request } = this.#query
+    const evictedUpTo = Math.max(floors.forCursor(this.#cursorOrigins), isLongLived ? 0 : floors.expired)
+    if (!request) return evictedUpTo
+    const hasPrefixFloorAhead = floors.highestOfPrefixes > Math.max(evictedUpTo, this.seqs[slot] ?? missing())
     if (!hasPrefixFloorAhead) return evictedUpTo
 
-    const { tenant, channels } = this.request
+    const { tenant, channels } = request
     const floorOf = (name: string): number =>
       isPatternName(name)
-        ? prefixFloors.of(tenant, new Glob(plainName(name)).prefix, true)
-        : prefixFloors.of(tenant, name, false)
+        ? floors.forRemovedChannel(tenant, new Glob(plainName(name)).prefix, true)
+        : floors.forRemovedChannel(tenant, name, false)
     return Math.max(evictedUpTo, ...channels.map(floorOf))
   }
 
@@ -365,7 +396,7 @@ export class ReadPosition {
    */
   #unknownOriginsToKeep(): UnknownOrigin[] {
     const knownCount = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
-    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.maxOrigins
+    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.#maxOrigins
     if (excess <= 0) return this.unknownOrigins
     const reported = this.unknownOrigins
       .filter(({ mark }) => mark === gapReported)
@@ -389,7 +420,7 @@ export class ReadPosition {
     // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
     const namesNoKnownNode = entries.length === unknown.length
-    if (oldest && namesNoKnownNode && unknown.length < this.maxOrigins) entries.push([oldest, 0, none])
+    if (oldest && namesNoKnownNode && unknown.length < this.#maxOrigins) entries.push([oldest, 0, none])
 
     entries.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {

@@ -243,7 +243,7 @@ export class Subscribers {
 
     const ahead = this.#aheadOf(start, gap)
     subscription.isBehind = false
-    const cursor = (ahead ?? this.builder.tip).text()
+    const cursor = (ahead ?? this.builder.atTip()).text()
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (request.from === 'now') this.#pushLists(subscriber, subscription.channels, cursor)
     if (!ahead) return
@@ -298,7 +298,7 @@ export class Subscribers {
 
   /** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
   #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
-    if (start.isFresh) return undefined
+    if (start.query.isFresh) return undefined
     if (gap === 'unknown_cursor') start.markGapReported()
     return start.isAhead ? start : undefined
   }

@@ -134,14 +134,14 @@ export class WaitingList extends Timeouts {
   override add(subscription: WaitingSubscription): void {
     subscription.join()
     super.add(subscription)
-    this.channels.usage.countSubscriber(subscription, 1)
+    this.channels.usage.chargeSubscriber(subscription)
   }
 
   /**
    * Removes a subscription from its quotas, channels and timeout bucket. Channels that are left unused are released.
    */
   override remove(subscription: WaitingSubscription): void {
-    this.channels.usage.countSubscriber(subscription, -1)
+    this.channels.usage.releaseSubscriber(subscription)
     subscription.leave()
     super.remove(subscription)
     for (const channel of subscription.channels) this.channels.release(channel)

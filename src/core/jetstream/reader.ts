@@ -641,7 +641,7 @@ export class JetStreamReader {
     if (kindOf(this.tenant.name) === 'leases' && this.stream?.spanMs !== undefined)
       this.#completeFromMs = this.#nowMs + this.tenant.context.options.presenceTimeoutMs / 2 - this.stream.spanMs
 
-    if (this.next === 0) log.origin.agedUpTo = endOf(seq - 1)
+    if (this.next === 0) log.origin.floors.raise('aged', endOf(seq - 1))
     else shared.counters.stream_holes += seq - this.next
     this.next = seq
     log.restore(this.#takeSaved(endOf(seq - 1)), seq - 1)

@@ -5,7 +5,7 @@
 import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
 import { isPresenceName, kindOf, plainName } from '../channels/names.js'
-import type { Retention } from '../channels/retention-rules.js'
+import { type Retention, retainsOnlyNewest } from '../channels/retention-rules.js'
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
@@ -127,7 +127,7 @@ export class TenantLog {
     this.origin.skip(offset, offset, 0)
     this.store.orderedLog.advanceTo(this.origin, offset)
     this.store.orderedLog.passTime(offset)
-    this.origin.evictedUpTo = offset
+    this.origin.floors.raise('evicted', offset)
     if (this.store.subscribers.waiting > 0) this.store.channels.touchAll()
   }
 
@@ -156,7 +156,7 @@ export class TenantLog {
   take({ seq, storedMs, batch }: JetStreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
-    if (ageMs > this.context.options.retentionMs) this.origin.agedUpTo = endOf(seq)
+    if (ageMs > this.context.options.retentionMs) this.origin.floors.raise('aged', endOf(seq))
 
     const seen = endOf(batch?.seen ?? 0)
     const completeDedupKey = completeDedupKeys(seen)
@@ -207,25 +207,26 @@ export class TenantLog {
     // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
     // the retention time, as the mesh backend does. These clients display every message that they get, so they must not
     // receive the JetStream stream's whole history.
-    if (start.missed && request.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
+    if (start.missed && request.lenientMs !== undefined) start.limitToRecent(this.context.options.retentionMs)
     // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve
     // such a cursor from the JetStream stream, even if this node has the messages in memory.
     const continuesLastRead = Boolean(start.reported?.time) && !start.missed
     if (continuesLastRead) return start
     // The node has all last values in memory.
-    if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
+    if (this.#hasOnly(request, ({ kind }) => kind === 'lastValue')) return undefined
 
     // A purge leaves a hole in the JetStream stream. If served from memory, every subscriber with a cursor before that
     // hole would get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
     const reached = this.reached(start)
-    const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
+    const meetsHole =
+      !start.query.isFresh && reached < Math.min(this.origin.floors.evicted, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))
     if (offset >= this.keptFrom(request) || this.#keepsNewest(request, start, offset)) return undefined
 
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
     // A subscriber from `earliest` gets a gap if its channels had messages that JetStream no longer provides.
-    if (start.isEarliest && this.store.channels.findAll(request).some(isDeleted)) start.missed = 'evicted'
+    if (start.query.isEarliest && this.store.channels.findAll(request).some(isDeleted)) start.missed = 'evicted'
     return start
   }
 
@@ -241,7 +242,7 @@ export class TenantLog {
   agedUpTo(request: Subscribe): number {
     const { retentionMs } = this.context.options
     const isShortLived = this.#hasOnly(request, ({ jetStreamAgeMs = 0 }) => jetStreamAgeMs <= retentionMs)
-    return isShortLived ? Math.max(this.origin.agedUpTo, this.origin.expiredUpTo) : 0
+    return isShortLived ? Math.max(this.origin.floors.aged, this.origin.floors.expired) : 0
   }
 
   /**
@@ -249,7 +250,7 @@ export class TenantLog {
    * Messages up to the log position `offset` are ignored, because the JetStream stream has deleted them.
    */
   #keepsNewest(request: Subscribe, start: ReadPosition, offset: number): boolean {
-    const { last = 0, recentMs } = start
+    const { last = 0, recentMs } = start.query
     if (last === 0 && recentMs === undefined) return false
     if (request.channels.every((name) => isPresenceName(plainName(name)))) return true
 
@@ -258,7 +259,7 @@ export class TenantLog {
     if (countMatches(channelsAndPatterns) > options.maxLastChannels) return false
     const mergedFloor = start.mergedFloor(this.origin)
     if (recentMs !== undefined) {
-      const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
+      const mayBeRemoved = mergedFloor > this.origin.floors.evicted
       if (recentMs > options.retentionMs || mayBeRemoved) return false
       return !listed(channelsAndPatterns).some((channel) => this.#hasEvictedRecent(channel, recentMs))
     }
@@ -304,7 +305,7 @@ export class TenantLog {
     const { results, options } = this.context
     const { ring, retention } = channel
     const firstIndex = this.#contiguousFrom(channel)
-    let lacking = retention.isState ? 1 : count
+    let lacking = retainsOnlyNewest(retention) ? 1 : count
     for (let i = ring.length - 1; lacking > 0; i--) {
       const unexamined = i - firstIndex + 1
       if (unexamined < lacking) return true
@@ -317,7 +318,6 @@ export class TenantLog {
   }
 
   /** Returns the log position that a subscriber has reached in this log. */
-
   reached({ seqs }: ReadPosition): number {
     return seqs[this.origin.slot] ?? missing()
   }
@@ -329,7 +329,7 @@ export class TenantLog {
 
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(request: Subscribe): number {
-    let offset = Math.max(this.origin.evictedUpTo, this.origin.expiredUpTo, this.origin.prefixFloors.highest)
+    let offset = Math.max(this.origin.floors.evicted, this.origin.floors.expired, this.origin.floors.highestOfPrefixes)
     for (const channel of this.store.channels.findAll(request)) offset = Math.max(offset, this.#evictedUpTo(channel))
     return offset
   }

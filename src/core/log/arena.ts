@@ -4,6 +4,7 @@
 // payloads of a block in one operation, but releases each payload separately and compacts its regions incrementally. So
 // one long-lived message does not keep its whole block in memory.
 
+import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
 import { copyContent } from './block.js'
 import { allocateMapped, freeMapped } from './mapped-buffer.js'
@@ -231,7 +232,11 @@ export class Arena {
    * record's length must already be set in `lengths`. The data is copied in one operation for each memory region that
    * the payloads occupy.
    */
-  hold(rows: readonly { readonly slab: TextColumns; readonly index: number }[], tail: string | Piece, head = ''): void {
+  hold(
+    rows: readonly { readonly slab: TextColumns; readonly index: number }[],
+    tail: ByteString | Piece,
+    head = '',
+  ): void {
     let previousBuffer: Buffer | undefined
     let copiedBytes = 0
     for (const { slab, index } of rows) {
@@ -262,7 +267,7 @@ export class Arena {
   }
 
   /** Returns a record's payload as a string. A large payload is converted once per engine step, and then shared. */
-  read(slab: TextColumns, index: number): string {
+  read(slab: TextColumns, index: number): ByteString {
     if ((slab.lengths[index] ?? missing()) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
     const cached = this.#stringCache.get(cell)
@@ -272,7 +277,7 @@ export class Arena {
     return copy
   }
 
-  #copy(slab: TextColumns, index: number): string {
+  #copy(slab: TextColumns, index: number): ByteString {
     return this.borrow(slab, index).toString()
   }
 

@@ -1,5 +1,6 @@
 // Functions that group the messages of a publish request into blocks, compute the size of a block, and split a block
 // into single messages again.
+import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
 import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
 
@@ -36,7 +37,7 @@ export const sizeOfAll = (blocks: readonly Block[]): number => blocks.reduce((su
  * Copies a payload, starting at byte offset `from`, into a buffer until the payload ends or the buffer is full. Returns
  * the number of bytes copied.
  */
-export const copyContent = (content: string | Piece, target: Buffer, at: number, from = 0): number => {
+export const copyContent = (content: ByteString | Piece, target: Buffer, at: number, from = 0): number => {
   if (content.length === 0) return 0
   if (typeof content === 'string') return target.write(content.slice(from), at, 'latin1')
   return content.bytes.copy(target, at, content.at + from, content.at + content.length)
@@ -139,7 +140,7 @@ const pieceLength = 13
  */
 export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
 
-const detachBytes = (text: string): string =>
+const detachBytes = (text: ByteString): ByteString =>
   text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
 /**

@@ -3,7 +3,7 @@
 
 import type { NodeId } from './node-id.js'
 import { type LogEnd, type Position, type PositionSource, type SharedPosition, sharePosition } from './record.js'
-import { type Entry, lastOf, OriginLog, RecordStore, type Run } from './record-store.js'
+import { type Entry, lastOf, noSlot, OriginLog, RecordStore, type Run } from './record-store.js'
 
 /**
  * The logs of all origins known to this node. The set of origins changes only with the cluster's membership, so all
@@ -75,7 +75,7 @@ export class LamportOrderedLog {
     const origin = new OriginLog(id, this.records)
     origin.skip(seq, 0, nowMs)
     origin.committed = seq
-    origin.evictedUpTo = seq
+    origin.floors.raise('evicted', seq)
     origin.forgotten = seq
     this.#put(origin)
   }
@@ -90,7 +90,7 @@ export class LamportOrderedLog {
   remove(id: NodeId): void {
     const origin = this.#byId.get(id)
     if (!origin) return
-    origin.slot = -1
+    origin.slot = noSlot
     this.#byId.delete(id)
     this.arrange()
   }
@@ -104,11 +104,11 @@ export class LamportOrderedLog {
       origin.slot = slot
     })
 
-    const toSlot = ([id, seq]: LogEnd): SlotSeq => ({ slot: this.get(id)?.slot ?? -1, seq })
+    const toSlot = ([id, seq]: LogEnd): SlotSeq => ({ slot: this.get(id)?.slot ?? noSlot, seq })
     this.#retirements = this.origins
       .flatMap(({ retirement }) => retirement ?? [])
       .sort((a, b) => b.lastTime - a.lastTime)
-      .map(({ id, seq, after }) => ({ slot: this.get(id)?.slot ?? -1, seq, after: after.map(toSlot) }))
+      .map(({ id, seq, after }) => ({ slot: this.get(id)?.slot ?? noSlot, seq, after: after.map(toSlot) }))
     this.#shared = undefined
   }
 
@@ -250,7 +250,7 @@ export class LamportOrderedLog {
 
 const byId = (a: OriginLog, b: OriginLog): number => (a.id < b.id ? -1 : 1)
 
-/** A sequence number in the log that has this slot. The slot is -1 if the log is unknown. */
+/** A sequence number in the log that has this slot. The slot is `noSlot` if the log is unknown. */
 interface SlotSeq {
   readonly slot: number
   readonly seq: number
@@ -259,7 +259,7 @@ interface SlotSeq {
 /** True if the position `seqs` is beyond any of the sequence numbers in `after`. */
 const isPassed = (after: readonly SlotSeq[], seqs: readonly number[]): boolean => {
   for (const { slot, seq } of after) {
-    if (slot >= 0 && (seqs[slot] as number) > seq) return true
+    if (slot !== noSlot && (seqs[slot] as number) > seq) return true
   }
   return false
 }

@@ -10,14 +10,15 @@
 //
 // This file is long because its classes refer to each other, so splitting it would create an import cycle.
 
+import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
+import { Floors } from './floors.js'
 import { keepShapes } from './keep-shape.js'
 import type { NodeId } from './node-id.js'
 import { PositionColumns } from './position-columns.js'
-import { PrefixFloors } from './prefix-floors.js'
 import {
   type Block,
   type DedupKey,
@@ -106,7 +107,7 @@ export class Slab {
    * values per record, which `Entry` exposes as `number`, `since` and `preceding`.
    */
   numbers: Float64Array | undefined
-  attributes: (string | undefined)[] | undefined
+  attributes: (ByteString | undefined)[] | undefined
   lastValue: (LastValue | undefined)[] | undefined
   /** A stack of the indexes of the free rows in this record table. The lowest indexes are used first. */
   readonly #free = allFree.slice()
@@ -264,7 +265,7 @@ const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? miss
  * Returns the payload of a record as a string. A long payload is converted only once per engine step, and all callers
  * share the resulting string.
  */
-const readPayload = (entry: Entry): string =>
+const readPayload = (entry: Entry): ByteString =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
 /**
@@ -450,7 +451,7 @@ export class Entry {
     return this.slab.attributes?.[this.index]
   }
 
-  set attributes(attributes: string) {
+  set attributes(attributes: ByteString) {
     this.slab.attributes ??= emptyColumn.slice()
     this.slab.attributes[this.index] = attributes
   }
@@ -540,17 +541,23 @@ export class Entry {
   /**
    * The part of the message's JSON that comes before the inserted message id. It is usually empty. See `MessageBody`.
    */
-  get head(): string {
+  get head(): ByteString {
     const length = this.slab.headLengths[this.index] ?? missing()
     return length === 0 ? '' : readPayload(this).slice(0, length)
   }
 
-  get tail(): string {
+  get tail(): ByteString {
     const from = this.slab.headLengths[this.index] ?? missing()
     return from === 0 ? readPayload(this) : readPayload(this).slice(from)
   }
 
-  /** The size of the payload in bytes, or 0 if it was dropped. */
+  /** False if the payload was dropped: the record is a duplicate, is only a dedup record, or was lost to a bug. */
+  get hasPayload(): boolean {
+    // No published message is empty.
+    return lengthOf(this) > 0
+  }
+
+  /** The size of the payload in bytes. */
   get contentBytes(): number {
     return lengthOf(this)
   }
@@ -578,7 +585,7 @@ export class Entry {
     this.strip()
     slab.lengths[index] = 0
     slab.headLengths[index] = 0
-    origin.failedSeq = Math.max(origin.failedSeq, this.seq)
+    origin.floors.raise('failed', this.seq)
     origin.records.onFailure(error)
   }
 
@@ -629,7 +636,7 @@ export class Entry {
    */
   borrow(run?: Run): StampedBlock {
     const { tenant, channel, head, seq, time, dedupKey, attributes, ttlMs, batchRemaining, slab, index } = this
-    const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
+    const tail = this.hasPayload ? this.origin.records.arena.borrow(slab, index, head.length) : ''
     const record: Mutable<StampedBlock> = { tenant, channel, head, tail, seq, time }
     if (run && run.length > 1 && tail !== '') {
       const lengths = run.map(lengthOf)
@@ -674,8 +681,8 @@ interface ChannelFinder {
   find(tenant: string, name: string): ChannelRef | undefined
 }
 
-/** The floors of an `OriginLog` that many channels share. */
-export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
+/** The slot of a log that `LamportOrderedLog` does not have. It is outside of every array. */
+export const noSlot = -1
 
 /**
  * The log of one origin, with sequence numbers from 1 to `received`. It can have holes: a missing record was committed
@@ -683,39 +690,13 @@ export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
  */
 export class OriginLog {
   /**
-   * The index of this log in the arrays of `LamportOrderedLog`, which have one element per log. It changes when logs are added
-   * or removed, and is -1 once this log has been removed.
+   * The index of this log in the arrays of `LamportOrderedLog`, which have one element per log. It changes when logs
+   * are added or removed, and is `noSlot` once this log has been discarded.
    */
   slot = 0
   received = 0
   committed = 0
-  /**
-   * A floor for all channels: records up to this sequence number may have been evicted without any channel
-   * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
-   */
-  evictedUpTo = 0
-  /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It stays 0 without such channels. */
-  expiredUpTo = 0
-  /**
-   * Records up to this sequence number are older than `--retention-seconds`. A read of history from the JetStream
-   * stream may skip them.
-   */
-  agedUpTo = 0
-  /**
-   * Floors that replace the discarded log of the dead node `forgotten`. `seq` is the first record of this log that was
-   * ordered after all of that node's records, so a cursor before `seq` may have missed some of them, and gets a gap. A
-   * cursor that lists the dead node is exempt, because its sequence number for that node gives the exact answer.
-   */
-  readonly proxyFloors: { readonly forgotten: NodeId; readonly seq: number }[] = []
-  /**
-   * The highest evicted sequence numbers of the channels that were removed early because memory was low. Channels with
-   * a common name prefix share one number.
-   */
-  readonly prefixFloors = new PrefixFloors()
-  /** The highest sequence number that any channel has evicted from this log. */
-  highestFloor = 0
-  /** The sequence number of the latest record whose payload this node has lost because of a bug. */
-  failedSeq = 0
+  readonly floors = new Floors()
   /**
    * If this log was discarded and its node later came back, the last sequence number that was discarded. A cursor with
    * no entry for this node is treated as having read up to this number.
@@ -747,6 +728,11 @@ export class OriginLog {
     readonly id: NodeId,
     readonly records: RecordStore,
   ) {}
+
+  /** True once the cluster has discarded this log. Its records may still be waiting to be removed. */
+  get isDiscarded(): boolean {
+    return this.slot === noSlot
+  }
 
   at(seq: number): Entry | undefined {
     const cell = this.#cells.get(seq)
@@ -831,15 +817,6 @@ export class OriginLog {
     this.received = seq
     this.time = Math.max(this.time, time)
     this.touchedMs = nowMs
-  }
-
-  /** Returns the floor for all channels, as it applies to a cursor that names these origins. */
-  floorFor(named: readonly NodeId[] = []): number {
-    let floor = this.evictedUpTo
-    for (const { forgotten, seq } of this.proxyFloors) {
-      if (seq > floor && !named.includes(forgotten)) floor = seq
-    }
-    return floor
   }
 
   /**

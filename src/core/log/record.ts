@@ -3,18 +3,19 @@
 // A client's message arrives as a `NewMessage`. The engine joins the messages of one request into a `Block`. A block
 // whose messages have their sequence numbers and Lamport times is a `StampedBlock`, which is what nodes send each
 // other. A stored record is read through an `Entry` (see record-store.ts).
+import type { ByteString } from '../../shared/byte-string.js'
 import type { NodeId } from './node-id.js'
 
 /**
  * A message's JSON object, split into `head` and `tail` at the point where its `message_id` is inserted on delivery.
  *
  * Usually `head` is empty and `tail` is everything after the opening brace, so the id becomes the first property. If
- * the object is empty or has a `message_id` of its own, the id goes between `head` and `tail`. Both are latin1 strings
- * (one character per byte), which are cheaper to keep and write than buffers. The core never parses this JSON.
+ * the object is empty or has a `message_id` of its own, the id goes between `head` and `tail`. The core never
+ * parses a client's JSON. It parses only its own messages, such as member lists and occupancy leases.
  */
 export interface MessageBody {
-  readonly head: string
-  readonly tail: string
+  readonly head: ByteString
+  readonly tail: ByteString
 }
 
 /**
@@ -41,7 +42,7 @@ export class Piece {
     return new Piece(this.bytes, this.at + from, end - from)
   }
 
-  toString(): string {
+  toString(): ByteString {
     return this.bytes.toString('latin1', this.at, this.at + this.length)
   }
 }
@@ -91,8 +92,8 @@ export interface NewMessage {
    * The part of the message's JSON before the point where the message id is inserted. `tail` is the rest. See
    * `MessageBody`.
    */
-  readonly head: string
-  readonly tail: string | Piece
+  readonly head: ByteString
+  readonly tail: ByteString | Piece
   /**
    * The user named by the publisher's token or API key, which lets every node attribute its memory usage to publishers.
    * All messages without a user are attributed to a single publisher.
@@ -109,7 +110,7 @@ export interface NewMessage {
    * JSON properties that subscribers receive beside the message, such as `traceparent`, each preceded by a comma. The
    * core never reads them.
    */
-  readonly attributes?: string
+  readonly attributes?: ByteString
   /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
   /**
@@ -157,7 +158,7 @@ export interface Block extends NewMessage {
  * A message, or group of messages, whose payload is a string and not a view into a reusable buffer. It therefore stays
  * valid after the current engine step.
  */
-export type Owned<Kind extends NewMessage = NewMessage> = Omit<Kind, 'tail'> & { readonly tail: string }
+export type Owned<Kind extends NewMessage = NewMessage> = Omit<Kind, 'tail'> & { readonly tail: ByteString }
 
 /**
  * Consecutive records with their sequence numbers and Lamport times, in the form in which one node sends them to

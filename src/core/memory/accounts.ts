@@ -159,21 +159,35 @@ export class Accounts {
   ) {}
 
   /**
-   * Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted.
+   * Counts newly retained messages. They start among the recent messages, which are not charged to a publisher yet.
    * Pinned messages (those never evicted to free memory) are skipped, because their memory is charged to their
    * channels.
    */
-  countMessages(entries: readonly Entry[], count: 1 | -1): void {
+  chargeMessages(entries: readonly Entry[]): void {
+    for (const entry of entries) {
+      if (entry.isPinned) continue
+      const heap = heapOf(entry)
+      this.#addTotal(entry.size, heap)
+      this.#enterRecent(entry, heap)
+    }
+    this.#listAsUncharged()
+  }
+
+  /** Undoes `chargeMessages` for evicted messages, and removes them from their publishers' accounts. */
+  releaseMessages(entries: readonly Entry[]): void {
     const charged: Entry[] = []
     for (const entry of entries) {
       if (entry.isPinned) continue
-      const heap = count * heapOf(entry)
-      this.#addTotal(count * entry.size, heap)
-      // A new message starts among the recent messages, which are not charged to a publisher yet.
-      if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
+      const heap = heapOf(entry)
+      this.#addTotal(-entry.size, -heap)
+      if (entry.isRecent) this.#leaveRecent(entry, heap)
       else charged.push(entry)
     }
-    this.#charge(charged, -1)
+    this.#forEachAccount(charged, this.#releaseFrom)
+    this.#listAsUncharged()
+  }
+
+  #listAsUncharged(): void {
     if (!this.#isListed) this.usage.eviction.uncharged.push(this)
     this.#isListed = true
   }
@@ -199,10 +213,16 @@ export class Accounts {
     this.usage.eviction.total.heap += heap
   }
 
-  #countRecent(entry: Entry, count: 1 | -1, heap: number): void {
-    entry.isRecent = count > 0
-    this.#recent.bytes += count * entry.size
+  #enterRecent(entry: Entry, heap: number): void {
+    entry.isRecent = true
+    this.#recent.bytes += entry.size
     this.#recent.heap += heap
+  }
+
+  #leaveRecent(entry: Entry, heap: number): void {
+    entry.isRecent = false
+    this.#recent.bytes -= entry.size
+    this.#recent.heap -= heap
   }
 
   /**
@@ -213,43 +233,42 @@ export class Accounts {
   chargeOldestRecent(maxBytes = 0): number {
     const oldest = earliestOf(this.orderedLog.origins.map((origin) => origin.oldestRecent()))
     const run = oldest?.runWhile(maxBytes, ({ isRecent }) => isRecent) ?? []
-    for (const entry of run) this.#countRecent(entry, -1, -heapOf(entry))
-    this.#charge(run, 1)
+    for (const entry of run) this.#leaveRecent(entry, heapOf(entry))
+    this.#forEachAccount(run, this.#chargeTo)
     return run.length
   }
 
-  /**
-   * Adds messages to their publishers' accounts, or removes them. Consecutive messages of one publisher are handled in
-   * a single update.
-   */
-  #charge(entries: readonly Entry[], count: 1 | -1): void {
-    let i = 0
-    while (i < entries.length) {
-      const { tenant, publisher } = entries[i] as Entry
-      const retention = retentionOf(entries[i] as Entry)
-      const isAlike = (entry: Entry): boolean =>
-        entry.publisher === publisher && entry.tenant === tenant && retentionOf(entry) === retention
-      const account = this.#findOrAddAccount({ tenant, retention }, publisher)
-      const { messages, shares } = account
-      const wasEmpty = messages.isEmpty
-
-      let bytes = 0
-      let heap = 0
-      for (; i < entries.length; i++) {
-        const entry = entries[i] as Entry
-        if (!isAlike(entry)) break
-        if (count > 0) messages.push(entry)
-        else messages.remove(entry)
-        bytes += entry.size
-        heap += heapOf(entry)
-      }
-
-      // The account's own heap memory is added with its first message, and released with its last message.
-      if (wasEmpty || messages.isEmpty) this.#addTotal(0, count * costs.account)
-      shares.bytes.add(count * bytes)
-      shares.heap.add(count * heap)
-      this.#closeIfEmpty(account)
+  /** Calls `update` once for each group of consecutive messages that belong to the same account. */
+  #forEachAccount(entries: readonly Entry[], update: (account: Account, messages: readonly Entry[]) => void): void {
+    let start = 0
+    while (start < entries.length) {
+      const { tenant, publisher } = entries[start] as Entry
+      const retention = retentionOf(entries[start] as Entry)
+      const isAlike = (entry: Entry | undefined): boolean =>
+        entry?.publisher === publisher && entry.tenant === tenant && retentionOf(entry) === retention
+      let end = start + 1
+      while (isAlike(entries[end])) end++
+      update(this.#findOrAddAccount({ tenant, retention }, publisher), entries.slice(start, end))
+      start = end
     }
+  }
+
+  /** Adds messages to an account. The account's own heap memory is added with its first message. */
+  readonly #chargeTo = ({ messages, shares }: Account, entries: readonly Entry[]): void => {
+    if (messages.isEmpty) this.#addTotal(0, costs.account)
+    for (const entry of entries) messages.push(entry)
+    shares.bytes.add(sumOf(entries, sizeOf))
+    shares.heap.add(sumOf(entries, heapOf))
+  }
+
+  /** Removes messages from an account. The account's own heap memory is released with its last message. */
+  readonly #releaseFrom = (account: Account, entries: readonly Entry[]): void => {
+    const { messages, shares } = account
+    for (const entry of entries) messages.remove(entry)
+    if (messages.isEmpty) this.#addTotal(0, -costs.account)
+    shares.bytes.add(-sumOf(entries, sizeOf))
+    shares.heap.add(-sumOf(entries, heapOf))
+    this.#closeIfEmpty(account)
   }
 
   /**
@@ -270,21 +289,30 @@ export class Accounts {
       next.dead.share.add(costs.channel)
     }
 
-    if (next) this.#countChannel(next, channel, 1)
-    if (previous) this.#countChannel(previous, channel, -1)
+    if (next) this.#chargeChannel(next, channel)
+    if (previous) this.#releaseChannel(previous, channel)
   }
 
-  /** Adds a channel's memory to a publisher's account if `count` is 1, or subtracts it if `count` is -1. */
-  #countChannel(account: Account, { tenant, name, floorBytes }: Channel, count: 1 | -1): void {
+  /**
+   * Adds a channel's memory to a publisher's account. An account exists as long as it has channels, even without
+   * messages. So the account's own overhead is charged with its first channel.
+   */
+  #chargeChannel({ shares }: Account, channel: Channel): void {
+    const isFirst = shares.channels.amount === 0
+    shares.channels.add(bytesOfChannel(channel))
+    if (!isFirst) return
+    shares.channels.add(costs.account)
+    this.usage.memory.add(channel.tenant, costs.account)
+  }
+
+  /** Undoes `#chargeChannel`. The account's own overhead is released with its last channel. */
+  #releaseChannel(account: Account, channel: Channel): void {
     const { channels } = account.shares
-    const isFirst = channels.amount === 0
-    channels.add(count * (costs.channel + name.length + floorBytes))
-    // An account exists as long as it has channels, even without messages. So the account's own overhead is charged
-    // with its first channel, and released with its last channel.
+    channels.add(-bytesOfChannel(channel))
     const wasLast = channels.amount === costs.account
-    if (isFirst || wasLast) {
-      channels.add(count * costs.account)
-      this.usage.memory.add(tenant, count * costs.account)
+    if (wasLast) {
+      channels.add(-costs.account)
+      this.usage.memory.add(channel.tenant, -costs.account)
     }
     this.#closeIfEmpty(account)
   }
@@ -327,6 +355,13 @@ export class Accounts {
     }
   }
 }
+
+const bytesOfChannel = ({ name, floorBytes }: Channel): number => costs.channel + name.length + floorBytes
+
+const sumOf = (entries: readonly Entry[], measure: (entry: Entry) => number): number =>
+  entries.reduce((sum, entry) => sum + measure(entry), 0)
+
+const sizeOf = ({ size }: Entry): number => size
 
 /** Returns an estimate of the heap memory that a retained message uses, in bytes. */
 const heapOf = ({ attributes, channelRef }: Entry): number => {

@@ -213,31 +213,42 @@ export class Usage {
     return overUserQuota("this user's subscriptions take too much memory: use fewer channels, and give each user a sub")
   }
 
-  /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
-  countSubscriber(subscription: WaitingSubscription, count: 1 | -1): void {
+  /** Charges a subscriber that starts to wait to all quotas. */
+  chargeSubscriber(subscription: WaitingSubscription): void {
     const { channels, principal } = subscription
     const tenant = channels[0]?.tenant ?? ''
-    const bytes = bytesOf(subscription) + channels.length * costs.subscription
-    this.subscribers.add(tenant, count, principal)
-    this.subscriptions.add(tenant, count * channels.length, principal)
-    this.memory.add(tenant, count * bytes, principal, count * chargeOf(subscription))
-    if (count > 0) this.holdings.track(principal, subscription)
-    else this.holdings.untrack(principal, subscription)
+    this.subscribers.add(tenant, 1, principal)
+    this.subscriptions.add(tenant, channels.length, principal)
+    this.memory.add(tenant, bytesOf(subscription), principal, chargeOf(subscription))
+    this.holdings.track(principal, subscription)
+  }
+
+  /** Undoes `chargeSubscriber` for a subscriber that has stopped waiting. */
+  releaseSubscriber(subscription: WaitingSubscription): void {
+    const { channels, principal } = subscription
+    const tenant = channels[0]?.tenant ?? ''
+    this.subscribers.add(tenant, -1, principal)
+    this.subscriptions.add(tenant, -channels.length, principal)
+    this.memory.add(tenant, -bytesOf(subscription), principal, -chargeOf(subscription))
+    this.holdings.untrack(principal, subscription)
   }
 }
 
 export type QuotaName = 'memory' | 'channels' | 'subscribers' | 'subscriptions'
 
 /**
- * Returns the heap memory of a subscriber, excluding its channel subscriptions. If the subscriber's cursor is ahead of
- * this node's log, the cursor has to be kept in memory, and its size is included.
+ * Returns the heap memory of a subscriber and its subscriptions. If the subscriber's cursor is ahead of this node's
+ * log, the cursor has to be kept in memory, and its size is included.
  */
-const bytesOf = ({ subscriber, ahead }: WaitingSubscription): number =>
-  costs.subscriber + (subscriber.headBytes ?? 0) + (ahead ? ahead.origins.length * costs.origin : 0)
+const bytesOf = ({ subscriber, channels, ahead }: WaitingSubscription): number =>
+  costs.subscriber +
+  (subscriber.headBytes ?? 0) +
+  channels.length * costs.subscription +
+  (ahead ? ahead.origins.length * costs.origin : 0)
 
 /**
  * Returns the memory that a subscriber's principal is charged, in bytes. The amount includes the subscriber's channels,
  * which may exist only for this subscriber.
  */
 export const chargeOf = (subscription: WaitingSubscription): number =>
-  bytesOf(subscription) + subscription.channels.length * (costs.subscription + costs.channel)
+  bytesOf(subscription) + subscription.channels.length * costs.channel

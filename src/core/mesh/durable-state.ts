@@ -9,6 +9,7 @@
 import { NodeError, type Refusal } from '../../shared/errors.js'
 import type { Channel } from '../channels/channel.js'
 import { isMarkerName } from '../channels/names.js'
+import { valueLifetimeOf } from '../channels/retention-rules.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { orderPositionOf } from '../log/lamport-order.js'
@@ -129,11 +130,11 @@ export class DurableState implements SavedState {
       if (isMarker) store.channels.purges.learn(value, lastValue.original.time)
       store.channels.lastValues.noteFormerRule(value, saved.clockMs + Math.max(0, stoppedMs))
 
-      // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lastsMs`,
+      // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lifetimeMs`,
       // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
       // too. It has not if it was accepted under a rule with a longer age. Markers are never deleted.
-      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
-      const isTooOld = !isMarker && lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
+      const lifetimeMs = valueLifetimeOf(store.channels.rules.of(tenant, channel)) ?? Number.POSITIVE_INFINITY
+      const isTooOld = !isMarker && lifetimeMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
       if (isTooOld && !hasSameOptions) throw new NodeError('bad_option', tooOld(channel))
 
       // A file can have far more expired values than fit into memory, so skip those that had expired by the last save.

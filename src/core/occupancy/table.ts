@@ -1,5 +1,6 @@
 // The occupancy of the whole cluster, merged from the leases of all processes. Every process has a complete table, so a
 // query or a watch never waits for another node.
+import type { ByteString } from '../../shared/byte-string.js'
 import type { Channel } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
 import { computeVersion } from '../presence/states.js'
@@ -23,7 +24,7 @@ interface Reporter {
    */
   maxCount: number
   /** The unexpired leases of this process, by the name of their channel. */
-  readonly leases: Map<string, { readonly tail: string; expiresMs: number; readonly listings: readonly Listing[] }>
+  readonly leases: Map<string, { readonly tail: ByteString; expiresMs: number; readonly listings: readonly Listing[] }>
 }
 
 /** What one process says about one name. */

@@ -3,6 +3,7 @@
 // Connections and long polls call `enter` and `leave`, which only count. `Engine` calls `report` several times a
 // second.
 
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { Quota } from '../../shared/quota.js'
 import type { Channel } from '../channels/channel.js'
@@ -43,7 +44,7 @@ interface Lease extends Writer {
   readonly channel: string
   readonly names: Set<TrackedName>
   /** What was last written, and when it must be renewed. */
-  tail: string
+  tail: ByteString
   dueMs: number
 }
 

@@ -3,6 +3,7 @@
 //
 // `Engine` calls this file when a subscriber comes or goes, and several times a second. A user's lease is renewed for
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
+import type { ByteString } from '../../shared/byte-string.js'
 import type { Channel } from '../channels/channel.js'
 import { leaseName, leaseTenantOf, presenceKindOf, siblingName } from '../channels/names.js'
 import { detachString } from '../log/block.js'
@@ -51,7 +52,7 @@ interface LocalSession extends Writer {
   /** The tenant and the name of the channel that holds the session's lease. */
   readonly tenant: string
   readonly name: string
-  entry: string
+  entry: ByteString
   /** Who is charged for changes of the lease: the user of the latest subscriber. */
   principal?: string | undefined
   readonly subscribers: Set<Subscriber>

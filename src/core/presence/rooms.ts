@@ -2,6 +2,7 @@
 // calls `announce` several times a second. All nodes track the rooms, but only one node, the announcer, publishes
 // lists. A member with an unexpired lease is always listed, and no series of faults can keep a member listed forever.
 
+import type { ByteString } from '../../shared/byte-string.js'
 import type { Channel } from '../channels/channel.js'
 import { kindOf, publicTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
 import type { Entry } from '../log/record-store.js'
@@ -377,7 +378,7 @@ const formatChanges = (ids: readonly string[], { members: earlier = new Map() }:
   return `"joined":${stringify(joined)},"left":${stringify(left)}}`
 }
 
-/** Parses a published member list. A payload is a string with one character for each UTF-8 byte, hence `latin1`. */
+/** Parses a published member list. */
 const parseList = (record: Entry | undefined): RoomList => {
   if (!record) return { count: 0, members: undefined }
   const json = Buffer.from(`{${record.tail}`, 'latin1').toString()
@@ -386,4 +387,4 @@ const parseList = (record: Entry | undefined): RoomList => {
   return { count, members: byId }
 }
 
-const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')
+const stringify = (value: unknown): ByteString => Buffer.from(JSON.stringify(value)).toString('latin1')

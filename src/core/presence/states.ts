@@ -1,6 +1,7 @@
 // Reads the presence state of a room member, and its version. A state is stored in two forms. An `update` record holds
 // only the state's JSON. A `copy` record holds the version of the original update, a space, and the JSON. Copies are
 // written by the node that publishes member lists, and by clients that resend a state.
+import type { ByteString } from '../../shared/byte-string.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { isJetStreamId, type NodeId, startTimeOf } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
@@ -10,7 +11,7 @@ export interface PresenceState {
   /** The version of the update that set this state. See `computeVersion`. */
   readonly version: number
   /** The presence state as a JSON object, or the empty string once the member has left. */
-  readonly text: string
+  readonly text: ByteString
   readonly record: Entry
 }
 

@@ -171,7 +171,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     const { floors, floorBytes, publisher, lastEvicted } = channel
     // A floor from another node comes with the id of the last evicted message, as a string. Only this channel holds
     // that string, and it gets longer with each origin, so it is charged as well.
-    const idBytes = lastEvicted && 'id' in lastEvicted ? lastEvicted.id.length : 0
+    const idBytes = lastEvicted?.kind === 'copied' ? lastEvicted.id.length : 0
     const bytes = Math.max(0, floors.size - includedFloors) * costs.floor + idBytes
     if (bytes === floorBytes || channel.gone) return
 
@@ -290,7 +290,7 @@ export abstract class ChannelRegistry extends ChannelMap {
    */
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
-      origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)
+      origin.floors.addRemovedChannel(channel.tenant, channel.name, seq)
       channel.forget(origin)
     }
     channel.reservedUntilMs = 0

@@ -6,6 +6,7 @@
 import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/channel.js'
 import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
+import { retainsOnlyNewest } from '../channels/retention-rules.js'
 import { detachString } from '../log/block.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
@@ -101,10 +102,10 @@ export class Channels extends ChannelRegistry {
     for (const origin of this.orderedLog.origins) this.dedupKeys.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
       const { value } = channel
-      if (value) this.lastValues.charge(value, -1)
-      if (value && kindOf(value.tenant) === 'revocations') this.usage.revocations.update(value, -1)
+      if (value) this.lastValues.release(value)
+      if (value && kindOf(value.tenant) === 'revocations') this.usage.revocations.remove(value)
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
-      if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
+      if (channel.retention.kind === 'presence') this.onPresence?.(channel, false)
       this.accounts.assign(channel, undefined)
       this.giveBack(channel)
     }
@@ -144,12 +145,12 @@ export class Channels extends ChannelRegistry {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
     // A pinned message is never evicted to free memory, so its channel is in no publisher's account.
-    const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lastValue)
+    const isPinned = last && (channel.retention.kind === 'presence' || last.lastValue)
     const publisher = last?.publisher ?? channel.publisher ?? ''
     this.accounts.assign(channel, isPinned ? undefined : publisher)
     // Notify presence tracking that this presence channel has changed. Skip the notification while the channel briefly
     // holds two messages: the older one is about to be evicted, and that eviction calls this method again.
-    if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
+    if (channel.retention.kind === 'presence' && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
     if (!hasLost) return
     for (const pattern of channel.patterns) pattern.cover(channel)
@@ -174,7 +175,7 @@ export class Channels extends ChannelRegistry {
   adopt(run: Run, nowMs: number): void {
     this.nowMs = nowMs
     this.dedupKeys.hold(run[0])
-    if (run[0].contentBytes > 0) this.#insert(run)
+    if (run[0].hasPayload) this.#insert(run)
     else this.#discard(run[0])
   }
 
@@ -209,10 +210,10 @@ export class Channels extends ChannelRegistry {
     for (const entry of run) {
       entry.publisher = sharedPublisher
       entry.kept = true
-      entry.isPinned = lastValue !== undefined || channelsOf(entry)[0]?.retention.pinnedMs !== undefined
+      entry.isPinned = lastValue !== undefined || channelsOf(entry)[0]?.retention.kind === 'presence'
     }
     origin.keep(seq)
-    this.#charge(run, 1)
+    this.#charge(run)
     this.dedupKeys.holdRun(run)
 
     // Evict the messages that the new ones replace, or push out of a full channel.
@@ -304,7 +305,7 @@ export class Channels extends ChannelRegistry {
       // sequence number as evicted, which gives that subscriber a gap event. Nobody subscribes to purge markers.
       const { origin, seq } = entry
       const isReplacedByCopy = compareOrderPositions(entry, orderPositionOf(latest)) === 0
-      if (isReplacedByCopy && !isMarkerName(channel.name)) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      if (isReplacedByCopy && !isMarkerName(channel.name)) origin.floors.raise('evicted', seq)
       this.#evictFrom(channel, entry)
     }
   }
@@ -362,7 +363,7 @@ export class Channels extends ChannelRegistry {
       eviction.work++
       const entry = channel.ring.at(0)
       // Purges do not apply to presence channels, whose messages are pinned.
-      if (!entry || channel.retention.pinnedMs) return true
+      if (!entry || channel.retention.kind === 'presence') return true
       if (orderPositionOf(entry).time >= marker.time) return true
       if (this.orderedLog.lastTime > marker.time) this.#noteLateLoss(marker)
       this.#purge(channel, entry)
@@ -388,17 +389,29 @@ export class Channels extends ChannelRegistry {
     return new SharedChannels(channels[0]?.tenant ?? '', channel, channels)
   }
 
-  /** Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted. */
-  #charge(entries: readonly Entry[], count: 1 | -1): void {
+  /** Adds newly retained messages to the memory accounting. */
+  #charge(entries: readonly Entry[]): void {
     for (const entry of entries) {
-      if (entry.lastValue) this.lastValues.charge(entry, count)
-      if (entry.lastValue && count < 0)
-        this.lastValues.extendMarker(entry, orderPositionOf(entry).time, this.orderedLog.expiryOf(entry))
-      if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.update(entry, count)
-      if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
-      else this.count += count
+      if (entry.lastValue) this.lastValues.charge(entry)
+      if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.add(entry)
+      if (entry.isPinned) this.addHeap(entry.channelRef as Channel, entry.size)
+      else this.count++
     }
-    this.accounts.countMessages(entries, count)
+    this.accounts.chargeMessages(entries)
+  }
+
+  /** Removes evicted messages from the memory accounting. */
+  #release(entries: readonly Entry[]): void {
+    for (const entry of entries) {
+      if (entry.lastValue) {
+        this.lastValues.release(entry)
+        this.lastValues.extendMarker(entry, orderPositionOf(entry).time, this.orderedLog.expiryOf(entry))
+      }
+      if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.remove(entry)
+      if (entry.isPinned) this.addHeap(entry.channelRef as Channel, -entry.size)
+      else this.count--
+    }
+    this.accounts.releaseMessages(entries)
   }
 
   /**
@@ -431,10 +444,10 @@ export class Channels extends ChannelRegistry {
       origin.records.onFailure(error)
       this.#takeEvicted()
       for (const entry of taken) {
-        if (entry.kept) this.#charge([entry], -1)
+        if (entry.kept) this.#release([entry])
         entry.kept = false
         this.abandon(entry)
-        origin.evictedUpTo = Math.max(origin.evictedUpTo, entry.seq)
+        origin.floors.raise('evicted', entry.seq)
       }
       this.touchAll()
     }
@@ -449,14 +462,14 @@ export class Channels extends ChannelRegistry {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
 
-    const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
+    const isReplaced = entry.isPinned || (retainsOnlyNewest(channel.retention) && channel.ring.length > 0)
     // The channel need not record this eviction if the message belongs to a log that the cluster has discarded, or is a
     // last value that was copied out of a dead node's log. Subscribers who missed such a message receive a gap event
     // anyway.
     const { origin, seq, lastValue } = entry
-    const isLogDiscarded = origin.slot < 0
     const isReportedAnyway =
-      isLogDiscarded || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
+      origin.isDiscarded ||
+      (lastValue && (lastValue.original || seq <= Math.max(origin.floors.evicted, origin.floors.expired)))
     const isLoss = entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)
     if (isLoss && !isReportedAnyway) {
       this.#raiseFloor(channel, entry.origin, entry.seq, this.nowMs)
@@ -481,7 +494,7 @@ export class Channels extends ChannelRegistry {
     if (this.#evictedFrom.length === 0) return
     const { channels, evicted } = this.#takeEvicted()
     // Update the accounts first, so that no message is evicted a second time if the code below throws.
-    this.#charge(evicted, -1)
+    this.#release(evicted)
     for (const entry of evicted) entry.kept = false
     for (const channel of channels) this.#noteContentChanged(channel, true)
     for (const entry of evicted) this.#discard(entry)
@@ -539,7 +552,7 @@ export class Channels extends ChannelRegistry {
         let entry = this.oldest(origin, ageMs, mayPass)
         while (entry && entry.acceptedAtMs <= nowMs - ageMs) {
           if (!eviction.mayContinue()) return
-          if (ageMs >= this.options.retentionMs) origin.agedUpTo = Math.max(origin.agedUpTo, entry.seq)
+          if (ageMs >= this.options.retentionMs) origin.floors.raise('aged', entry.seq)
           this.evict(entry, Number.POSITIVE_INFINITY)
           entry = this.oldest(origin, ageMs, mayPass)
         }
@@ -556,7 +569,7 @@ export class Channels extends ChannelRegistry {
   raise(origin: OriginLog, floor: Omit<ChannelFloor, 'kind'>, nowMs: number): void {
     const channel = this.open(floor.tenant, floor.channel)
     const knownSeq = channel.floors.get(origin)?.seq ?? 0
-    if (floor.id && floor.seq > knownSeq) channel.lastEvicted = { origin, id: detachString(floor.id) }
+    if (floor.id && floor.seq > knownSeq) channel.lastEvicted = { kind: 'copied', origin, id: detachString(floor.id) }
     this.#raiseFloor(channel, origin, floor.seq, nowMs)
     this.#noteLateLoss(this.purges.covering(floor.tenant, floor.channel, 0))
     this.countChannel(channel)
@@ -566,7 +579,7 @@ export class Channels extends ChannelRegistry {
 
   #raiseFloor(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {
     channel.raise(origin, seq, nowMs)
-    origin.highestFloor = Math.max(origin.highestFloor, seq)
+    origin.floors.raise('highestOfChannels', seq)
     this.floorListener?.raised(channel, origin, seq)
   }
 
@@ -607,7 +620,7 @@ export class Channels extends ChannelRegistry {
       if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       const isDone = this.#dropExpired(channel, nowMs)
       if (!isDone) this.#interrupted = channel
-      if (rules.isLongLived(channel.retention)) channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evictedUpTo')
+      if (rules.isLongLived(channel.retention)) channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evicted')
       else channel.mergeFloors(mergeBeforeMs, sharedFloor)
       channel.markOldValue(mergeBeforeMs - options.retentionMs, sharedFloor)
       this.dropIfUnused(channel)
@@ -638,12 +651,12 @@ export class Channels extends ChannelRegistry {
    * channel is done.
    *
    * Two kinds of message outlive their time to live, because after a network partition they must still override older
-   * messages from the other side. A presence message is retained for `pinnedMs`, and a last value until its own expiry
-   * time.
+   * messages from the other side. A presence message is retained for `lifetimeMs`, and a last value until its own
+   * expiry time.
    */
-  #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
+  #dropExpired({ ring, retention }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
-      const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
+      const endMs = retention.kind === 'presence' ? entry.acceptedAtMs + retention.lifetimeMs : entry.expiresMs
       const isLive = entry.lastValue ? this.orderedLog.expiryOf(entry) > this.orderedLog.clockMs() : endMs > nowMs
       if (isLive) break
       if (!this.usage.eviction.mayContinue()) return false

@@ -144,7 +144,7 @@ export class DedupKeys {
       const distance = later.number - number
       if (distance > later.preceding) continue
       const original = later.origin.at(later.seq - distance)
-      const hasOtherContent = original && original.contentBytes > 0 && differs(original.borrow(), message)
+      const hasOtherContent = original?.hasPayload && differs(original.borrow(), message)
       return { id: idBefore(later, distance), conflict: hasOtherContent ? keyConflict : undefined }
     }
 

@@ -80,10 +80,10 @@ export const auditOrigins = (orderedLog: LamportOrderedLog): string[] => ordered
 
 /** Returns the violations of the invariants I1, I3 and I7 in one origin's log. */
 const auditOrigin = (origin: OriginLog): string[] => {
-  const { id, received, committed, evictedUpTo } = origin
+  const { id, received, committed, floors } = origin
   const broken: string[] = []
   if (committed > received) broken.push(`I1: ${id} committed ${committed} of ${received}`)
-  if (evictedUpTo > committed) broken.push(`I7: ${id} lost ${evictedUpTo}, committed ${committed}`)
+  if (floors.evicted > committed) broken.push(`I7: ${id} lost ${floors.evicted}, committed ${committed}`)
   let time = 0
   for (const entry of origin.between(0)) {
     if (!origin.at(entry.seq)?.is(entry) || entry.time <= time) broken.push(`I3: ${id} ${entry.seq} out of order`)

@@ -11,7 +11,7 @@ import type { Channel } from '../channels/channel.js'
 import { NameIndex } from '../channels/name-index.js'
 import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
 import type { Marker, Purges } from '../channels/purges.js'
-import { longestAgeMs, type Retention } from '../channels/retention-rules.js'
+import { longestValueLifetimeMs, type Retention, valueLifetimeOf } from '../channels/retention-rules.js'
 import { computeBanLifetimeMs } from '../channels/revocations.js'
 import { recordOverhead, splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
@@ -71,7 +71,7 @@ export class LastValues {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
     this.#purges = purges
-    this.#hasRules = longestAgeMs(options.channelRetention, 'lastsMs') > 0
+    this.#hasRules = longestValueLifetimeMs(options.channelRetention) > 0
     const maxBytes = Math.min(options.retentionBytes, options.maxLastValueBytes, channelBytes * lastValueLimits.share)
     usage.lastValues ??= new Quota(maxBytes, options, undefined, shareLimits.wideReserve)
     this.#quota = usage.lastValues
@@ -142,7 +142,7 @@ export class LastValues {
   }
 
   #isLastValue(tenant: string, name: string): boolean {
-    return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.rules.of(tenant, name)
+    return this.#channels.find(tenant, name)?.isLastValue ?? this.#channels.rules.of(tenant, name).kind === 'lastValue'
   }
 
   /**
@@ -169,40 +169,39 @@ export class LastValues {
     this.#quota.add(channel.tenant, bytes, principalOf(entry))
   }
 
-  /**
-   * Updates the memory accounting for a last value: `count` is 1 when the value is added to its channel, and -1 when it
-   * is removed.
-   */
-  charge(entry: Entry, count: 1 | -1): void {
+  /** Counts and indexes a last value that was added to its channel. Purges and revocations have quotas of their own. */
+  charge(entry: Entry): void {
     const channel = entry.channelRef as Channel
-    this.count += count
-    if (count > 0) this.changed?.add(channel)
+    this.count++
+    this.changed?.add(channel)
+    if (isMarkerName(channel.name)) this.#indexMarker(entry)
+    else if (kindOf(entry.tenant) !== 'revocations') this.#quota.add(entry.tenant, costOf(entry), principalOf(entry))
 
-    // Purges and revocations have quotas of their own.
-    if (isMarkerName(channel.name)) this.#chargeMarker(entry, count)
-    else if (kindOf(entry.tenant) !== 'revocations')
-      this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
-
-    const { lastValueSeqs } = entry.origin
-    if (count > 0) lastValueSeqs.add(entry.seq)
-    else lastValueSeqs.delete(entry.seq)
-
+    entry.origin.lastValueSeqs.add(entry.seq)
     const original = entry.lastValue?.original
-    if (!original) return
-    const copy = { name: keyOf(original.time, original.origin.id), channel }
-    if (count > 0) this.#copies.add(copy)
-    else this.#copies.delete(copy)
+    if (original) this.#copies.add({ name: keyOf(original.time, original.origin.id), channel })
+  }
+
+  /** Undoes `charge` for a last value that was removed from its channel. */
+  release(entry: Entry): void {
+    const channel = entry.channelRef as Channel
+    this.count--
+    if (isMarkerName(channel.name)) this.#purges.remove(entry)
+    else if (kindOf(entry.tenant) !== 'revocations') this.#quota.add(entry.tenant, -costOf(entry), principalOf(entry))
+
+    entry.origin.lastValueSeqs.delete(entry.seq)
+    const original = entry.lastValue?.original
+    if (original) this.#copies.delete({ name: keyOf(original.time, original.origin.id), channel })
   }
 
   /** Indexes a marker's record. The node that has accepted the marker may have had shorter rules than this node. */
-  #chargeMarker(entry: Entry, count: 1 | -1): void {
-    const marker = this.#purges.update(entry, count)
-    if (count < 0) return
-    const { lastsMs = 0 } = (entry.channelRef as Channel).retention
+  #indexMarker(entry: Entry): void {
+    const marker = this.#purges.add(entry)
+    const lifetimeMs = valueLifetimeOf((entry.channelRef as Channel).retention) ?? 0
     const purgedMs = Math.ceil(marker.time / ticksPerMs)
     const formerUntilMs = Math.min(purgedMs + this.#formerRule.ageMs, this.#formerRule.untilMs)
     this.#purges.extended.delete(marker)
-    this.#extend(marker, Math.max(purgedMs + lastsMs, formerUntilMs), entry)
+    this.#extend(marker, Math.max(purgedMs + lifetimeMs, formerUntilMs), entry)
   }
 
   /**
@@ -212,8 +211,8 @@ export class LastValues {
   noteFormerRule({ tenant, channel, lastValue }: ValueCopy, clockMs: number): void {
     if (isMarkerName(channel) || kindOf(tenant) === 'revocations') return
     const ageMs = lastValue.untilMs - Math.ceil(lastValue.original.time / ticksPerMs)
-    const { lastsMs = 0 } = this.#channels.rules.of(tenant, channel)
-    if (ageMs <= Math.max(lastsMs, this.#formerRule.ageMs)) return
+    const lifetimeMs = valueLifetimeOf(this.#channels.rules.of(tenant, channel)) ?? 0
+    if (ageMs <= Math.max(lifetimeMs, this.#formerRule.ageMs)) return
     this.#formerRule.ageMs = ageMs
     this.#formerRule.untilMs = Math.ceil(clockMs) + ageMs
   }
@@ -276,7 +275,7 @@ export class LastValues {
     const floor = this.#channels.rules.ordinaryFloor
     if (isMarkerName(copy.channel)) return
     if (kindOf(tenant) === 'revocations') return
-    if (this.lacks(copy, orderPositionOf(copy))) origin[floor] = Math.max(origin[floor], seq)
+    if (this.lacks(copy, orderPositionOf(copy))) origin.floors.raise(floor, seq)
   }
 
   /**
@@ -293,7 +292,7 @@ export class LastValues {
 const computeExpiryMs = (
   value: Pick<NewMessage, 'tenant' | 'channel' | 'tail' | 'publisher'>,
   clockMs: number,
-  { lastsMs = 0 }: Retention,
+  retention: Retention,
   replaced: Entry | undefined,
 ): number => {
   const acceptedMs = Math.ceil(clockMs)
@@ -302,7 +301,8 @@ const computeExpiryMs = (
 
   // The new value must not expire before the value that it replaces, even if this node's retention rule has a shorter
   // age. Otherwise a node that was disconnected could bring the replaced value back.
-  return Math.max(acceptedMs + lastsMs, replaced?.lastValue?.untilMs ?? 0)
+  const lifetimeMs = valueLifetimeOf(retention) ?? 0
+  return Math.max(acceptedMs + lifetimeMs, replaced?.lastValue?.untilMs ?? 0)
 }
 
 /** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */

@@ -206,7 +206,7 @@ export class Chain {
 
   /**
    * When a log is discarded early, a member's first record after the removal of that log's node becomes a floor. A node
-   * that joins later copies the floor without the name of the log (see `OriginLog.proxyFloors`). So it cannot tell
+   * that joins later copies the floor without the name of the log (see `Floors.addProxy`). So it cannot tell
    * whether a cursor below that record has read the whole log.
    */
   #isBelowCopiedFloor(by: NodeId, kept: ReadonlySet<Attempt>): boolean {

@@ -6,13 +6,13 @@ export const channelsMutants: Mutants = {
   /** A replaced state is no gap. */
   replacedState: {
     file: 'core/channels/channel.ts',
-    edits: [['this.retention.isState && this.ring.length > 0', 'false']],
+    edits: [['retainsOnlyNewest(this.retention) && this.ring.length > 0', 'false']],
     caughtBy: 'stateIsReplaced',
   },
   /** An expired state is a gap. */
   expiredState: {
     file: 'core/channels/channel.ts',
-    edits: [['this.retention.isState && this.ring.length > 0', 'this.retention.isState']],
+    edits: [['retainsOnlyNewest(this.retention) && this.ring.length > 0', 'retainsOnlyNewest(this.retention)']],
     caughtBy: 'stateIsReplaced',
   },
 
@@ -56,7 +56,7 @@ export const channelsMutants: Mutants = {
   /** Subscribers of long-lived channels ignore the expired messages of other channels. */
   ageSoftFloor: {
     file: 'core/channels/retention-rules.ts',
-    edits: [["this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
+    edits: [["this.hasLongLived ? 'expired' : 'evicted'", "'evicted'"]],
     caughtBy: 'quietCursorOutlivesRestart',
   },
   /** A marker lasts for the longest age of any message. */
@@ -68,7 +68,7 @@ export const channelsMutants: Mutants = {
   /** A marker lasts as long as the values that it purges. */
   markerOutlivesValues: {
     file: 'core/channels/retention-rules.ts',
-    edits: [['(rule) => rule.lastsMs ?? 0)', '() => 0)']],
+    edits: [['Math.max(this.ages[0], ...valueAges)', 'this.ages[0]']],
     caughtBy: 'markerCoversUnseenValue',
   },
 }

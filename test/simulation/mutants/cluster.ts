@@ -123,7 +123,7 @@ export const clusterMutants: Mutants = {
   /** R8: the other side of a partition gets a gap for an origin that was forgotten early. */
   proxyFloorNeeded: {
     file: 'core/cluster/tombstones.ts',
-    edits: [['member.proxyFloors.push({ forgotten: id, seq: later.seq })', '']],
+    edits: [['if (member) member.floors.addProxy(id, later.seq)', '']],
     caughtBy: 'crashOftenInPartition',
   },
   /** R8: there are never more dead origins than cursors have capacity for. */

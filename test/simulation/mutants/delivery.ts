@@ -8,9 +8,9 @@ export const deliveryMutants: Mutants = {
     file: 'core/delivery/delivery-builder.ts',
     edits: [
       [
-        'if (cursor) return this.at(cursor)',
+        'if (cursor) return this.at(cursor, createCursorQuery(isLongLived, request))',
         `if (cursor) {
-          const at = this.at(cursor)
+          const at = this.at(cursor, createCursorQuery(isLongLived, request))
           for (const origin of at.orderedLog.origins)
             at.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(cursor.time))
           return at
@@ -24,8 +24,8 @@ export const deliveryMutants: Mutants = {
     file: 'core/delivery/delivery-builder.ts',
     edits: [
       [
-        'if (cursor) return this.at(cursor)',
-        'if (cursor) return Object.assign(this.at(cursor), { unknownOrigins: [] })',
+        'if (cursor) return this.at(cursor, createCursorQuery(isLongLived, request))',
+        'if (cursor) return Object.assign(this.at(cursor, createCursorQuery(isLongLived, request)), { unknownOrigins: [] })',
       ],
     ],
     caughtBy: ['crashes', 1, 'C5'],
@@ -51,13 +51,13 @@ export const deliveryMutants: Mutants = {
   /** `earliest` reports a beginning that is gone. */
   earliestGap: {
     file: 'core/delivery/delivery-builder.ts',
-    edits: [["start.isEarliest = from === 'earliest'", '']],
+    edits: [["isEarliest: from === 'earliest'", 'isEarliest: false']],
     caughtBy: 'beginningIsEvicted',
   },
   /** So do the subscribers that are already waiting. */
   ageWaiting: {
     file: 'core/delivery/delivery-builder.ts',
-    edits: [['reading.isLongLived = channels.every(', 'reading.isLongLived = false && channels.every(']],
+    edits: [['const isLongLived = channels.every(', 'const isLongLived = false && channels.every(']],
     caughtBy: 'longPartitionSparesWaitingSubscriber',
   },
   /** A delivery does not name a channel from which its message was purged. */

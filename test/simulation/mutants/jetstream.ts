@@ -31,7 +31,7 @@ export const jetStreamMutants: Mutants = {
   /** A channel that has begun after the purge gets no such gap from `earliest`. */
   streamNewChannel: {
     file: 'core/jetstream/history/forward-read.ts',
-    edits: [['if (this.start.isFresh) return false', '']],
+    edits: [['if (this.start.query.isFresh) return false', '']],
     caughtBy: 'newChannelHasNoGap',
   },
   /** Nor does it if its read takes several responses. */

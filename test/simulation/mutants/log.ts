@@ -18,7 +18,7 @@ export const logMutants: Mutants = {
   },
   /** R8: a cursor that names a forgotten origin needs no later record to show that it has read that origin. */
   proxyFloor: {
-    file: 'core/log/record-store.ts',
+    file: 'core/log/floors.ts',
     edits: [[' && !named.includes(forgotten)', '']],
     caughtBy: 'readerStopsAtForgottenEnd',
   },

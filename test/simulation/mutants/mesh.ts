@@ -201,7 +201,7 @@ export const meshMutants: Mutants = {
   /** A marker is restored even if its file is older than the current rules allow for values. */
   markerNeverTooOld: {
     file: 'core/mesh/durable-state.ts',
-    edits: [['!isMarker && lastsMs', 'lastsMs']],
+    edits: [['!isMarker && lifetimeMs', 'lifetimeMs']],
     caughtBy: 'markerOutlivesFormerRule',
   },
   /** The markers of a file apply before any of its values is restored. */

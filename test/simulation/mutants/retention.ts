@@ -30,7 +30,7 @@ export const retentionMutants: Mutants = {
   /** R8: the floors of a channel outlive its early removal. */
   prefixFloors: {
     file: 'core/retention/channel-registry.ts',
-    edits: [['origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)', '']],
+    edits: [['origin.floors.addRemovedChannel(channel.tenant, channel.name, seq)', '']],
     caughtBy: ['crowded', 5, 'silent'],
   },
 
@@ -105,7 +105,7 @@ export const retentionMutants: Mutants = {
   /** Other messages do not evict leases and lists. */
   pinnedLeases: {
     file: 'core/retention/channels.ts',
-    edits: [[' || channelsOf(entry)[0]?.retention.pinnedMs !== undefined', '']],
+    edits: [[" || channelsOf(entry)[0]?.retention.kind === 'presence'", '']],
     caughtBy: 'otherMessagesPass',
   },
   /** A purge removes only earlier messages. */
@@ -123,7 +123,7 @@ export const retentionMutants: Mutants = {
   /** A purge spares the member lists of rooms. */
   purgeSparesLists: {
     file: 'core/retention/channels.ts',
-    edits: [[' || channel.retention.pinnedMs) return true', ') return true']],
+    edits: [[" || channel.retention.kind === 'presence') return true", ') return true']],
     caughtBy: 'purgeSparesOtherChannels',
   },
   /** A message on several channels stays in the others. */
@@ -153,7 +153,7 @@ export const retentionMutants: Mutants = {
   /** A marker lasts as long as each value that it removes. */
   markerOutlivesRemoved: {
     file: 'core/retention/channels.ts',
-    edits: [['if (entry.lastValue && count < 0)', 'if (false)']],
+    edits: [['this.lastValues.extendMarker(entry, orderPositionOf(entry).time, this.orderedLog.expiryOf(entry))', '']],
     caughtBy: 'markerOutlivesFormerRule',
   },
   /** The copy of a marker gives no subscriber a gap. */
@@ -243,7 +243,7 @@ export const retentionMutants: Mutants = {
   /** Each node applies its own rules to a marker. */
   markerByOwnRules: {
     file: 'core/retention/last-values.ts',
-    edits: [['purgedMs + lastsMs', '0']],
+    edits: [['purgedMs + lifetimeMs', '0']],
     caughtBy: 'markerFollowsLongestRule',
   },
   /** A marker lasts for the age of a former rule that a state file reveals. */
@@ -261,7 +261,7 @@ export const retentionMutants: Mutants = {
   /** A rule that is still in force does not prolong the markers of other channels. */
   currentRuleIsNotFormer: {
     file: 'core/retention/last-values.ts',
-    edits: [['Math.max(lastsMs, this.#formerRule.ageMs)', 'this.#formerRule.ageMs']],
+    edits: [['Math.max(lifetimeMs, this.#formerRule.ageMs)', 'this.#formerRule.ageMs']],
     caughtBy: 'sameRulesProlongNoMarker',
   },
   /** Nor does a marker that was extended. */

@@ -1,6 +1,8 @@
 // The messages that a history read has collected for its delivery. If a retention rule or `last:N` wants only the newest
 // messages of a channel, a newer message pushes an older one out.
+
 import { isJoined } from '../../channels/names.js'
+import { retainsOnlyNewest } from '../../channels/retention-rules.js'
 import type { SavedValue } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'
 import type { Entry } from '../../log/record-store.js'
@@ -44,8 +46,8 @@ export class Findings {
 
   /** Returns how many of a channel's newest messages the read should return, or 0 if it should return all messages. */
   #countOf(name: string): number {
-    const { isState } = this.tenant.log.store.channels.rules.of(this.tenant.name, name)
-    return isState ? 1 : this.lastCount
+    const retention = this.tenant.log.store.channels.rules.of(this.tenant.name, name)
+    return retainsOnlyNewest(retention) ? 1 : this.lastCount
   }
 
   /** Adds a message, which may push older messages out. Returns false if the delivery has no space for the message. */
@@ -74,7 +76,8 @@ export class Findings {
     this.#newest.set(name, newest)
 
     const channel = this.tenant.log.store.channels.find(this.tenant.name, name)
-    const isReplacedInRing = channel?.retention.isState && (channel.ring.at(0)?.seq ?? 0) > found.offset
+    const isReplacedInRing =
+      channel && retainsOnlyNewest(channel.retention) && (channel.ring.at(0)?.seq ?? 0) > found.offset
     if (isReplacedInRing) {
       this.#remove(found, name)
       return
@@ -116,9 +119,9 @@ export class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const { isState, lastsMs } = this.tenant.log.store.channels.rules.of(this.tenant.name, name)
-      const isServedFromMemory = Boolean(lastsMs)
-      const hasEnough = count >= this.lastCount || (isState && this.#newest.has(name))
+      const retention = this.tenant.log.store.channels.rules.of(this.tenant.name, name)
+      const isServedFromMemory = retention.kind === 'lastValue'
+      const hasEnough = count >= this.lastCount || (retainsOnlyNewest(retention) && this.#newest.has(name))
       if (isEarliest || isServedFromMemory || hasEnough) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }

@@ -30,13 +30,14 @@ export class ForwardRead extends HistoryRead {
   /** Starts the scan after the subscriber's position, or at a point in time if only recent messages are wanted. */
   constructor(key: string, request: Subscribe, start: ReadPosition, tenant: TenantContext) {
     super(key, request, start, tenant, noLastCount)
-    const { missed, recentMs } = start
+    const { missed } = start
+    const { recentMs } = start.query
 
     // If this read continues an earlier forward read, do not repeat the gap that the earlier read has reported.
     const progress = progressOf(start)
     const continuesForwardRead = progress?.lastCount === noLastCount && !missed
     this.#reportedUpTo = continuesForwardRead ? (progress.upTo ?? 0) : 0
-    this.#ignoresDeleted = start.isFresh || missed !== undefined
+    this.#ignoresDeleted = start.query.isFresh || missed !== undefined
 
     this.scanner.startAfter(this.firstOffset)
     if (recentMs !== undefined) this.scanner.next = { sinceMs: Math.max(0, tenant.reader.serverMs - recentMs) }
@@ -107,7 +108,7 @@ export class ForwardRead extends HistoryRead {
    */
   #hasUnreadPurge(page: JetStreamPage): boolean {
     if (!hasHoles(page.stream)) return false
-    if (this.start.isFresh) return false
+    if (this.start.query.isFresh) return false
     const readUpTo = Math.max(this.firstOffset, this.#reportedUpTo)
     const isUnread = ({ time }: Marker): boolean => time > readUpTo && time <= this.tip
     return this.purges.concerns(this.request, isUnread)
@@ -119,7 +120,7 @@ export class ForwardRead extends HistoryRead {
     if (!isLost || offset <= this.#reportedUpTo) return
 
     // A subscriber from `earliest` expects every message, but only the current one of a channel with last values.
-    const { isFresh, isEarliest } = this.start
+    const { isFresh, isEarliest } = this.start.query
     const isExpected = !isFresh || (isEarliest && !message.lastValue)
     if (!isExpected) return
     this.gap ??= 'evicted'
@@ -128,7 +129,7 @@ export class ForwardRead extends HistoryRead {
 
   /** Gives the subscriber one gap for all purged messages, unless it has asked only for recent ones. */
   #reportPurged(): void {
-    if (this.start.isFresh && !this.start.isEarliest) return
+    if (this.start.query.isFresh && !this.start.query.isEarliest) return
     if (this.gap === undefined || this.gap === 'evicted') this.gap = 'purged'
     this.#reportedUpTo = this.tip
   }
@@ -142,7 +143,7 @@ export class ForwardRead extends HistoryRead {
    * because an earlier cursor would get a gap for the messages that NATS has erased.
    */
   get #purgedUpTo(): number {
-    if (!this.start.isFresh || this.filter.hasPatterns) return 0
+    if (!this.start.query.isFresh || this.filter.hasPatterns) return 0
     const times = this.request.channels.map((name) => this.purges.covering(this.tenant.name, name, 0)?.time ?? 0)
     return Math.min(this.tip, ...times)
   }

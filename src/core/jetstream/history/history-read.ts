@@ -70,7 +70,7 @@ export abstract class HistoryRead {
     this.gap = start.missed
 
     // Centrifugo's recovery needs the id of the newest expired message, so its search cannot skip expired messages.
-    const skipsAged = start.isFresh && !request.showsEvicted
+    const skipsAged = start.query.isFresh && !request.showsEvicted
     this.firstOffset = Math.max(log.reached(start), endOf(0), skipsAged ? log.agedUpTo(request) : 0)
 
     this.found = new Findings(request, tenant, lastCount)
@@ -223,7 +223,7 @@ export abstract class HistoryRead {
     context.results.work += channels.size
 
     const { nowMs } = context.results
-    const sinceMs = nowMs - (this.start.recentMs ?? Number.POSITIVE_INFINITY)
+    const sinceMs = nowMs - (this.start.query.recentMs ?? Number.POSITIVE_INFINITY)
     return [...channels]
       .flatMap(({ value }) => value ?? [])
       .filter((value) => value.seq <= this.scanner.offset && value.acceptedAtMs >= sinceMs)

@@ -52,7 +52,7 @@ export class HistoryScheduler {
    * `ForwardRead`.
    */
   #createRead(key: string, request: Subscribe, start: ReadPosition): HistoryRead {
-    const count = start.last ?? progressOf(start)?.lastCount
+    const count = start.query.last ?? progressOf(start)?.lastCount
     if (count && !start.missed) return new LastRead(key, request, start, this.tenant, count)
     return new ForwardRead(key, request, start, this.tenant)
   }

@@ -13,7 +13,7 @@ import {
   revocationTenant,
   valueTenantOf,
 } from '../../../core/channels/names.js'
-import { longestAgeMs } from '../../../core/channels/retention-rules.js'
+import { longestAgeMs, longestValueLifetimeMs } from '../../../core/channels/retention-rules.js'
 import { revocationLimits } from '../../../core/channels/revocations.js'
 import {
   hasHoles,
@@ -174,13 +174,13 @@ const raiseAge = async ({ manager }: NatsAccess, name: string, ageMs: number): P
 const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   const { channelRetention, retentionSeconds, jetstreamRetentionSeconds, presenceTimeout } = options
   if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
-  if (kindOf(tenant) === 'values') return longestAgeMs(channelRetention, 'lastsMs')
+  if (kindOf(tenant) === 'values') return longestValueLifetimeMs(channelRetention)
   if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
   const keptMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
   if (kindOf(tenant) === 'revocations') return keptMs
   // Add one retention period as a margin, because a Centrifugo client's position can already be half a period old when
   // the client disconnects. Nodes deliver nothing from the margin, but read it to see that the client missed nothing.
-  return Math.max(keptMs, longestAgeMs(channelRetention, 'ageMs')) + Math.ceil(retentionSeconds * 1000)
+  return Math.max(keptMs, longestAgeMs(channelRetention)) + Math.ceil(retentionSeconds * 1000)
 }
 
 /**

@@ -1,6 +1,6 @@
 // A subscription to the messages of one channel. It recovers what the client has missed, and then tracks the position
 // that the client's SDK remembers, so that it can renew that position before it becomes useless.
-import type { Retention } from '../../../core/channels/retention-rules.js'
+import { type Retention, retainsOnlyNewest } from '../../../core/channels/retention-rules.js'
 import type { Delivery } from '../../../core/step.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Authorized } from '../../http/base-request.js'
@@ -70,7 +70,7 @@ export class ChannelSubscription extends Subscription {
       if (flag & rejectUnrecovered) throw new NodeError('bad_cursor', 'unrecoverable position')
       // On a last-value channel, the recovery fails if a newer value has replaced the client's last message. The client
       // then gets the current value.
-      if (this.retention.isState)
+      if (retainsOnlyNewest(this.retention))
         backlog = await runReads(this.owner, this.channel, readBacklog('last', context.options))
     }
 

@@ -49,7 +49,7 @@ test('a merged floor is excused only while it cannot hide an eviction', (t) => {
   const gapWith = (floor: number, passedMs: number): string | undefined => {
     const node = new SingleNode({ retentionMs: 1000, channelRetention: ['sensor=newest:30d'] })
     node.publish([message('sensor', 0), ...new Array(floor - 1).fill(message('a', 0))])
-    for (const origin of node.engine.channels[0]?.orderedLog.origins ?? []) origin.evictedUpTo = floor
+    for (const origin of node.engine.channels[0]?.orderedLog.origins ?? []) origin.floors.raise('evicted', floor)
     const { cursor } = node.poll({ last: 3 }, ['sensor', 'a'], { limit: 1 })
     node.pass(passedMs)
     return node.poll({ cursor }, ['sensor', 'a']).delivery?.gap?.reason

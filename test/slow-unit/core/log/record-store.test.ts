@@ -175,7 +175,7 @@ test('a block whose payloads cannot be stored is reported, takes no memory, and 
   const bytes = Object.assign(Buffer.alloc(4), { copy: missing })
   const columns = { channels: ['a', 'a'], lengths: [2, 2] }
   const run = origin.append({ ...message('a', 0), tail: new Piece(bytes, 0, 4), columns }, 1, 1, 0)
-  t.strictSame([errors.length, origin.failedSeq, origin.records.arena.bytes], [2, 2, 0])
+  t.strictSame([errors.length, origin.floors.failed, origin.records.arena.bytes], [2, 2, 0])
   t.equal(run[0].runWhile(Number.POSITIVE_INFINITY).length, 1)
   t.equal(run[0].borrow(run).tail, '')
   t.end()

@@ -10,7 +10,7 @@ import { blockOn, TestStore, times } from '../../../unit/core/channels/test-stor
 playAll(scenarios)
 
 test('a retention rule may have both a count and an age', (t) => {
-  t.match(parseRetentionRule('user:*=100:24h'), { count: 100, isState: false, ageMs: 86_400_000, lastsMs: undefined })
+  t.match(parseRetentionRule('user:*=100:24h'), { kind: 'history', count: 100, ageMs: 86_400_000 })
   for (const rule of ['5:', '5:30', '5:0s', '0:1h', ':1h']) t.equal(parseRetentionRule(`a=${rule}`), undefined, rule)
   t.end()
 })

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { joinNames } from '../../../../src/core/channels/names.js'
-import { parseRetentionRule } from '../../../../src/core/channels/retention-rules.js'
+import { longestValueLifetimeMs, parseRetentionRule } from '../../../../src/core/channels/retention-rules.js'
 import { copyOf } from '../../../../src/core/retention/last-values.js'
 import * as scenarios from '../../../scenarios/last-values.js'
 import { LastValueCluster, rollValues } from '../../../scenarios/support/last-value-cluster.js'
@@ -12,7 +12,7 @@ import { blockOn, TestStore, times } from '../../../unit/core/channels/test-stor
 playAll(scenarios)
 
 test('an age is a whole number with a unit', (t) => {
-  const ages = ['90s', '5m', '2h', '30d'].map((age) => parseRetentionRule(`a:*=newest:${age}`)?.lastsMs)
+  const ages = ['90s', '5m', '2h', '30d'].map((age) => longestValueLifetimeMs([`a:*=newest:${age}`]))
   t.strictSame(ages, [90_000, 300_000, 7_200_000, 2_592_000_000])
   for (const rule of ['newest:', 'newest:30', 'newest:0d', 'newest:1.5d', 'newest:1w', 'newest:100000d'])
     t.equal(parseRetentionRule(`a=${rule}`), undefined, rule)

@@ -118,9 +118,9 @@ test('the floor of each origin is merged when its latest eviction is old, and lo
   channel.raise(other, 7, 300)
   channel.raise(other, 6, 100)
   t.strictSame(floors(), [5, 7])
-  origin.evictedUpTo = 9
-  channel.mergeFloors(200, 'evictedUpTo')
-  t.strictSame([floors(), origin.evictedUpTo, other.evictedUpTo], [[7], 9, 0])
+  origin.floors.raise('evicted', 9)
+  channel.mergeFloors(200, 'evicted')
+  t.strictSame([floors(), origin.floors.evicted, other.floors.evicted], [[7], 9, 0])
   t.end()
 })
 
@@ -129,7 +129,7 @@ test('a value causes a gap for earlier cursors only once it is old', (t) => {
   store.add(message('a', 0, { lastValue: { untilMs: 9000 } }))
   const marks = times(2, () => {
     store.sweep(2000)
-    return store.origin.evictedUpTo
+    return store.origin.floors.evicted
   })
   t.strictSame(marks, [0, 1])
   t.end()

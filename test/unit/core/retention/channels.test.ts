@@ -211,7 +211,7 @@ t.test('a message or a floor from another node wakes the subscribers of its chan
   t.strictSame(takeWoken(), ['b', pattern])
   channels.raise(origin, { tenant: 'main', channel: 'b1', seq: 4 }, 0)
   channels.raise(origin, { tenant: 'main', channel: 'a', seq: 1 }, 0)
-  t.strictSame([store.floorOf(pattern), origin.highestFloor, channels.size], [4, 4, 4])
+  t.strictSame([store.floorOf(pattern), origin.floors.highestOfChannels, channels.size], [4, 4, 4])
   t.end()
 })
 
@@ -287,7 +287,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     store.wait('elsewhere')
     store.add(message('a', 1, evictedUpTo === 0 ? { key: 'k' } : {}))
     store.add(message('b', 2), { acceptedAtMs: 500 })
-    origin.evictedUpTo = evictedUpTo
+    origin.floors.raise('evicted', evictedUpTo)
     channels.floorListener = {
       raised: () => {
         throw error
@@ -295,7 +295,7 @@ t.test('an exception during an eviction is reported, frees the message, and give
     }
     store.sweep(1000)
     t.strictSame(failures, [error])
-    t.equal(origin.evictedUpTo, Math.max(1, evictedUpTo))
+    t.equal(origin.floors.evicted, Math.max(1, evictedUpTo))
     t.equal(channels.takeDirty()[0]?.name, 'elsewhere')
     t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.dedupRecords], [1, 1, 0])
     t.equal(usage.eviction.channels.amount, costs.account + costs.channel + 1, 'only the other channel is charged')
@@ -320,7 +320,7 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
   const untilMs = 9000
   const names = ['marked', 'own', 'copy']
   store.add(message('marked', 0, { lastValue: { untilMs } }))
-  origin.evictedUpTo = 1
+  origin.floors.raise('evicted', 1)
   store.add(message('own', 0, { lastValue: { untilMs } }))
   store.add(message('copy', 0, { lastValue: { untilMs, original: { origin: other, seq: 1, time: 1 } } }))
   for (const name of names) store.add(message(name, 1, { lastValue: { untilMs } }))
@@ -342,7 +342,7 @@ t.test('a copy that replaces its original never lowers the floor for all channel
     store.add(message(name, 0, { lastValue: { untilMs: 9000, original: { origin, seq, time: seq } } }), {
       origin: other,
     })
-  t.equal(origin.evictedUpTo, 2)
+  t.equal(origin.floors.evicted, 2)
   t.end()
 })
 

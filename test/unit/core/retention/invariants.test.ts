@@ -43,7 +43,7 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I1: the committed vector is off/, (store) => originOf(store).committed--],
   [/I1: \S+ committed 3 of 2/, (store) => originOf(store).committed++],
   [/I3: \S+ 2 out of order/, swapTimes],
-  [/I7: \S+ lost 3, committed 2/, (store) => Object.assign(originOf(store), { evictedUpTo: 3 })],
+  [/I7: \S+ lost 3, committed 2/, (store) => originOf(store).floors.raise('evicted', 3)],
   [/I7: a floor 3 of/, (store) => store.open('main', 'a').raise(originOf(store), 3, 0)],
   [/I9: records own \d+ of \d+ bytes/, (store) => entry(strayLogIn(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
   [/I9: records own 2 of 3 cells/, (store) => entry(strayLogIn(store), 3, 3)],
