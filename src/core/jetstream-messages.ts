@@ -69,7 +69,7 @@ export interface PageRange {
    * An optional size hint for fetching old messages, in bytes. Fetching more is pointless, because it would not fit
    * into the subscriber's response.
    */
-  readonly bytes?: number | undefined
+  readonly maxBytes?: number | undefined
   /** The sequence number of the latest purge, or 0. Messages that are missing before it were purged, and not lost. */
   readonly purgedBefore?: number | undefined
 }

@@ -186,7 +186,7 @@ test('errors say what to do', async (t) => {
   await t.rejects(plain.occupancy({ channels: ['a'] }), /--track-channels/)
   await t.rejects(tracked.watchChannels('*', () => {}, { onError() {} }).done, /--track-channels/)
   await t.rejects(tracked.occupancy({ users: ['a'] }), /without --auth/)
-  const channels = names(occupancyLimits.names, 'feed:')
+  const channels = names(occupancyLimits.maxNames, 'feed:')
   await t.resolves(tracked.occupancy({ channels }))
   await t.rejects(tracked.occupancy({ channels, users: [1] }), /at most 1000/)
   await t.rejects(tracked.occupancy({ users: [''] }), /sub of a token/)
@@ -200,7 +200,7 @@ test('errors say what to do', async (t) => {
 
 test('an embedded node pages a large state, and its watcher outlasts a failing handler', async (t) => {
   const node = await embed(t, { ...tracking, presenceTimeout: 60 })
-  const groups = names((2 * occupancyLimits.workPerTurn) / 1000, 'feed:').map((prefix) => names(1000, `${prefix}:`))
+  const groups = names((2 * occupancyLimits.maxWorkPerTurn) / 1000, 'feed:').map((prefix) => names(1000, `${prefix}:`))
   await Promise.all(groups.map((channels) => node.subscribe(channels, () => {}).ready))
   for (const channels of groups)
     await until('the counts', async () =>

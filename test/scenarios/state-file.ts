@@ -123,7 +123,7 @@ export const readyAfterLastCopy = scenario('a node is ready only when it has com
 export const changeDuringRewrite = scenario('the state file loses no change while it is being rewritten', () => {
   const cluster = new LastValueCluster('x', { maxPeerBatchBytes: 1 })
   const disk = new MemoryDisk()
-  const journal = journalOf(cluster.node('x'), disk, { slackBytes: 0, slices: 1, idleMs: 0 })
+  const journal = journalOf(cluster.node('x'), disk, { slackBytes: 0, maxSlices: 1, idleMs: 0 })
   for (let n = 0; n < 20; n++) {
     cluster.publish('x', message(`v:${n}`, n))
     Array.from(journal.save())

@@ -19,11 +19,11 @@ export const confirmationLimits = {
    * How many confirmations of each kind run at the same time. Each is a survey, and together they use all the surveys
    * that a node allows.
    */
-  running: { revocation: surveyLimits.open * 0.75, purge: surveyLimits.open * 0.25 },
+  maxRunning: { revocation: surveyLimits.maxOpen * 0.75, purge: surveyLimits.maxOpen * 0.25 },
   /** How many confirmations of each kind may be running or waiting. A backend may send hundreds together. */
-  queued: 10_000,
+  maxQueued: 10_000,
   /** How often, and at what interval, a process checks whether a change has been replicated to it. */
-  checks: 100,
+  maxChecks: 100,
   checkIntervalMs: 20,
 }
 
@@ -38,7 +38,7 @@ export class ConfirmationQueue {
   readonly #queue: FairQueue
 
   constructor(change: Change) {
-    this.#queue = new FairQueue(confirmationLimits.running[change], confirmationLimits.queued)
+    this.#queue = new FairQueue(confirmationLimits.maxRunning[change], confirmationLimits.maxQueued)
   }
 
   /** Resolves with the result of the survey, or with undefined if the queue is full or the survey has failed. */
@@ -67,8 +67,8 @@ export const publishChange = (
 
 /** Waits until `isDone` returns true, but at most for the checks of `confirmationLimits`. Resolves with its last result. */
 export const waitUntil = async (isDone: () => boolean): Promise<boolean> => {
-  const { checks, checkIntervalMs } = confirmationLimits
-  for (let i = 0; i < checks && !isDone(); i++) await sleep(checkIntervalMs)
+  const { maxChecks, checkIntervalMs } = confirmationLimits
+  for (let i = 0; i < maxChecks && !isDone(); i++) await sleep(checkIntervalMs)
   return isDone()
 }
 

@@ -15,9 +15,9 @@ import type { Surveys } from './inspect/surveys.js'
 
 /** The limits on purges whose messages this process is removing. One caller gets at most half of each count. */
 export const removalLimits = {
-  running: 4,
+  maxRunning: 4,
   /** The number of purges that may be running or waiting. */
-  queued: 1000,
+  maxQueued: 1000,
   /** How long a purge may wait for its turn before it is refused. */
   waitMs: 2000,
 }
@@ -78,7 +78,7 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
   }
   const askWhoHas = surveys.define('purged', confirm, true)
   const confirmations = new ConfirmationQueue('purge')
-  const removals = new FairQueue(removalLimits.running, removalLimits.queued)
+  const removals = new FairQueue(removalLimits.maxRunning, removalLimits.maxQueued)
 
   /**
    * Publishes the markers, and waits for this node to remove their messages. Without that backpressure, a caller could

@@ -5,7 +5,7 @@ import { Glob } from '../../core/channels/glob.js'
 import { plainName } from '../../core/channels/names.js'
 import { reservedPublisher } from '../../shared/publishers.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
-import { fits, userBytes } from '../http/names.js'
+import { fits, maxUserBytes } from '../http/names.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
@@ -71,8 +71,8 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
  */
 export const checkUserSub = (claims: RawClaims): void => {
   const user = readIdClaim(claims, 'sub')
-  if (user !== undefined && !fits(user, userBytes))
-    throw invalidToken(`the claim sub must have 1 to ${userBytes} bytes without control characters`)
+  if (user !== undefined && !fits(user, maxUserBytes))
+    throw invalidToken(`the claim sub must have 1 to ${maxUserBytes} bytes without control characters`)
   if (reservedPublisher.test(user ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }

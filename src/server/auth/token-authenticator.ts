@@ -34,7 +34,7 @@ export interface JwtOptions extends TicketOptions {
 }
 
 /** The size of the cache of verified tokens, measured as their total length. It holds about 50,000 typical tokens. */
-export const cachedTokenBytes = 2 ** 24
+export const maxCachedTokenBytes = 2 ** 24
 
 /**
  * How many refused tokens are remembered, and for how many milliseconds. Refusing a token costs more than accepting it,
@@ -65,7 +65,7 @@ export class TokenAuthenticator implements Authenticator {
    */
   #generation = 1
   #changed = (): void => {}
-  readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: cachedTokenBytes })
+  readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: maxCachedTokenBytes })
   readonly #refusals = new LRUCache<string, Error>(refusedTokens)
   /** The latest `iat` of all accepted tokens, in milliseconds. It shows how far the issuer's clock has advanced. */
   #issuedMs = 0

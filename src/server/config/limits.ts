@@ -154,14 +154,14 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     maxMessageBytes: {
       http: {
         maxMessageBytes: options.maxMessageBytes,
-        jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
+        maxJsonValues: httpDefaults.maxJsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
       },
     },
     maxBatchBytes: {
       http: {
         maxBatchBytes: options.maxBatchBytes,
         maxClientFrameBytes: options.maxBatchBytes,
-        inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
+        maxInboundBytes: Math.max(httpDefaults.maxInboundBytes, options.maxBatchBytes),
       },
     },
     publishTimeout: { core: { publishTimeoutMs: toMs(options.publishTimeout) } },

@@ -6,7 +6,7 @@ import { detachString } from '../../core/log/block.js'
 import type { ClientEvent } from '../../shared/inspection.js'
 
 /** Upper limits on the events per user, the events of all users, and the characters that are kept of any text. */
-export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }
+export const eventLimits = { maxPerUser: 8, maxTotal: 10_000, maxTextLength: 256 }
 
 export const readsTooSlowly = 'the client reads too slowly'
 
@@ -19,12 +19,12 @@ interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'user' | 'coun
 }
 
 /** Returns a short copy of a text, which does not keep the request that it came from in memory. */
-const shorten = (text: string): string => detachString(text.slice(0, eventLimits.textLength))
+const shorten = (text: string): string => detachString(text.slice(0, eventLimits.maxTextLength))
 
 export class ClientEvents {
   /** The recent events of each user. Events of clients without a known user are stored under the empty string. */
   readonly #byUser = new LRUCache<string, readonly LoggedEvent[]>({
-    maxSize: eventLimits.total,
+    maxSize: eventLimits.maxTotal,
     sizeCalculation: ({ length }) => length,
   })
 
@@ -52,7 +52,7 @@ export class ClientEvents {
       (each) => each.type === type && each.reason === event.reason && each.tenant === tenant,
     )
     // Keep only the newest of the other events, leaving room for the new event.
-    const others = earlier.filter((each) => each !== sameKind).slice(1 - eventLimits.perUser)
+    const others = earlier.filter((each) => each !== sameKind).slice(1 - eventLimits.maxPerUser)
     this.#byUser.set(key, others.concat({ ...event, wallMs: Date.now(), count: (sameKind?.count ?? 0) + 1 }))
   }
 

@@ -78,7 +78,7 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
   const lines = text.slice(0, -headEnd.length).split('\r\n')
   const [, url = '', tenant = ''] = requestLine.exec(lines.shift() ?? '') ?? []
   if (url === '') return undefined
-  if (url.length > options.maxUrlBytes || tenant.length > options.channelBytes) return undefined
+  if (url.length > options.maxUrlBytes || tenant.length > options.maxChannelBytes) return undefined
   if (lines.length > options.maxHeaders) return undefined
 
   const headers = parseHeaders(lines, isFit)

@@ -19,36 +19,36 @@ export const httpDefaults = {
    * The maximum total size of all request bodies and WebSocket messages that are still arriving. Above it, requests get
    * status 503.
    */
-  inboundBytes: 128 * 2 ** 20,
+  maxInboundBytes: 128 * 2 ** 20,
   /**
    * The maximum heap memory for large request headers, fragments of WebSocket messages, and buffered input from clients
    * that have not authenticated yet. A node raises this to a quarter of `--max-memory` if that is larger. When the
    * memory is used up, the heaviest client gets status 503, or loses connections.
    */
-  requestMemoryBytes: 16 * 2 ** 20,
+  maxRequestMemoryBytes: 16 * 2 ** 20,
   /**
    * The maximum total size of unread responses on all connections. Above this limit, the clients with the most unread
    * bytes are disconnected.
    */
-  outboundTotalBytes: 256 * 2 ** 20,
+  maxOutboundTotalBytes: 256 * 2 ** 20,
   /**
    * The maximum number of messages in one publish, where a message counts once for each of its channels. A larger batch
    * gets status 400.
    */
-  messagesPerRequest: 1000,
+  maxMessagesPerRequest: 1000,
   /** The maximum number of channels in one poll or subscription. A request with more gets status 400. */
-  channelsPerRequest: 1000,
+  maxChannelsPerRequest: 1000,
   /** The maximum number of channel patterns in one subscription. A request with more gets status 400. */
-  patternsPerRequest: 32,
+  maxPatternsPerRequest: 32,
   /** The maximum number of `*` wildcards in one channel pattern. A pattern with more gets status 400. */
-  starsPerPattern: 8,
+  maxStarsPerPattern: 8,
   /** The maximum length in bytes of the id under which a client joins a presence room. A longer id gets status 400. */
-  memberBytes: 128,
+  maxMemberBytes: 128,
   /**
    * The maximum size in bytes of `info`, the JSON profile that a client shows to other members of a presence room. A
    * larger one gets status 400.
    */
-  infoBytes: 512,
+  maxInfoBytes: 512,
   /**
    * How long a member of a presence room stays listed without proof that it is still connected. A new request is such
    * proof. So the node ends a member's long poll after at most half this time, and makes a member's SSE connection
@@ -56,25 +56,25 @@ export const httpDefaults = {
    */
   presenceTimeoutMs: 60_000,
   /** The maximum number of subscriptions on one connection. A further one gets the error `bad_request`. */
-  subscriptionsPerConnection: 1000,
+  maxSubscriptionsPerConnection: 1000,
   /**
    * The maximum total number of channels in all subscriptions of one connection. A subscription that exceeds it gets
    * the error `bad_request`.
    */
-  channelsPerConnection: 10_000,
+  maxChannelsPerConnection: 10_000,
   /** The largest `limit` that a poll may ask for. A larger one gets status 400. */
   maxPollLimit: 1000,
   /** The maximum length of a channel or tenant name, in bytes of UTF-8. A longer name gets status 400. */
-  channelBytes: 256,
+  maxChannelBytes: 256,
   /** The maximum length of an idempotency key, in bytes of UTF-8. A longer key gets status 400. */
-  keyBytes: 256,
+  maxKeyBytes: 256,
   /** The deepest nesting of objects and arrays in a body, counting the outermost. A deeper body gets status 400. */
-  jsonDepth: 64,
+  maxJsonDepth: 64,
   /**
    * The maximum number of JSON properties, array elements and string escapes in a body. A body with more gets status
    * 413. The default is high enough for any message of 1 MiB.
    */
-  jsonValues: 600_000,
+  maxJsonValues: 600_000,
   /** The maximum total size in bytes of the request line and the headers. A larger request gets status 431. */
   maxHeaderBytes: 16 * 1024,
   /** The maximum number of header lines in a request. A request with more gets status 431. */
@@ -108,7 +108,7 @@ export const httpDefaults = {
    * The lowest reading speed that is accepted, in bytes per second. The time that a response takes at this speed is
    * added to `writeTimeoutMs`.
    */
-  writeBytesPerSecond: 64 * 1024,
+  minWriteBytesPerSecond: 64 * 1024,
   /**
    * How long the node keeps reading after it has closed its side of a connection. A client that is still sending would
    * otherwise lose the last response.
@@ -124,7 +124,7 @@ export const httpDefaults = {
    * The body of a refused request is read and discarded up to this size, to keep the connection usable. With a larger
    * body, the connection is closed.
    */
-  dropBytes: 64 * 1024,
+  maxDropBytes: 64 * 1024,
   /** Each kind of client error is logged at most once per address in this time. */
   reportMs: 60_000,
   /** The maximum number of open connections. Further connections get status 503. */
@@ -176,7 +176,7 @@ export const httpDefaults = {
    * The maximum number of clients whose publish rate is tracked. Beyond that, the least recently active clients are
    * forgotten.
    */
-  publishClients: 65_536,
+  maxPublishClients: 65_536,
   /** The addresses and networks of the proxies whose `X-Forwarded-For` is trusted. */
   trustProxy: [] as readonly string[],
   /**
@@ -189,9 +189,9 @@ export const httpDefaults = {
   /** How long a long poll of Carillon's own HTTP API waits for messages if the request has no `timeout`. */
   pollTimeoutMs: 30_000,
   /** The maximum number of messages in the response to a poll that specifies no `limit`. */
-  pollLimit: 100,
+  defaultPollLimit: 100,
   /**
-   * The most that one tenant may use of `maxStreamingConnections` and of `inboundBytes`, as a percentage of what the
+   * The most that one tenant may use of `maxStreamingConnections` and of `maxInboundBytes`, as a percentage of what the
    * other tenants leave free.
    */
   maxTenantShare: 90,
@@ -201,19 +201,19 @@ export const httpDefaults = {
   heartbeatIntervalMs: 25_000,
   /**
    * How long a push connection's client may leave data unread before it is disconnected as too slow. The limit is
-   * extended by the time that reading this data would take at `writeBytesPerSecond`.
+   * extended by the time that reading this data would take at `minWriteBytesPerSecond`.
    */
   slowMs: 10_000,
   /**
    * Messages are skipped while a push connection's send buffer is full. Once more than this many bytes have been
    * skipped, the connection is closed.
    */
-  slowBytes: 2 ** 20,
+  maxSkippedBytes: 2 ** 20,
   /**
    * How many bytes of stored messages are fetched at a time for a subscription that is catching up. A larger message is
    * still sent, on its own.
    */
-  pageBytes: 64 * 1024,
+  maxPageBytes: 64 * 1024,
   /**
    * The maximum size in bytes of a message from a WebSocket client, counting all of its fragments. A larger message
    * closes the socket with code 1009.
@@ -223,26 +223,26 @@ export const httpDefaults = {
    * The maximum size in bytes of a message from a Centrifugo client that has not authenticated yet. After
    * authentication, the limit grows by `maxMessageBytes`. A larger message closes the socket with code 1009.
    */
-  connectBytes: 64 * 1024,
+  maxConnectBytes: 64 * 1024,
   /**
    * The maximum size in bytes of a Centrifugo client's first message, once the connect command at its start has
    * succeeded. centrifuge-js sends all its subscriptions in that message. The default suffices for
-   * `subscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
+   * `maxSubscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
    */
-  reconnectBytes: 8 * 2 ** 20,
+  maxReconnectBytes: 8 * 2 ** 20,
   /** The maximum size in bytes of a Centrifugo client's token for one subscription. */
-  subscriptionTokenBytes: 1400,
+  maxSubscriptionTokenBytes: 1400,
   /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */
   refusedTokenMs: 1000,
   /**
    * The most messages that a Centrifugo client can recover. A client that has missed more is told `recovered: false`.
    */
-  recoveryMessages: 1000,
+  maxRecoveryMessages: 1000,
   /**
    * The most bytes that a Centrifugo client can recover. The reply is one WebSocket message, which some SDKs limit to 1
    * MiB.
    */
-  recoveryBytes: 512 * 1024,
+  maxRecoveryBytes: 512 * 1024,
   /**
    * When the node tells a Centrifugo client to subscribe again, the client has this long to do so, counted from when it
    * has read that instruction. After this time, the node makes the client reconnect.

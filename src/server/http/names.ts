@@ -22,27 +22,27 @@ export const fits = (text: string, maxBytes: number): boolean => {
 }
 
 /** Maximum length of names, in bytes. */
-export type NameLimits = Pick<HttpOptions, 'channelBytes' | 'keyBytes'>
+export type NameLimits = Pick<HttpOptions, 'maxChannelBytes' | 'maxKeyBytes'>
 
-export const checkChannel = (name: string, { channelBytes }: NameLimits): string => {
-  if (fits(name, channelBytes)) return name
-  throw new NodeError('bad_channel', `a channel's name is 1 to ${channelBytes} bytes without control characters`)
+export const checkChannel = (name: string, { maxChannelBytes }: NameLimits): string => {
+  if (fits(name, maxChannelBytes)) return name
+  throw new NodeError('bad_channel', `a channel's name is 1 to ${maxChannelBytes} bytes without control characters`)
 }
 
 /**
  * Returns the name of a tenant if it is valid, or throws. `.` and `..` are refused, because clients and proxies
  * resolve them in paths.
  */
-export const checkTenant = (name: string, { channelBytes }: NameLimits): string => {
-  if (fits(name, channelBytes) && name !== '.' && name !== '..') return name
-  return refuse(`a tenant's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)
+export const checkTenant = (name: string, { maxChannelBytes }: NameLimits): string => {
+  if (fits(name, maxChannelBytes) && name !== '.' && name !== '..') return name
+  return refuse(`a tenant's name is 1 to ${maxChannelBytes} bytes without control characters, and not . or ..`)
 }
 
 /** The longest `sub`, in bytes. OpenID Connect allows 255. */
-export const userBytes = 256
+export const maxUserBytes = 256
 
 export const checkUser = (user: string): string =>
-  fits(user, userBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
+  fits(user, maxUserBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${maxUserBytes} bytes`)
 
 const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
 
@@ -52,7 +52,7 @@ export const readUser = (reader: JsonReader): string => {
   return checkUser(user)
 }
 
-export const checkKey = (key: string, { keyBytes }: NameLimits): string => {
-  if (fits(key, keyBytes)) return key
-  throw new NodeError('bad_key', `an idempotency key is 1 to ${keyBytes} bytes without control characters`)
+export const checkKey = (key: string, { maxKeyBytes }: NameLimits): string => {
+  if (fits(key, maxKeyBytes)) return key
+  throw new NodeError('bad_key', `an idempotency key is 1 to ${maxKeyBytes} bytes without control characters`)
 }

@@ -58,13 +58,13 @@ const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
  * A request head up to this size is not charged to its client's memory quota. Most heads are smaller, and the
  * connection limit already budgets this much for each connection.
  */
-const freeHeadBytes = 2048
+const maxFreeHeadBytes = 2048
 
 /**
  * A complete body up to this size is not charged either while it waits in the work queue. After a broadcast, every long
  * poll returns with such a body, and charging them all would take about 14 % of the CPU time.
  */
-export const freeBodyBytes = 512
+export const maxFreeBodyBytes = 512
 
 /** The methods in the response to `OPTIONS *` (RFC 9110, section 9.3.7). */
 const allMethods = 'GET, HEAD, POST, OPTIONS'
@@ -339,7 +339,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       return
     }
 
-    const isTooSmallToCharge = isWhole && end - from <= freeBodyBytes
+    const isTooSmallToCharge = isWhole && end - from <= maxFreeBodyBytes
     try {
       this.#body ??= new RequestBody(
         Math.min(this.head.length, options[bodyLimit]),
@@ -530,7 +530,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     const { cors, responses, options } = this.context
     // Close the connection if the client sent `Expect: 100-continue` and its body is still missing. It may or may not
     // send the body after an error, so the start of the next request could not be found.
-    const dropBytes = this.headers.expect === undefined ? options.dropBytes : 0
+    const dropBytes = this.headers.expect === undefined ? options.maxDropBytes : 0
     this.#isLast ||= this.#mustClose || this.missingBytes > dropBytes
     const headers = ownHeaders.includes('Access-Control-Allow-Origin')
       ? ownHeaders
@@ -602,4 +602,4 @@ const tooManyConnections = (limit: Limit): NodeError => new NodeError('overloade
  * Returns by how many bytes the request line and headers exceed 2 KiB. Only this excess counts against the memory quota
  * of the client.
  */
-export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)
+export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - maxFreeHeadBytes)

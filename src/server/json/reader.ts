@@ -12,12 +12,12 @@ import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
 const escapes = new Set(Buffer.from('"\\/bfnrt'))
 
 export interface JsonLimits {
-  readonly jsonDepth: number
+  readonly maxJsonDepth: number
   /**
    * The maximum number of object properties, array elements and string escapes in one text. Parsing time depends mainly
    * on this count, not on the size in bytes.
    */
-  readonly jsonValues: number
+  readonly maxJsonValues: number
 }
 
 const quote = 0x22
@@ -80,7 +80,7 @@ export class JsonReader {
     private readonly last = bytes.length,
   ) {
     this.#readerId = registerReader(bytes)
-    this.#valuesLeft = limits.jsonValues
+    this.#valuesLeft = limits.maxJsonValues
     this.at = start
     this.#skipSpace()
   }
@@ -108,9 +108,10 @@ export class JsonReader {
    * Consumes the opening bracket of the JSON object or array at the current position, so that its contents can be read.
    */
   open(): void {
-    const { jsonDepth } = this.limits
+    const { maxJsonDepth } = this.limits
     this.#depth++
-    if (this.#depth > jsonDepth) throw new NodeError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
+    if (this.#depth > maxJsonDepth)
+      throw new NodeError('bad_json', `the body is nested deeper than ${maxJsonDepth} levels`)
     this.at++
     this.#isFirst = true
   }
@@ -403,11 +404,11 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
   return at === to
 }
 
-/** The error for a text that exceeds `jsonValues`. The value at which the reader has stopped need not be at fault. */
+/** The error for a text that exceeds `maxJsonValues`. The value at which the reader has stopped need not be at fault. */
 export class TooManyValuesError extends NodeError {
-  constructor({ jsonValues }: JsonLimits) {
-    super('too_large', `the body has more than ${jsonValues} values and escapes: send fewer messages at a time`)
+  constructor({ maxJsonValues }: JsonLimits) {
+    super('too_large', `the body has more than ${maxJsonValues} values and escapes: send fewer messages at a time`)
   }
 }
 
-keepShapes(new JsonReader(Buffer.alloc(0), { jsonDepth: 0, jsonValues: 0 }))
+keepShapes(new JsonReader(Buffer.alloc(0), { maxJsonDepth: 0, maxJsonValues: 0 }))

@@ -2,7 +2,7 @@
 // cheaper than creating a new string, which the message store would then have to hash again.
 
 /** The longest string that is remembered, in bytes. */
-export const shortBytes = 40
+export const maxCachedBytes = 40
 const recentBits = 14
 const recent = new Array<string>(2 ** recentBits).fill('')
 
@@ -12,7 +12,7 @@ const recent = new Array<string>(2 ** recentBits).fill('')
  */
 export const decodeName = (bytes: Buffer, from: number, to: number): string => {
   const length = to - from
-  if (length > shortBytes) return bytes.toString('utf8', from, to)
+  if (length > maxCachedBytes) return bytes.toString('utf8', from, to)
 
   let hash = 0
   for (let at = from; at < to; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x9e3779b1)

@@ -143,7 +143,7 @@ export class ClientPort {
     // `unsent` can exceed its limit, because it counts the shared buffer of a broadcast once for each subscriber.
     return {
       userBytes: connections.memory.userBytes,
-      transitBytes: context.inbound.bytes + Math.min(connections.unsent.used, context.options.outboundTotalBytes),
+      transitBytes: context.inbound.bytes + Math.min(connections.unsent.used, context.options.maxOutboundTotalBytes),
     }
   }
 

@@ -57,11 +57,11 @@ export const asText = (line: string): string => {
 }
 
 const retryMs = 50
-const bufferBytes = 2 ** 20
+const maxBufferBytes = 2 ** 20
 
 /**
  * Writes log lines to standard error synchronously, so that none are lost in a crash. If standard error is read too
- * slowly, up to `bufferBytes` are buffered. Lines are dropped if it is closed or its disk is full.
+ * slowly, up to `maxBufferBytes` are buffered. Lines are dropped if it is closed or its disk is full.
  */
 class LogOutput {
   #waiting: Buffer = Buffer.alloc(0)
@@ -74,7 +74,8 @@ class LogOutput {
   write(line: string): void {
     const bytes = Buffer.from(line)
     if (this.#waiting.length === 0) this.#waiting = bytes
-    else if (this.#waiting.length + bytes.length <= bufferBytes) this.#waiting = Buffer.concat([this.#waiting, bytes])
+    else if (this.#waiting.length + bytes.length <= maxBufferBytes)
+      this.#waiting = Buffer.concat([this.#waiting, bytes])
     if (!this.#timer) this.#flush()
   }
 

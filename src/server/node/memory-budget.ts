@@ -49,7 +49,7 @@ const fixedShares = {
  * For each limit, the largest fraction of the JavaScript heap that it may be set to. The rest of the heap is for
  * requests in progress and for garbage.
  */
-const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
+const maxHeapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
 
 /** The retention that does not yield to users: 256 MiB, or this share of a smaller container. */
 const protectedRetention = { bytes: 256 * mib, share: 0.25 }
@@ -64,7 +64,7 @@ const tlsUsers = { share: 0.65, minShare: 0.4 }
  * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
  * fraction of the total.
  */
-const addressShare = 0.25
+const minAddressShare = 0.25
 
 /**
  * The user and the message for which `Capacity` is given. A user has one connection and a private channel. A message
@@ -139,9 +139,9 @@ export class MemoryBudget {
     this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
 
     const { users, maxMessages } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
-    const core = { ...given.core, ...fixed.core, ...this.#fitCore(), maxMessages }
-    const requestMemoryBytes = Math.max(given.http.requestMemoryBytes, core.maxMemory / 4)
-    const http = { ...given.http, ...fixed.http, ...this.#fitConnections(users), requestMemoryBytes }
+    const core: CoreOptions = { ...given.core, ...fixed.core, ...this.#fitCore(), maxMessages }
+    const maxRequestMemoryBytes = Math.max(given.http.maxRequestMemoryBytes, core.maxMemory / 4)
+    const http: HttpOptions = { ...given.http, ...fixed.http, ...this.#fitConnections(users), maxRequestMemoryBytes }
     this.limits = { ...given, core, http }
   }
 
@@ -222,20 +222,20 @@ export class MemoryBudget {
   #fitFixedShares() {
     const { core, http } = this.given
     const share = (name: keyof typeof fixedShares): number => Math.floor(this.#availableBytes * fixedShares[name])
-    const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * heapShares.unacknowledged)
-    const outbound = Math.min(share('outbound'), this.#heapBytes * heapShares.outbound)
+    const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * maxHeapShares.unacknowledged)
+    const outbound = Math.min(share('outbound'), this.#heapBytes * maxHeapShares.outbound)
     const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
     return {
       core: {
         unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
         maxUserMemory: Math.min(core.maxUserMemory, share('heavySubscriber')),
         maxPublisherMemory: Math.min(core.maxPublisherMemory, share('heavyPublisher')),
-      },
+      } satisfies Partial<CoreOptions>,
       http: {
-        inboundBytes: this.#fit('inboundBytes', http.inboundBytes, share('inbound')),
-        outboundTotalBytes: this.#fit('outboundTotalBytes', http.outboundTotalBytes, outbound),
+        maxInboundBytes: this.#fit('inboundBytes', http.maxInboundBytes, share('inbound')),
+        maxOutboundTotalBytes: this.#fit('outboundTotalBytes', http.maxOutboundTotalBytes, outbound),
         connectionReserveBytes: Math.min(http.connectionReserveBytes, connections),
-      },
+      } satisfies Partial<HttpOptions>,
     }
   }
 
@@ -243,7 +243,7 @@ export class MemoryBudget {
     const { core } = this.given
     const wantedBytes = this.options.retainsAll ? 0 : core.retentionBytes
     return {
-      maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * heapShares.memory),
+      maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * maxHeapShares.memory),
       retentionBytes: this.#fit('retentionBytes', wantedBytes, this.#sharedBytes),
       // Every node must hold all last values, so their limit does not grow with this node's container.
       maxLastValueBytes: core.retentionBytes,
@@ -270,9 +270,9 @@ export class MemoryBudget {
 
   #fitConnections(users: number): Pick<HttpOptions, ConnectionLimit> {
     const { http } = this.given
-    const inHeap = Math.floor((this.#heapBytes * heapShares.connections) / costs.subscriber)
+    const inHeap = Math.floor((this.#heapBytes * maxHeapShares.connections) / costs.subscriber)
     const maxConnections = this.#lower('maxConnections', http.maxConnections, inHeap)
-    const perAddressShare = Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections)
+    const perAddressShare = Math.max(minAddressShare, http.maxConnectionsPerAddress / http.maxConnections)
     const perAddress = Math.ceil(maxConnections * perAddressShare)
     return {
       maxConnections,

@@ -14,9 +14,9 @@ import { type Disk, parseFile, StateJournal } from './state-journal.js'
  * - `intervalMs`: the time between two saves.
  * - `waitMs`: how long a revocation waits for the disk. It is shorter than the time for which other nodes wait for the
  *   reply of this node.
- * - `fileBytes`: the largest file that Node.js reads. The file is rewritten instead of growing beyond it.
+ * - `maxFileBytes`: the largest file that Node.js reads. The file is rewritten instead of growing beyond it.
  */
-export const saveLimits = { intervalMs: 1000, waitMs: 2500, fileBytes: 2 ** 31 - 1 }
+export const saveLimits = { intervalMs: 1000, waitMs: 2500, maxFileBytes: 2 ** 31 - 1 }
 
 export class StateFile {
   /** Why the last save failed, with the remedy. Undefined if it succeeded. */
@@ -219,7 +219,7 @@ const diskAt = (current: string): Disk<Promise<unknown>> => {
     create: () => rm(paths.next, { force: true }).then(() => withFile(paths.next, 'wx')),
     write: (file, bytes, at) =>
       withFile(paths[file], 'r+', async (handle) => {
-        if (at + bytes.length > saveLimits.fileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
+        if (at + bytes.length > saveLimits.maxFileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
         let done = 0
         while (done < bytes.length) {
           const { bytesWritten } = await handle.write(bytes, done, bytes.length - done, at + done)

@@ -33,10 +33,10 @@ const integerBytes = 6
 
 /**
  * - `slackBytes`: the file is rewritten when it has grown to twice the size of its last rewrite, plus this much.
- * - `slices`: how many slices of a rewrite are written before the latest changes get their turn.
+ * - `maxSlices`: how many slices of a rewrite are written before the latest changes get their turn.
  * - `idleMs`: how often the time in the header is updated while no value changes.
  */
-export const journalLimits = { slackBytes: 2 ** 20, slices: 16, idleMs: 60_000 }
+export const journalLimits = { slackBytes: 2 ** 20, maxSlices: 16, idleMs: 60_000 }
 
 /** A rewrite that removes purged values from the file begins at least this long after the previous rewrite began. */
 export const purgeRewriteMs = 20_000
@@ -118,7 +118,7 @@ export class StateJournal<Result> {
     if (!this.#next && this.#mustDropPurged) yield* this.#beginRewrite()
 
     const next = this.#next
-    const isRewritten = yield* this.#continueRewrite(current ? limits.slices : Number.POSITIVE_INFINITY)
+    const isRewritten = yield* this.#continueRewrite(current ? limits.maxSlices : Number.POSITIVE_INFINITY)
     for (const slice of state.changes()) {
       const bytes = encode(slice)
       if (current) yield this.#append('current', current, bytes)

@@ -57,7 +57,7 @@ export const toMemberUpdate = (
   // Normalize the JSON of the presence member's state by parsing and serializing it. The room's member list, which
   // contains the state, later goes through the same round trip, and its text must not change then.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
-  if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
+  if (tail.length > options.maxInfoBytes) refuse(`state must be a JSON object of at most ${options.maxInfoBytes} bytes`)
 
   // A presence update with a `state_version` repeats a state that the member has sent before. Mark it as a `copy`
   // rather than an `update`, so that it cannot overwrite a newer state of the member.

@@ -136,8 +136,8 @@ const shorten = (name: string, maxLength: number): string => {
  * Returns a user id in the form that is stored with the user's messages. The id is hashed only if it is not a valid
  * name, so that operators can normally read it.
  */
-const toPublisher = (user: string, { channelBytes }: HttpOptions): string =>
-  fits(user, channelBytes) ? user : shorten(user, 0)
+const toPublisher = (user: string, { maxChannelBytes }: HttpOptions): string =>
+  fits(user, maxChannelBytes) ? user : shorten(user, 0)
 
 /**
  * Creates the dedup key by which a repeated publish is recognized. Dedup keys are scoped to the token's user. Otherwise

@@ -22,7 +22,7 @@ export const readChannels = (reader: JsonReader, options: HttpOptions): readonly
   // name a single channel.
   const channels = [checkChannel(readString(reader, 'a channel'), options)]
   while (reader.nextItem()) {
-    if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    if (channels.length === options.maxChannelsPerRequest) refuse(`at most ${options.maxChannelsPerRequest} channels`)
     channels.push(checkChannel(readString(reader, 'a channel'), options))
   }
   return channels.length > 1 ? [...new Set(channels)] : channels
@@ -56,23 +56,25 @@ export const interestReaders = {
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
-/** Returns the pattern if it is a valid channel name with at most `starsPerPattern` wildcards, or throws NodeError. */
+/** Returns the pattern if it is a valid channel name with at most `maxStarsPerPattern` wildcards, or throws NodeError. */
 export const checkPattern = (pattern: string, options: HttpOptions): string => {
   const stars = checkChannel(pattern, options).split('*').length - 1
-  return stars > options.starsPerPattern ? refuse(`a pattern has at most ${options.starsPerPattern} stars`) : pattern
+  return stars > options.maxStarsPerPattern
+    ? refuse(`a pattern has at most ${options.maxStarsPerPattern} stars`)
+    : pattern
 }
 
 /** Returns the channels and patterns as one list for the core. Throws NodeError for an invalid pattern. */
 const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
-  const { patternsPerRequest } = options
-  if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use broader patterns`)
+  const { maxPatternsPerRequest } = options
+  if (patterns.length > maxPatternsPerRequest) refuse(`at most ${maxPatternsPerRequest} patterns: use broader patterns`)
   return [...channels, ...new Set(patterns.map((pattern) => patternName(checkPattern(pattern, options))))]
 }
 
 /** Throws NodeError if a room member's id or presence session id is invalid. */
-export const checkMember = (id: string, presenceSession: string | undefined, { memberBytes }: HttpOptions): void => {
-  if (!fits(id, memberBytes)) refuse(`member is 1 to ${memberBytes} bytes without control characters`)
+export const checkMember = (id: string, presenceSession: string | undefined, { maxMemberBytes }: HttpOptions): void => {
+  if (!fits(id, maxMemberBytes)) refuse(`member is 1 to ${maxMemberBytes} bytes without control characters`)
   if (presenceSession !== undefined && !/^[\w-]{1,64}$/.test(presenceSession))
     refuse('presence_session is 1 to 64 letters, digits, - or _')
 }
@@ -82,15 +84,15 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
  * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
  */
 const encodeMember = (id: string, requestedInfo: string | undefined, { identity, context }: BaseRequest): string => {
-  const { infoBytes } = context.options
+  const { maxInfoBytes } = context.options
   if (requestedInfo !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
 
   const text = identity.info === undefined ? requestedInfo : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
-  const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined
+  const info = Buffer.byteLength(text) <= maxInfoBytes ? parseJson(text) : undefined
   const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
-  if (!isObject) refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
+  if (!isObject) refuse(`info must be a JSON object of at most ${maxInfoBytes} bytes`)
   return toByteString(JSON.stringify({ id, info }))
 }
 

@@ -88,8 +88,8 @@ export class SubscriptionSet<Key> {
 }
 
 export const tooMany = ({
-  subscriptionsPerConnection: count,
-  channelsPerConnection: channels,
+  maxSubscriptionsPerConnection: count,
+  maxChannelsPerConnection: channels,
 }: HttpOptions): NodeError =>
   new NodeError(
     'bad_request',
@@ -111,10 +111,10 @@ export class Allowance {
     const { channels: names, patterns = [] } = wanted
     const { options } = this.request.context
     if (wanted.fault) throw wanted.fault
-    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
+    if (names.length > options.maxChannelsPerRequest) refuse(`at most ${options.maxChannelsPerRequest} channels`)
+    const isFull = this.#subscriptions >= options.maxSubscriptionsPerConnection
     const totalChannels = this.#channels + names.length + patterns.length
-    if (isFull || totalChannels > options.channelsPerConnection) throw tooMany(options)
+    if (isFull || totalChannels > options.maxChannelsPerConnection) throw tooMany(options)
 
     const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
     const authorized = authorize(this.request, { ...wanted, channels })

@@ -19,7 +19,7 @@ const randomRange = 2 ** 47
 export const random = (): number => randomInt(randomRange) / randomRange
 
 /** The longest delay that `setTimeout` accepts. */
-const longestMs = 2 ** 31 - 1
+const maxTimeoutMs = 2 ** 31 - 1
 
 /**
  * A single timer that wakes the node for the core's earliest deadline. It is moved only to an earlier time, which saves
@@ -62,7 +62,7 @@ export class WakeTimer {
         this.#at = Number.POSITIVE_INFINITY
         this.onWake()
       },
-      Math.min(longestMs, Math.ceil(at - now)),
+      Math.min(maxTimeoutMs, Math.ceil(at - now)),
     )
   }
 

@@ -19,7 +19,7 @@ const maxBatch = 256
  * The most bytes that are written before other work gets a turn, so that a message with many subscribers does not block
  * other requests.
  */
-const portionBytes = 2 ** 18
+const maxPortionBytes = 2 ** 18
 
 /**
  * Decides when responses are written. An isolated response is written immediately. Under load, responses are collected
@@ -45,15 +45,15 @@ export class WriteBatch {
     this.#writes.add(write)
     const { length } = this.#writes
     if (length === 1) setImmediate(this.#writePortion)
-    else if (length === maxBatch) this.#write(portionBytes)
+    else if (length === maxBatch) this.#write(maxPortionBytes)
   }
 
   /**
-   * Writes up to `portionBytes` of the pending responses, and schedules the rest for the next turn of the event loop.
+   * Writes up to `maxPortionBytes` of the pending responses, and schedules the rest for the next turn of the event loop.
    * Writing many large responses at once would hold up other requests.
    */
   readonly #writePortion = (): void => {
-    this.#write(portionBytes)
+    this.#write(maxPortionBytes)
     if (this.#writes.length > 0) setImmediate(this.#writePortion)
   }
 

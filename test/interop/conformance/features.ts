@@ -6,7 +6,7 @@ import type { Test } from 'tap'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import type { BusEvent, Client, History } from '../../../src/sdk/client/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/sdk/streams/index.js'
-import { userBytes } from '../../../src/server/http/names.js'
+import { maxUserBytes } from '../../../src/server/http/names.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { SocketReader } from '../../support/push-clients.js'
@@ -201,7 +201,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     )
     const forTryton = await post(way, 'bus', await tokenOf({}), { channels: [channel], last_message: first })
     t.strictSame(forTryton, { channel, message: { message_id: forTryton.message.message_id } }, 'Tryton gets no sender')
-    for (const claims of [{}, { sub: 'x'.repeat(userBytes + 1) }]) {
+    for (const claims of [{}, { sub: 'x'.repeat(maxUserBytes + 1) }]) {
       const { error } = await post(way, 'bus/publish', await tokenOf({ ...claims, sender: true }), {}, 401)
       t.match(error.message, /sender needs a claim sub|claim sub must have 1 to/)
     }

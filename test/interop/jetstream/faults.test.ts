@@ -93,7 +93,7 @@ test('a page skips only messages that the leader lacks too, or that have expired
       from,
       until: 9,
       channels: undefined,
-      bytes: 9000,
+      maxBytes: 9000,
     })
   }
   const behind = /not caught up/
@@ -234,7 +234,8 @@ test('a page ends when its messages have exactly the size that was asked for', a
   const access = { nats: await loadNats(), connection, manager: await manage(t, servers) }
   const range = { prefix: 'carillon', tenant: 'main', from: 1, until: 3, channels: undefined }
   // NATS counts subjects and headers, too. So this tries every size until a second message fits.
-  for (let bytes = 100, end = 1; end === 1; bytes++) ({ end } = await fetchPage({ ...access, ...range, bytes }))
+  for (let bytes = 100, end = 1; end === 1; bytes++)
+    ({ end } = await fetchPage({ ...access, ...range, maxBytes: bytes }))
   t.pass()
 })
 
@@ -251,7 +252,7 @@ test('the oldest messages can be read while each replica expires them on its own
   await until('messages expire', async () => (await manager.streams.info(stream)).state.first_seq > 1)
   // Like a node, create and read consumers on one connection. Another server may not know a new consumer yet.
   const access = { nats: await loadNats(), connection, manager: await jetstreamManager(connection) }
-  const range = { prefix: 'carillon', tenant: 'main', from: 1, until: 1, channels: undefined, bytes: 1000 }
+  const range = { prefix: 'carillon', tenant: 'main', from: 1, until: 1, channels: undefined, maxBytes: 1000 }
   const errors: string[] = []
   for (let i = 0; i < 100; i++, await sleep(20))
     await fetchPage({ ...access, ...range }).catch((error) => errors.push(String(error)))

@@ -68,7 +68,7 @@ test('a new node reads old messages by subject, by scans and by time', async (t)
   const servers = await startNats(t)
   const options = { retentionSeconds: 1, jetstreamRetentionSeconds: 600 }
   const bus = clientOf(t, await start(t, servers, { name: 'writes', ...options }))
-  const names = range(pageLimits.channels).map((n) => `unused:${n}`)
+  const names = range(pageLimits.maxChannels).map((n) => `unused:${n}`)
   for (const n of range(600)) {
     if (n % 50 === 0) await bus.publish('quiet ä.*>', { n }, { key: `${n}` })
     await bus.publish(n === 333 ? ['busy', 'quiet ä.*>'] : 'busy', { n })

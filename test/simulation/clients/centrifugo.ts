@@ -46,7 +46,7 @@ export class CentrifugoClient {
     this.#run = run
     this.#prng = prng
     this.#channel = prng.pick(run.channels)
-    this.#limits = { recoveryMessages: prng.pick([20, 1000, 1000]), recoveryBytes: 2 ** 30 }
+    this.#limits = { maxRecoveryMessages: prng.pick([20, 1000, 1000]), maxRecoveryBytes: 2 ** 30 }
     this.#pageLimit = prng.pick([3, 1000])
     this.chain = this.#createChain()
     run.world.schedule.after(prng.between(0, 3000), () => this.#connect())
@@ -143,7 +143,7 @@ export class CentrifugoClient {
   #recovered(host: Host, { epoch, messages, cursor }: Backlog, pages: readonly Delivery[]): void {
     const last = pages.at(-1) as Delivery
     if (last.gap) throw new Violation('recovered', `${this.chain.name} is told recovered: true despite a gap`)
-    if (messages.length > this.#limits.recoveryMessages) throw new Violation('recovered', 'the reply is too large')
+    if (messages.length > this.#limits.maxRecoveryMessages) throw new Violation('recovered', 'the reply is too large')
     this.#position = { epoch, offset: 0 }
     // An SDK may stop before it has processed the whole reply.
     const taken = !this.#draining && this.#prng.chance(0.1) ? this.#prng.integer(0, messages.length) : messages.length
@@ -163,7 +163,7 @@ export class CentrifugoClient {
       scenario.faults.length === 0 &&
       !facts.mayLose(0) &&
       !facts.evicts() &&
-      missed.length <= this.#limits.recoveryMessages
+      missed.length <= this.#limits.maxRecoveryMessages
     )
       throw new Violation('needless', `${this.chain.name} is told recovered: false without a reason`)
     this.#startOver()

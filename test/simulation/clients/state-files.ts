@@ -17,7 +17,7 @@ import { Request } from './request.js'
 const tenant = 'saved'
 const names = Array.from({ length: 24 }, (_, i) => `v.${i}`)
 /** Small enough that most saves are part of a rewrite. */
-const limits = { slackBytes: 100, slices: 1, idleMs: 5000 }
+const limits = { slackBytes: 100, maxSlices: 1, idleMs: 5000 }
 
 interface Write {
   readonly channel: string

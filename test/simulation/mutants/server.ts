@@ -69,7 +69,7 @@ export const serverMutants: Mutants = {
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     file: 'server/protocols/centrifugo/recovery.ts',
-    edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],
+    edits: [['findId(offset, maxRecoveryMessages + 1, true)', 'findId(offset, 1, true)']],
     caughtBy: ['centrifugocalm', 8, 'needless'],
   },
 }

@@ -116,7 +116,7 @@ export abstract class HistoryRead {
       until: seqAfter(this.scanEnd) - 1,
       channels: scanner.needsAllChannels ? undefined : [...found.wanted.keys()],
       // Keep the first page small, because it often suffices to fill the delivery.
-      bytes: isFirstPage ? 2 * found.maxBytes : undefined,
+      maxBytes: isFirstPage ? 2 * found.maxBytes : undefined,
       purgedBefore: seqAfter(this.purges.latest - 1),
     }
   }

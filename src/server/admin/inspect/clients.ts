@@ -10,7 +10,7 @@ import type { HttpServer } from '../../http/server.js'
 import type { Surveys } from './surveys.js'
 
 /** Upper limits on the channels listed per client, the events per response, and the bytes of JSON per process. */
-export const clientLimits = { channels: 20, events: 50, bytes: 800_000 }
+export const clientLimits = { maxChannels: 20, maxEvents: 50, maxBytes: 800_000 }
 
 /** The filter of an admin query. In `channel`, each `*` matches any sequence of characters. */
 export interface Filter {
@@ -74,14 +74,14 @@ const describe = ({ pushRegistry }: HttpServer, node: string, client: OpenClient
   // The transport's name is the one under which the registry keeps this connection's counters.
   const [transport = 'embedded'] =
     [...pushRegistry.counts].find(([, counts]) => counts === pushConnection?.counts) ?? []
-  const firstChannels = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
+  const firstChannels = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.maxChannels))
   return {
     node,
     user,
     address: request.clientAddress,
     tenant: request.tenant,
     transport: pushConnection ? transport : 'poll',
-    channels: firstChannels.slice(0, clientLimits.channels).map(plainName),
+    channels: firstChannels.slice(0, clientLimits.maxChannels).map(plainName),
     channel_count: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
     since: toTime(openedMs),
     behind_bytes: pushed.reduce(
@@ -106,7 +106,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     let bytes = 0
     const take = (client: OpenClient): void => {
       total++
-      if (total > filter.limit || bytes > clientLimits.bytes) return
+      if (total > filter.limit || bytes > clientLimits.maxBytes) return
       const described = describe(server, node, client)
       bytes += Buffer.byteLength(JSON.stringify(described))
       clients.push(described)
@@ -123,7 +123,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
     // If the response has too many events (refusals, gaps and disconnects), keep those of the requested user and drop
     // those of unidentified clients first, because anybody can cause the latter.
-    const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.events)
+    const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.maxEvents)
     return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
   }
 }

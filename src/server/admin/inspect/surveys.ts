@@ -21,14 +21,14 @@ export const surveyLimits = {
    * The limit on concurrent surveys. It applies separately to the surveys that a process starts and to those that it
    * answers.
    */
-  open: 16,
+  maxOpen: 16,
   /**
    * How many recent surveys a process remembers. Queries are flooded between the nodes, and remembering them lets a
    * process forward each only once.
    */
-  remembered: 4096,
+  maxRemembered: 4096,
   /** The maximum size of a query or reply, in bytes. It must not exceed the default `max_payload` of NATS. */
-  bytes: 1_000_000,
+  maxBytes: 1_000_000,
 }
 
 interface KnownNode {
@@ -78,7 +78,7 @@ export class Surveys {
    * The reply handler of each recent survey. If this process started the survey, the handler collects the replies.
    * Otherwise it forwards them towards the process that did.
    */
-  readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.remembered })
+  readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.maxRemembered })
   #asked = 0
   #asking = 0
   #answering = 0
@@ -91,7 +91,7 @@ export class Surveys {
 
   /**
    * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
-   * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.open` does not
+   * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.maxOpen` does not
    * apply to answering surveys of this kind.
    */
   define<Question, Value>(
@@ -102,7 +102,7 @@ export class Surveys {
     this.#handlers.set(kind, answer)
     if (isCheap) this.#cheapKinds.add(kind)
     return async (question, earlier) => {
-      if (this.#asking >= surveyLimits.open)
+      if (this.#asking >= surveyLimits.maxOpen)
         throw new NodeError('too_many_requests', 'this node is busy with other admin queries: retry later')
       this.#asking++
       const replies = await this.#ask(JSON.stringify({ kind, question }), earlier?.missing ?? []).finally(() => {
@@ -180,10 +180,11 @@ export class Surveys {
     const cost = this.#cheapKinds.has(kind) ? 0 : 1
     this.#answering += cost
     try {
-      if (cost > 0 && this.#answering > surveyLimits.open) throw new Error('too many concurrent admin queries')
+      if (cost > 0 && this.#answering > surveyLimits.maxOpen) throw new Error('too many concurrent admin queries')
       const value = await this.#handlers.get(kind)?.(question as never)
       const reply = JSON.stringify({ ...this.#describeSelf(), value })
-      if (Buffer.byteLength(reply) > surveyLimits.bytes) throw new Error('the response is too large: lower the limit')
+      if (Buffer.byteLength(reply) > surveyLimits.maxBytes)
+        throw new Error('the response is too large: lower the limit')
       return reply
     } finally {
       this.#answering -= cost

@@ -313,8 +313,8 @@ class JetStreamBackend implements Backend {
       case 'erase':
         return await erase(access, prefix, request)
       case 'fetch': {
-        const bytes = Math.min(options.pageBytes, request.bytes ?? options.pageBytes)
-        const page = await fetchPage({ ...access, ...request, prefix, bytes })
+        const bytes = Math.min(options.maxPageBytes, request.maxBytes ?? options.maxPageBytes)
+        const page = await fetchPage({ ...access, ...request, prefix, maxBytes: bytes })
         return { type: 'fetched', fetch: request.fetch, page }
       }
     }

@@ -77,7 +77,7 @@ export const jetStreamDefaults = {
    */
   duplicateWindowMs: 120_000,
   /** The maximum size of one page of old messages that is fetched from a JetStream stream, in bytes. */
-  pageBytes: 2 ** 20,
+  maxPageBytes: 2 ** 20,
 }
 
 export type JetStreamLimits = Readonly<typeof jetStreamDefaults>

@@ -20,17 +20,17 @@ import { formatStreamName, formatSubject, formatSubjectFilter, streamFrom } from
 
 export const pageLimits = {
   /** The maximum number of JetStream messages in one scanned page. */
-  scanned: 1000,
+  maxScanned: 1000,
   /**
    * The maximum number of channels for which messages are looked up individually. For a subscriber with more channels
    * the JetStream stream is scanned instead, because each page would need at least one lookup per channel.
    */
-  channels: 64,
+  maxChannels: 64,
   /**
    * The time limit for filling a page by looking up messages one by one. The page is then returned with the messages
    * found so far.
    */
-  lookupMs: 250,
+  maxLookupMs: 250,
   /** Looking up one message by its subject costs as much as scanning this many consecutive messages. */
   lookupCost: 32,
   /**
@@ -39,7 +39,7 @@ export const pageLimits = {
    */
   probes: 8,
   /** The maximum number of holes in one scanned page. Each costs a request to the JetStream stream's leader. */
-  holes: 256,
+  maxHoles: 256,
   /** The delay before a failed pull is retried. NATS 2.15 sometimes responds to a consumer's first pull with 503. */
   retryMs: 50,
 }
@@ -50,7 +50,7 @@ interface PageOptions extends NatsAccess, PageRange {
   readonly prefix: string
   readonly tenant: string
   /** The maximum size of a page, in bytes. A page may always hold one message, however large. */
-  readonly bytes: number
+  readonly maxBytes: number
 }
 
 /**
@@ -59,7 +59,7 @@ interface PageOptions extends NatsAccess, PageRange {
  */
 export const fetchPage = async (options: PageOptions): Promise<JetStreamPage> => {
   const { from, channels } = options
-  const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
+  const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.maxChannels
   const page = canLookUp ? await lookUp(options, from, channels) : undefined
   return page ?? scan(options)
 }
@@ -94,7 +94,7 @@ const lookUp = async (
   const heads = await Promise.all(subjects.map((subject) => findNext(subject, start)))
 
   const messages: JetStreamMessage[] = []
-  const endMs = performance.now() + pageLimits.lookupMs
+  const endMs = performance.now() + pageLimits.maxLookupMs
   let end = until
   let bytes = 0
   for (;;) {
@@ -114,7 +114,7 @@ const lookUp = async (
     // channel would be wasted.
     const needsScan =
       unseenFrom(message) < seq && message.batch?.messages.some(({ dedupKey }) => dedupKey?.digest !== undefined)
-    if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
+    if (needsScan || bytes >= options.maxBytes || performance.now() > endMs) {
       end = seq
       break
     }
@@ -142,13 +142,13 @@ const lookUp = async (
  * any replica, so this rejects if the stream's leader still has the last message that was skipped.
  */
 const scan = async (options: PageOptions): Promise<JetStreamPage> => {
-  const { manager, prefix, tenant, from, until, bytes } = options
+  const { manager, prefix, tenant, from, until, maxBytes } = options
   const name = formatStreamName(prefix, tenant)
   const fromSeq = typeof from === 'number' ? from : 0
   const sinceMs = typeof from === 'number' ? 0 : from.sinceMs
-  const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - fromSeq))
+  const batch = Math.max(1, Math.min(pageLimits.maxScanned, until + 1 - fromSeq))
 
-  const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: bytes })
+  const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: maxBytes })
   const info = await manager.streams.info(name)
   const stream = streamFrom(info)
   const start = page[0]?.seq ?? stream.last + 1
@@ -198,7 +198,7 @@ const countComplete = async (options: PageOptions, page: readonly RawMessage[], 
     return nextAtLeader?.seq === next
   }
 
-  const purged = await Promise.all(holes.slice(0, pageLimits.holes).map(isPurged))
+  const purged = await Promise.all(holes.slice(0, pageLimits.maxHoles).map(isPurged))
   const unexplained = holes.find((_, i) => !purged[i])
   return unexplained?.index ?? page.length
 }

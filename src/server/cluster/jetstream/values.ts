@@ -111,7 +111,10 @@ export const restoreValues = async (
     .catch(ignoreFull)
   const last = writtenSeq || stream.last
 
-  const { page } = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
+  const { page } = await scanRaw(access, stream.name, from, {
+    batch: pageLimits.maxScanned,
+    max_bytes: options.maxPageBytes,
+  })
   if (page.length === 0 && last > 0) {
     const hasLast = writtenSeq || (await access.manager.streams.getMessage(stream.name, { seq: last }))
     if (hasLast) throw new Error('a server has not caught up with the last values yet')

@@ -173,10 +173,10 @@ export class HandshakeExchange {
     this.dependencies.on.refused(refusal)
   }
 
-  /** Counts received bytes, and refuses a peer that sends more than `preauthBytes` before it is authenticated. */
+  /** Counts received bytes, and refuses a peer that sends more than `maxPreauthBytes` before it is authenticated. */
   #count(length: number): void {
     this.#receivedBytes += length
-    if (this.#isVerified || this.#receivedBytes <= this.dependencies.options.preauthBytes) return
+    if (this.#isVerified || this.#receivedBytes <= this.dependencies.options.maxPreauthBytes) return
     this.refuse(tooManyBytes())
     // Stop reading, or the WebSocket would go on buffering data until its close timeout destroys the socket.
     this.dependencies.socket.pause()
@@ -192,7 +192,7 @@ export class HandshakeExchange {
    * Handles the peer's next frame: first its hello, and then its proof. Returns an error if the peer must be refused.
    */
   #handle(frame: Uint8Array): PeerError | undefined {
-    if (frame.length > this.dependencies.options.preauthBytes) return tooManyBytes()
+    if (frame.length > this.dependencies.options.maxPreauthBytes) return tooManyBytes()
     if (this.#isDeciding) return badFrame('a frame too early')
     return this.#hello ? this.#verify(this.#hello, frame) : this.#readHello(frame)
   }

@@ -9,7 +9,7 @@ export const peerDefaults = {
    * The maximum number of bytes that a peer may send before it is authenticated. If it sends more, the connection is
    * closed with code 4400. The same limit applies to the peer's HTTP headers, with status 431.
    */
-  preauthBytes: 4096,
+  maxPreauthBytes: 4096,
   /** The time limit for the whole handshake, after which the peer gets close code 4408. */
   preauthMs: 5000,
   /**
@@ -31,7 +31,7 @@ export const peerDefaults = {
   /**
    * The maximum size of a link's send queue, in bytes. If the queue grows larger, the link is closed with code 1013.
    */
-  queueBytes: 64 * 2 ** 20,
+  maxQueueBytes: 64 * 2 ** 20,
   /** The maximum number of links that a node accepts. Further peers are refused with close code 1013. */
   maxLinks: 512,
   /** The maximum number of addresses that a node dials, including the `--join` addresses. */

@@ -52,7 +52,7 @@ const maskBit = 0x80
  * For a payload of up to this many bytes, copying the header and the payload into one buffer is cheaper than the two
  * corked writes that the `ws` library makes.
  */
-export const shortFrameBytes = 4000
+export const maxShortFrameBytes = 4000
 
 /**
  * Wraps a short payload in a binary frame (RFC 6455, section 5.2). The mask is zero, which leaves the payload as it is.
@@ -164,10 +164,10 @@ export class Link {
   /** Sends a frame, and returns its size on the wire. Returns 0 if the link is closed or its queue is full. */
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
-    if (this.queued + bytes.length <= this.#options.queueBytes) {
+    if (this.queued + bytes.length <= this.#options.maxQueueBytes) {
       // Writing frames straight to the TCP socket cannot reorder them with frames sent through the `ws` library,
       // because `ws` has no send queue of its own while compression is off.
-      if (bytes.length <= shortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
+      if (bytes.length <= maxShortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
       else this.#socket.send(bytes)
       return bytes.length + headerBytes(bytes.length, this.peer.dialled)
     }

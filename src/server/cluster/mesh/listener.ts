@@ -91,7 +91,7 @@ export class PeerListener {
     this.#sockets = new WebSocketServer({ noServer: true, clientTracking: false, ...socketOptions(options) })
     this.#sockets.on('headers', (headers) => headers.push(`${protocolHeader}: ${announce(protocols)}`))
 
-    const httpOptions = { maxHeaderSize: options.preauthBytes }
+    const httpOptions = { maxHeaderSize: options.maxPreauthBytes }
     const refuse = (_request: IncomingMessage, response: ServerResponse): void => {
       response
         .writeHead(426, { Connection: 'close', Upgrade: 'websocket', 'Content-Type': 'text/plain' })

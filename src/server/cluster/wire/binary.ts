@@ -4,11 +4,11 @@
 // another byte follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a
 // string is a block of UTF-8.
 import { isUtf8 } from 'node:buffer'
-import { decodeName, shortBytes } from '../../json/recent-names.js'
+import { decodeName, maxCachedBytes } from '../../json/recent-names.js'
 import { badFrame } from './peer-error.js'
 
 /** The maximum size of one encoded integer, in bytes. */
-const integerBytes = 8
+const maxIntegerBytes = 8
 
 export class BinaryWriter {
   #bytes: Buffer
@@ -25,7 +25,7 @@ export class BinaryWriter {
 
   /** Writes a varint: seven bits in each byte, lowest first. The top bit (128) says that another byte follows. */
   integer(value: number): void {
-    const bytes = this.#reserve(integerBytes)
+    const bytes = this.#reserve(maxIntegerBytes)
     let rest = value
     while (rest >= 128) {
       bytes[this.#at++] = 128 | (rest & 127)
@@ -36,7 +36,7 @@ export class BinaryWriter {
 
   /** Writes a string as its length in bytes, followed by its UTF-8. */
   text(value: string): void {
-    if (value.length <= shortBytes) {
+    if (value.length <= maxCachedBytes) {
       const isWritten = this.#shortAscii(value)
       if (isWritten) return
     }
@@ -93,7 +93,7 @@ export class BinaryReader {
   integer(max = Number.MAX_SAFE_INTEGER): number {
     let value = 0
     let weight = 1
-    for (let i = 0; i < integerBytes; i++) {
+    for (let i = 0; i < maxIntegerBytes; i++) {
       const byte = this.bytes[this.#at++]
       if (byte === undefined) throw badFrame('cut off')
       value += (byte & 127) * weight

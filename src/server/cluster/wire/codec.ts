@@ -69,7 +69,7 @@ const maxFloors = 65_536
 const maxRuns = 65_536
 const maxMessages = 65_536
 const maxSettings = 64
-const idBytes = 6144
+const maxIdBytes = 6144
 
 /** The messages that are sent as MessagePack. */
 type PackedMessage = Exclude<LinkMessage, RecordBatch>
@@ -121,7 +121,7 @@ type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
 
 const accepted = struct<Omit<AcceptedOutcome, 'ok' | 'errors'>>({
-  ids: list(text(idBytes), maxMessages),
+  ids: list(text(maxIdBytes), maxMessages),
   replicas: count,
   duplicates: list(flag, maxMessages),
 })
@@ -159,7 +159,7 @@ const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), maxOrigins)
 
-const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(idBytes) })
+const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(maxIdBytes) })
 /**
  * All kinds of floors are encoded as a `floorRow`. A floor of the kind `expired` or `prefix` has no tenant, so the
  * tenant field holds one of these tags, which identifies the kind.

@@ -33,23 +33,23 @@ const maxRecords = 65_536
  * The maximum length of a tenant or channel name, in bytes. It is one byte more than clients may use, because the
  * internal tenants for room presence add a prefix to the name.
  */
-const nameBytes = 257
+const maxNameBytes = 257
 /**
  * The maximum length of a channel's internal name, in bytes. Such a name can join up to 1,000 names: those of a
  * message's channels, or the parts of a revocation or of a presence lease. Every frame that names a channel must use
  * this limit.
  */
-const channelBytes = 1000 * nameBytes
+const maxChannelBytes = 1000 * maxNameBytes
 const maxOrigins = 4096
-const attributesBytes = 4096
+const maxAttributesBytes = 4096
 /**
  * The expected size, in bytes, of the encoded metadata for one block. It determines the initial size of the write
  * buffer.
  */
 const rowBytes = 32
 
-export const tenantName = text(nameBytes, 1)
-export const channelName = text(channelBytes, 1)
+export const tenantName = text(maxNameBytes, 1)
+export const channelName = text(maxChannelBytes, 1)
 const block = bytes(0, Number.POSITIVE_INFINITY)
 
 /**
@@ -255,7 +255,7 @@ class RowReader extends BinaryReader {
       if (before.number !== undefined) record.number = before.number + countOf(before)
     }
     if (flags >= has.batchRemaining) this.#rareFields(flags, record)
-    const publisher = flags & has.publisher ? this.text(nameBytes) : before.publisher
+    const publisher = flags & has.publisher ? this.text(maxNameBytes) : before.publisher
     if (publisher) record.publisher = publisher
     if (flags & has.lastValue) record.lastValue = this.#lastValue(record)
     if (flags & has.columns) record.columns = this.#columns(flags, record)
@@ -313,7 +313,7 @@ class RowReader extends BinaryReader {
   #channel(): string {
     const earlier = this.#channels[this.integer(this.#channels.length)]
     if (earlier !== undefined) return earlier
-    const channel = this.text(channelBytes, 1)
+    const channel = this.text(maxChannelBytes, 1)
     this.#channels.push(channel)
     return channel
   }
@@ -324,12 +324,12 @@ class RowReader extends BinaryReader {
    */
   #rareFields(flags: number, record: Mutable<StampedBlock>): void {
     if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)
-    if (flags & has.tenant) record.tenant = this.text(nameBytes, 1)
+    if (flags & has.tenant) record.tenant = this.text(maxNameBytes, 1)
     if (flags & has.number) record.number = this.integer()
     if (flags & has.since) record.since = this.integer()
     if (flags & has.preceding) record.preceding = this.integer()
     if (flags & has.ttlMs) record.ttlMs = this.integer(2 ** 31 - 1)
-    if (flags & has.attributes) record.attributes = this.text(attributesBytes)
+    if (flags & has.attributes) record.attributes = this.text(maxAttributesBytes)
     if (!(flags & has.head)) return
     const { bytes, at, length } = record.tail as Piece
     const headLength = this.integer(length)
@@ -353,7 +353,7 @@ class RowReader extends BinaryReader {
 
   /** Reads a dedup key: its user and key, and each optional field that is marked as present. */
   #dedupKey(): DedupKey {
-    const dedupKey: Mutable<DedupKey> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
+    const dedupKey: Mutable<DedupKey> = { user: this.text(maxNameBytes), key: this.text(maxNameBytes, 1) }
     for (const [field, max] of dedupKeyFields) {
       const isPresent = this.integer(1) === 1
       if (isPresent) dedupKey[field] = this.integer(max)

@@ -15,7 +15,7 @@ interface TokenBucket {
   atMs: number
 }
 
-type RateOptions = Pick<HttpOptions, keyof HttpOptions & `publish${string}`>
+type RateOptions = Pick<HttpOptions, (keyof HttpOptions & `publish${string}`) | 'maxPublishClients'>
 
 /** A shortfall below this many messages is ignored, because it is only a rounding error. */
 const tolerance = 1e-6
@@ -33,7 +33,7 @@ export class PublishRate {
     private readonly now: () => number = () => performance.now(),
   ) {
     // Use `maxSize` instead of `max`, because with `max` the cache would allocate all of its entries in advance.
-    this.#buckets = new LRUCache({ maxSize: options.publishClients, sizeCalculation: () => 1 })
+    this.#buckets = new LRUCache({ maxSize: options.maxPublishClients, sizeCalculation: () => 1 })
   }
 
   /** The number of clients whose rate is currently tracked. */

@@ -19,7 +19,7 @@ export class Inbound {
   readonly #quota: Quota<(error: NodeError) => void>
 
   constructor(private readonly options: HttpOptions) {
-    this.#quota = new Quota(options.inboundBytes, options)
+    this.#quota = new Quota(options.maxInboundBytes, options)
   }
 
   get bytes(): number {

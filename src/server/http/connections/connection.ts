@@ -452,7 +452,7 @@ export class Connection implements Sheddable {
  * The most memory that one client may use, as a fraction of what all other clients leave free. It applies separately to
  * the memory for incoming requests and to the memory for unread responses.
  */
-const addressShare = 0.8
+const maxClientShare = 0.8
 
 /**
  * A client with at most this many bytes of unread responses is never throttled or disconnected for exceeding its share
@@ -499,8 +499,8 @@ export class Connections {
   ) {
     this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
     this.accountPrefix = clientPort ? 'health ' : ''
-    this.requestMemory = new Quota(options.requestMemoryBytes, { maxTenantShare: 100 * addressShare })
-    this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
+    this.requestMemory = new Quota(options.maxRequestMemoryBytes, { maxTenantShare: 100 * maxClientShare })
+    this.unsent = new SharedLimit(options.maxOutboundTotalBytes, maxClientShare)
     const all = this.#all
     const closed = (socket: Socket): void => this.#closed(socket)
     this.#listeners = {
@@ -641,5 +641,5 @@ export class Connections {
 }
 
 /** Returns how many milliseconds a client needs to read this many bytes at the lowest speed that the node accepts. */
-export const readingMs = (bytes: number, { writeBytesPerSecond }: HttpOptions): number =>
-  (bytes / writeBytesPerSecond) * 1000
+export const readingMs = (bytes: number, { minWriteBytesPerSecond }: HttpOptions): number =>
+  (bytes / minWriteBytesPerSecond) * 1000

@@ -23,7 +23,7 @@ export const connectionCosts = {
 } as const
 
 /** How many connections of one user count as user connections. That is enough for several tabs on several devices. */
-export const connectionsPerUser = 16
+export const maxConnectionsPerUser = 16
 
 /**
  * - `freed`: the fraction of a full reserve that is freed in one go, because choosing the connections visits them all.
@@ -186,4 +186,4 @@ export class ConnectionMemory {
 
 /** True if a user's connection with this ordinal number, counted from 1, is a user connection. */
 const isUserConnection = (user: string | undefined, ordinal: number): boolean =>
-  user === trustedUser || (user !== undefined && ordinal <= connectionsPerUser)
+  user === trustedUser || (user !== undefined && ordinal <= maxConnectionsPerUser)

@@ -8,7 +8,7 @@ import { TLSSocket } from 'node:tls'
 import { missing } from '../../../shared/missing.js'
 
 /** The most plaintext that fits into one TLS record (RFC 8446, section 5.1). */
-export const recordBytes = 2 ** 14
+export const maxRecordBytes = 2 ** 14
 
 type Chunk = string | Buffer
 type Write = { chunk: Chunk; encoding: BufferEncoding }
@@ -22,13 +22,13 @@ export const splitLargeWrites = (socket: Socket): void => {
 
 /** Implements `Writable._write`. Strings are split by character, which is exact because the port writes only latin1. */
 function write(this: Socket, chunk: Chunk, encoding: BufferEncoding, done: Callback): void {
-  if (chunk.length <= recordBytes) {
+  if (chunk.length <= maxRecordBytes) {
     TLSSocket.prototype._write.call(this, chunk, encoding, done)
     return
   }
-  write.call(this, chunk.slice(0, recordBytes), encoding, (error) => {
+  write.call(this, chunk.slice(0, maxRecordBytes), encoding, (error) => {
     if (error) done(error)
-    else write.call(this, chunk.slice(recordBytes), encoding, done)
+    else write.call(this, chunk.slice(maxRecordBytes), encoding, done)
   })
 }
 
@@ -40,7 +40,7 @@ function writeMany(this: Socket, writes: Write[], done: Callback): void {
   let joined = ''
   let count = 0
   for (const { chunk } of writes) {
-    if (joined.length + chunk.length > recordBytes) break
+    if (joined.length + chunk.length > maxRecordBytes) break
     joined += chunk.toString('latin1')
     count++
   }

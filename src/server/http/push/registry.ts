@@ -214,7 +214,7 @@ export class PushRegistry {
    * buffer for each of them. Small deliveries never wait, so that slow readers cannot stall the other clients.
    */
   postponeIfFull(subscription: PushSubscription, { messages }: Delivery): boolean {
-    if (this.context.connections.unsentCopyBytes < this.options.outboundTotalBytes) return false
+    if (this.context.connections.unsentCopyBytes < this.options.maxOutboundTotalBytes) return false
     const bytes = messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
     if (bytes <= smallUnsentBytes) return false
     this.#postponed.add(subscription)
@@ -385,7 +385,7 @@ export class PushRegistry {
     const { writableLength } = checked.socket
     checked.unsentSinceMs = writableLength === 0 ? Number.POSITIVE_INFINITY : Math.min(checked.unsentSinceMs, nowMs)
     const lateMs = nowMs - checked.unsentSinceMs
-    if (lateMs > 0 && checked.skippedBytes > options.slowBytes) return true
+    if (lateMs > 0 && checked.skippedBytes > options.maxSkippedBytes) return true
     return lateMs >= options.slowMs + readingMs(writableLength, options)
   }
 

@@ -324,7 +324,7 @@ export class PushSubscription implements ResultHandler {
       memberships: this.memberships,
       from: this.#cursor === undefined ? this.#from : { cursor: this.#cursor },
       limit: options.maxPollLimit,
-      bytes: options.pageBytes,
+      bytes: options.maxPageBytes,
       waitMs: options.heartbeatIntervalMs,
       isPush: true,
     })

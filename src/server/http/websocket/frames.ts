@@ -58,9 +58,9 @@ const bufferBytes = 256
  * How many buffers a partly received WebSocket message may occupy before further buffers count against the client's
  * memory quota. The fixed memory budget of each WebSocket covers this many.
  */
-const freeBuffers = 4
+const maxFreeBuffers = 4
 /** While a message is being handled, this many bytes are not charged to the client's memory quota. */
-const freeBusyBytes = 2048
+const maxFreeBusyBytes = 2048
 
 /** The callbacks through which a `FrameReader` reports to the protocol that runs on its WebSocket. */
 export interface FrameListener {
@@ -392,7 +392,7 @@ export class FrameReader implements ConnectionHandler {
    */
   charge(responseBytes = 0): void {
     const { request } = this
-    const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
+    const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - maxFreeBusyBytes)
     const previewBytes = 2 * (this.#preview?.text.length ?? 0)
     const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + previewBytes
     if (request.connection.ended) return
@@ -401,7 +401,7 @@ export class FrameReader implements ConnectionHandler {
     try {
       this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
       this.#hold(bytes)
-      const heapBytes = Math.max(0, this.#keptParts - freeBuffers) * bufferBytes
+      const heapBytes = Math.max(0, this.#keptParts - maxFreeBuffers) * bufferBytes
       if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))
         throw new NodeError('overloaded', 'too many partial WebSocket messages are being received', {
           limit: 'request_memory',

@@ -23,7 +23,7 @@ export interface MemberList {
 }
 
 /** The total length of the member lists that are cached, so that all subscribers of a room share one parsed list. */
-export const cachedListBytes = 2 ** 23
+export const maxCachedListBytes = 2 ** 23
 
 /** Returns a message's JSON, with the field `message_id`, as the native transports deliver it. */
 const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer =>
@@ -66,7 +66,7 @@ export class Encoder {
    * ask for the same result one after the other.
    */
   #changes: { readonly key: readonly unknown[]; readonly frames: Output } | undefined
-  readonly #lists = new LRUCache<string, MemberList>({ maxSize: cachedListBytes })
+  readonly #lists = new LRUCache<string, MemberList>({ maxSize: maxCachedListBytes })
 
   constructor(readonly codec: Codec) {}
 

@@ -28,7 +28,7 @@ export const runReads = async <Result>(
 const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promise<Delivery | undefined> => {
   const { from, needsBarrier = false } = read
   const { tenant, memoryPrincipal: principal, context } = owner.request
-  const { maxPollLimit: limit, pageBytes: bytes } = context.options
+  const { maxPollLimit: limit, maxPageBytes: bytes } = context.options
   return new Promise((resolve, reject) => {
     const settle = (effect: Effect): void => {
       if (effect.type === 'page') resolve(effect.delivery)
@@ -56,7 +56,7 @@ export const readHistory = async (owner: SubscriptionOwner, channel: string, par
   if (!asksForNewest || isPresenceName(channel))
     refuseUnavailable('history has only the newest messages of a channel: set reverse and a limit, and omit since')
 
-  const isWithinLimit = limit <= options.recoveryMessages
+  const isWithinLimit = limit <= options.maxRecoveryMessages
   const backlog = isWithinLimit ? await runReads(owner, channel, readBacklog(`last:${limit}`, options)) : undefined
   if (!backlog) throw new NodeError('too_large', 'the history is too large, or partly evicted: lower the limit')
 

@@ -18,7 +18,7 @@ export interface ClientPosition {
 }
 
 /** The most that one subscribe reply may carry, in messages and in bytes of their payloads and ids. */
-export type RecoveryLimits = Pick<HttpOptions, 'recoveryMessages' | 'recoveryBytes'>
+export type RecoveryLimits = Pick<HttpOptions, 'maxRecoveryMessages' | 'maxRecoveryBytes'>
 
 /** A request for one page of the channel. */
 export interface Read {
@@ -71,7 +71,10 @@ function* findId(offset: number, count: number, needsBarrier: boolean): Reads<st
 }
 
 /** Returns the cursor that a position stands for, or undefined if the node does not have the client's last message. */
-function* resolve({ epoch, offset }: ClientPosition, { recoveryMessages }: RecoveryLimits): Reads<string | undefined> {
+function* resolve(
+  { epoch, offset }: ClientPosition,
+  { maxRecoveryMessages }: RecoveryLimits,
+): Reads<string | undefined> {
   if (offset === 0) return epoch || 'earliest'
   for (const count of shortSearches) {
     const id = yield* findId(offset, count, false)
@@ -79,7 +82,7 @@ function* resolve({ epoch, offset }: ClientPosition, { recoveryMessages }: Recov
   }
   // The client may come from a node that has already committed a message which this node has not committed yet. So the
   // last search waits for the read barrier, after which this node has every acknowledged message.
-  return yield* findId(offset, recoveryMessages + 1, true)
+  return yield* findId(offset, maxRecoveryMessages + 1, true)
 }
 
 /** Reads all messages after `start`. Returns undefined if some are missing, or if they exceed a limit. */
@@ -94,7 +97,7 @@ export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backl
     messages.push(...page.messages)
     for (const { id, head, tail, attributes = '' } of page.messages)
       heldBytes += id.length + head.length + tail.length + attributes.length
-    if (messages.length > limits.recoveryMessages || heldBytes > limits.recoveryBytes) break
+    if (messages.length > limits.maxRecoveryMessages || heldBytes > limits.maxRecoveryBytes) break
     if (more) continue
 
     // If the cursor comes from another cluster, a node that has just started does not report a gap yet, but marks the

@@ -25,10 +25,10 @@ export const centrifugoRoute = (pushRegistry: PushRegistry, retention: Retention
     return await binary
   }
 
-  const { maxClientFrameBytes, reconnectBytes } = pushRegistry.options
+  const { maxClientFrameBytes, maxReconnectBytes } = pushRegistry.options
   const parser = createFrameParser({
     ...pushRegistry.options,
-    maxClientFrameBytes: Math.max(maxClientFrameBytes, reconnectBytes),
+    maxClientFrameBytes: Math.max(maxClientFrameBytes, maxReconnectBytes),
   })
   const context: CentrifugoContext = {
     ...createSocketContext(pushRegistry, 'centrifugo'),

@@ -98,13 +98,13 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * subscriptions of a reconnecting client.
    */
   get maxBytes(): number {
-    const { connectBytes, maxMessageBytes, reconnectBytes } = this.request.context.options
-    if (this.#state === 'new' || this.#hasPreviewed) return reconnectBytes
-    return this.#state === 'connected' ? connectBytes + maxMessageBytes : connectBytes
+    const { maxConnectBytes, maxMessageBytes, maxReconnectBytes } = this.request.context.options
+    if (this.#state === 'new' || this.#hasPreviewed) return maxReconnectBytes
+    return this.#state === 'connected' ? maxConnectBytes + maxMessageBytes : maxConnectBytes
   }
 
   get previewBytes(): number | undefined {
-    return this.#state === 'new' ? this.request.context.options.connectBytes : undefined
+    return this.#state === 'new' ? this.request.context.options.maxConnectBytes : undefined
   }
 
   /**
@@ -343,9 +343,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * Returns the permissions of a subscription's token. Throws or rejects with a NodeError if it is too long or invalid.
    */
   #admitSubscription(token: string): Promise<Identity | undefined> {
-    const { subscriptionTokenBytes } = this.request.context.options
-    if (Buffer.byteLength(token) > subscriptionTokenBytes)
-      refuse(`a subscription token is at most ${subscriptionTokenBytes} bytes: grant only its own channel`)
+    const { maxSubscriptionTokenBytes } = this.request.context.options
+    if (Buffer.byteLength(token) > maxSubscriptionTokenBytes)
+      refuse(`a subscription token is at most ${maxSubscriptionTokenBytes} bytes: grant only its own channel`)
     return this.request.admitSubscription(token)
   }
 

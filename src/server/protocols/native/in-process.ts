@@ -8,6 +8,7 @@ import { Writable } from 'node:stream'
 import type { Connect, FetchEffect, Io, Open, Tell } from '../../../sdk/client/io.js'
 import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
 import type { ErrorResponse } from '../../http/errors.js'
+import type { HttpOptions } from '../../http/limits.js'
 import type { ConnectionTransport } from '../../http/push/connection.js'
 import { PushConnection } from '../../http/push/connection.js'
 import { HttpRequest, type RequestContext } from '../../http/request.js'
@@ -142,7 +143,11 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
  */
 export const inProcess = (server: HttpServer): Open => {
   const unlimited = Number.POSITIVE_INFINITY
-  const limits = { publishRate: 0, subscriptionsPerConnection: unlimited, channelsPerConnection: unlimited }
+  const limits: Partial<HttpOptions> = {
+    publishRate: 0,
+    maxSubscriptionsPerConnection: unlimited,
+    maxChannelsPerConnection: unlimited,
+  }
   const context = { ...server.context, options: { ...server.context.options, ...limits }, authenticator: undefined }
   const connection = connectionTo(server, () => {})
   return (effect, tell) => {

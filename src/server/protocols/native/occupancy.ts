@@ -16,18 +16,18 @@ import { clock } from '../../runtime/clock.js'
 import { checkPattern, readChannels, waitWithin } from '../subscribing.js'
 
 /**
- * - `names`: the channels and users in one query.
+ * - `maxNames`: the channels and users in one query.
  * - `checkMs`: the interval at which a waiting watch looks for changes.
- * - `workPerTurn`: the names that a watch examines before it responds, or lets other requests run.
+ * - `maxWorkPerTurn`: the names that a watch examines before it responds, or lets other requests run.
  */
-export const occupancyLimits = { names: 1000, checkMs: 200, workPerTurn: 5000 }
+export const occupancyLimits = { maxNames: 1000, checkMs: 200, maxWorkPerTurn: 5000 }
 
-const tooMany = `at most ${occupancyLimits.names} channels and users: split the query`
+const tooMany = `at most ${occupancyLimits.maxNames} channels and users: split the query`
 
 const queryFields = new Fields({
   channels: readChannels,
   users: (reader: JsonReader) =>
-    readList(reader, 'users', (index) => (index < occupancyLimits.names ? readUser(reader) : refuse(tooMany))),
+    readList(reader, 'users', (index) => (index < occupancyLimits.maxNames ? readUser(reader) : refuse(tooMany))),
 })
 
 const watchFields = new Fields({
@@ -67,7 +67,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
   const query: Route['handle'] = (request, body) => {
     const { tenant, context } = request
     const { channels = [], users = [] } = queryFields.readBody(body, context.options)
-    if (channels.length + users.length > occupancyLimits.names) refuse(tooMany)
+    if (channels.length + users.length > occupancyLimits.maxNames) refuse(tooMany)
     const table = authorize(request, channels, users.length > 0)
 
     // A count of 0 is reported only if the table is known to be complete. Otherwise a subscriber may be missing from
@@ -183,7 +183,7 @@ class Watch {
 
   /**
    * Compares the table's buckets with the digests in the cursor, from bucket `cursor.next` on, until all are done or
-   * `workPerTurn` is used up. Responds if a bucket has changed. After the last bucket, it also responds if the poll's
+   * `maxWorkPerTurn` is used up. Responds if a bucket has changed. After the last bucket, it also responds if the poll's
    * time is up (`isDue`) or the watcher is catching up.
    */
   #compare(nowMs: number, isDue: boolean): void {
@@ -205,7 +205,7 @@ class Watch {
       if (cursor.digests[id] === digest || cursor.digests[id] === markedDigest) continue
       cursor.digests[id] = markedDigest
       buckets.push({ id, ...table.list(scope, id, pattern) })
-    } while (cursor.next > 0 && table.work < occupancyLimits.workPerTurn)
+    } while (cursor.next > 0 && table.work < occupancyLimits.maxWorkPerTurn)
 
     const more = cursor.next > 0
     const mustRespond = !more && (isDue || this.#isCatchingUp)

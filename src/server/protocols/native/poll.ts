@@ -69,9 +69,9 @@ class CompactPollOfMany extends PollOfMany {
 /** Handles the long poll at `POST /{tenant}/bus/poll`, for one list of channels or for many subscriptions. */
 export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
-  const { pollLimit, maxPollLimit, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
+  const { defaultPollLimit, maxPollLimit, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
   const fields = pollFields.readBody(body, context.options)
-  const { cursor, subscriptions, limit = Math.min(pollLimit, maxPollLimit), timeout, compact } = fields
+  const { cursor, subscriptions, limit = Math.min(defaultPollLimit, maxPollLimit), timeout, compact } = fields
 
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
   // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
@@ -84,7 +84,7 @@ export const poll: Route['handle'] = (request, body) => {
     const hasSingleSubscription = fields.channels || fields.patterns || fields.member !== undefined || cursor
     if (hasSingleSubscription) refuse('give either subscriptions, or channels and cursor')
     const Poll = compact ? CompactPollOfMany : PollOfMany
-    new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
+    new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.maxPageBytes }).begin()
     return
   }
   const format = compact ? compactPageBody : pageBody

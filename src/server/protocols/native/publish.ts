@@ -47,7 +47,7 @@ const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults):
  * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
  */
 const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
-  const { messagesPerRequest } = source.options
+  const { maxMessagesPerRequest } = source.options
   const errors: MessageError[] = []
   let index = 0
 
@@ -69,7 +69,7 @@ const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchIt
   try {
     const items = readList(reader, 'messages', (position) => {
       index = position
-      if (index >= messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+      if (index >= maxMessagesPerRequest) refuse(`at most ${maxMessagesPerRequest} messages at a time`)
       return reader.attempt(read, skip)
     })
     return items.length > 0 ? items : refuse('messages must hold at least one message')
@@ -195,20 +195,20 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   if (key !== undefined)
     throw new NodeError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
 
-  const { messagesPerRequest } = source.options
+  const { maxMessagesPerRequest } = source.options
   try {
     const messages = items.map((each) => toMessage(each, source, defaults))
     if (messages.some(({ tenant }) => tenant !== messages[0]?.tenant))
       refuse('send states and leaves in a separate request, without other messages')
-    if (countNames(messages) > messagesPerRequest)
-      refuse(`at most ${messagesPerRequest} messages at a time, counting a message once for each of its channels`)
+    if (countNames(messages) > maxMessagesPerRequest)
+      refuse(`at most ${maxMessagesPerRequest} messages at a time, counting a message once for each of its channels`)
     send(parsed, messages, publishedMany)
   } catch (error) {
     // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
     // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
     const channelCount = items.reduce((sum, each) => sum + countChannels(each), 0)
     const isAboutContent = error instanceof NodeError && !error.limit
-    if (isAboutContent && channelCount <= messagesPerRequest) error.errors = findErrors(items, source, request)
+    if (isAboutContent && channelCount <= maxMessagesPerRequest) error.errors = findErrors(items, source, request)
     throw error
   }
 }

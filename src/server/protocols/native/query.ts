@@ -42,7 +42,7 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
     const value = rest.join('=')
     if (name === 'channel') {
       channels.add(checkChannel(decodeQueryValue(value), options))
-      if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+      if (channels.size > options.maxChannelsPerRequest) refuse(`at most ${options.maxChannelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
     else if (isSingleValued(name)) {
       if (singleValues[name] !== undefined) refuse(`${name} is given twice`)

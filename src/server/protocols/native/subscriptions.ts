@@ -208,7 +208,7 @@ export class Subscriptions extends SubscriptionSet<number> {
  * Once a poll's response has reached this size, the results of the remaining subscriptions are left out. Their cursors
  * do not advance, so the next poll gets their messages.
  */
-const responseBytes = 2 ** 20
+const maxResponseBytes = 2 ** 20
 
 /** A long poll that carries several numbered subscriptions. Its response is a list of frames. */
 export class PollOfMany extends LongPoll<Wanted> implements Framing {
@@ -233,7 +233,7 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
       addAnswer(this, this.#body, subscription, result, formatFrom(from))
       addFrame(this, this.#body, frameStart('heartbeat', subscription), encodeJson({ cursor, more }))
     }
-    return this.#size >= responseBytes
+    return this.#size >= maxResponseBytes
   }
 
   protected override respond(): void {
@@ -274,7 +274,7 @@ export const readSubscriptions = (reader: JsonReader, options: HttpOptions): rea
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
   // A request with too many subscriptions normally gets an error for each excess subscription only. Refuse the whole
   // request if it has more than twice the allowed number.
-  if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
+  if (all.length > 2 * options.maxSubscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must not be empty')
 }
 

@@ -6,7 +6,7 @@ import type { NodeHandle, ResultHandler } from '../../http/node-handle.js'
 
 export const publishQueueDefaults = {
   /** The maximum number of messages in one publish. */
-  batch: 500,
+  maxBatch: 500,
   /**
    * The maximum number of messages that are queued while the cluster accepts no publishes. Beyond this limit, the
    * oldest messages are dropped.
@@ -54,7 +54,7 @@ export class PublishQueue implements ResultHandler {
   #closed = false
 
   constructor(private readonly dependencies: PublishQueueDependencies) {
-    this.#batch = dependencies.options.batch
+    this.#batch = dependencies.options.maxBatch
   }
 
   get size(): number {
@@ -98,7 +98,7 @@ export class PublishQueue implements ResultHandler {
   #remove(count: number, duplicates: readonly boolean[]): void {
     this.#waiting.splice(0, count)
     this.#failures = 0
-    if (this.#batch === 1 && this.#waiting.length === 0) this.#batch = this.dependencies.options.batch
+    if (this.#batch === 1 && this.#waiting.length === 0) this.#batch = this.dependencies.options.maxBatch
     const duplicateCount = duplicates.filter(Boolean).length
     this.duplicates += duplicateCount
     this.published += count - duplicateCount

@@ -44,14 +44,14 @@ const errorIn = (body: string): string => {
  * The maximum length of a database name in PostgreSQL, in bytes. PostgreSQL truncates longer names in its error
  * messages.
  */
-const nameBytes = 63
+const maxNameBytes = 63
 
 /** True if PostgreSQL reports that the database is missing, accepts no connections, or has no Tryton tables. */
 const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
   const error = errorIn(body)
   const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
   // A character takes up to 4 bytes, so a truncated name may be a little shorter than the maximum.
-  const isCut = Buffer.byteLength(named) > nameBytes - 4 && database.startsWith(named)
+  const isCut = Buffer.byteLength(named) > maxNameBytes - 4 && database.startsWith(named)
   return named === database || isCut || /relation "ir_\w+" does not exist/.test(error)
 }
 

@@ -62,7 +62,7 @@ test('a forbidden update of a member is named', async (t) => {
 })
 
 test('the client stores the other messages in order, after one refusal', async (t) => {
-  const { url } = await startNode(t, { limits: { http: { jsonDepth: 10 } } })
+  const { url } = await startNode(t, { limits: { http: { maxJsonDepth: 10 } } })
   const bus = connect({ ...unhurried, servers: [url] })
   t.teardown(() => bus.close())
   const all = Array.from({ length: 50 }, (_, n) => n)
@@ -94,7 +94,7 @@ test('the client does not send a message that a node would refuse for its depth'
 
 test('the client learns a limit in bytes from a refusal, and no other limit', async (t) => {
   const mib = 2 ** 20
-  const { url } = await startNode(t, { maxMessageBytes: 2 * mib, limits: { http: { jsonValues: 1000 } } })
+  const { url } = await startNode(t, { maxMessageBytes: 2 * mib, limits: { http: { maxJsonValues: 1000 } } })
   const bus = connect({ ...unhurried, servers: [url] })
   t.teardown(() => bus.close())
   const text = (bytes: number): string => 'x'.repeat(bytes)

@@ -68,7 +68,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
   })
 
   test(`a subscription beyond the limit does not displace an older one: ${transport}`, async (t) => {
-    const { url } = await startNode(t, { limits: { http: { subscriptionsPerConnection: 2 } } })
+    const { url } = await startNode(t, { limits: { http: { maxSubscriptionsPerConnection: 2 } } })
     const bus = open(t, { servers: [url], transport })
     const checkBystander = await addBystander(t, bus)
     const first = bus.subscribe('a')

@@ -62,7 +62,7 @@ test('the heavy channel is found among many, with its subscribers at other nodes
   t.strictSame(await found('channel=user:29*'), ['ann node-2'])
   t.strictSame(await found('limit=1'), ['bob node-1'])
   t.equal((await list('limit=1')).total, 3)
-  t.equal((await list('user=ann')).clients[0]?.channels.length, clientLimits.channels)
+  t.equal((await list('user=ann')).clients[0]?.channels.length, clientLimits.maxChannels)
   t.equal((await list('user=ann')).clients[0]?.channel_count, 300)
 })
 

@@ -164,7 +164,7 @@ test('all revocations succeed, even if there are more than the limit of concurre
     await response.text()
     return response.status
   }
-  const revokeAll = () => Promise.all(Array.from({ length: 5 * surveyLimits.open }, revoke))
+  const revokeAll = () => Promise.all(Array.from({ length: 5 * surveyLimits.maxOpen }, revoke))
   // The first round opens the connections, so that the requests of the second arrive together.
   for (const _ of [1, 2]) t.strictSame(new Set(await revokeAll()), new Set([200]))
 })
@@ -178,11 +178,13 @@ test("one caller's backlog of revocations does not delay those of another", asyn
     if (isHolding) await new Promise<void>((resolve) => held.push(resolve))
   })
   const revoke = (token: string, user: string) => expectStatus(post(node, '/main/bus/revoke', token, { user }))
-  const backlog = Array.from({ length: 2 * confirmationLimits.running.revocation }, (_, i) => revoke(eve, `user${i}`))
+  const backlog = Array.from({ length: 2 * confirmationLimits.maxRunning.revocation }, (_, i) =>
+    revoke(eve, `user${i}`),
+  )
   await until('all are stored', () => node.revocations?.byUser.size === backlog.length)
   isHolding = false
   await t.resolves(revoke(ann, 'other'))
-  t.equal(held.length, confirmationLimits.running.revocation / 2)
+  t.equal(held.length, confirmationLimits.maxRunning.revocation / 2)
   for (const release of held) release()
   await Promise.all(backlog)
 })

@@ -114,7 +114,7 @@ test('an allowed origin gets CORS headers on every response', async (t) => {
   const server = await TestServer.set(t, {
     corsOrigins: ['https://a.example', 'https://b.example'],
     maxMessageBytes: 100,
-    dropBytes: 10,
+    maxDropBytes: 10,
   })
   const from = ['Origin: https://b.example']
   const preflight = await server.ask('OPTIONS', '/main/bus', undefined, [

@@ -41,7 +41,7 @@ interface Carried extends Accepted {
   readonly frames: readonly PeerMessage[]
 }
 
-const channelOf = (prng: Prng): string => nameOf(prng, httpDefaults.channelBytes, prng.pick(['', 'v:', 'one:']))
+const channelOf = (prng: Prng): string => nameOf(prng, httpDefaults.maxChannelBytes, prng.pick(['', 'v:', 'one:']))
 
 const itemOf = (prng: Prng): object => {
   const shared = (count: number) => Array.from({ length: count }, (_, i) => `one:${i}`.padEnd(256, 'x'))
@@ -50,8 +50,14 @@ const itemOf = (prng: Prng): object => {
     ...(prng.chance(0.8) ? { channel: channelOf(prng) } : { channels: shared(prng.pick([2, 2, 2, 1000, 1001])) }),
     message: prng.chance(0.04)
       ? text(httpDefaults.maxMessageBytes + prng.pick([0, 1]))
-      : prng.pick([{}, { é: '😀' }, text(2048), text(2050), { a: 1, message_id: nameOf(prng, httpDefaults.keyBytes) }]),
-    ...(prng.chance(0.2) && { key: nameOf(prng, httpDefaults.keyBytes) }),
+      : prng.pick([
+          {},
+          { é: '😀' },
+          text(2048),
+          text(2050),
+          { a: 1, message_id: nameOf(prng, httpDefaults.maxKeyBytes) },
+        ]),
+    ...(prng.chance(0.2) && { key: nameOf(prng, httpDefaults.maxKeyBytes) }),
     ...(prng.chance(0.1) && { key: `carillon:${'p'.repeat(64)}:${prng.pick(['0', '9'.repeat(15), '9'.repeat(16)])}` }),
     ...(prng.chance(0.3) && { ttl: prng.pick([1e-9, 0.0015, 86_400, 86_400, 86_401]) }),
     ...(prng.chance(0.3) && { traceparent }),
@@ -60,9 +66,9 @@ const itemOf = (prng: Prng): object => {
 
 /** Returns the requests of one user: each has the name of a route, and a body. */
 const requestsOf = (prng: Prng, user: string): (readonly [string, object])[] => {
-  const room = nameOf(prng, httpDefaults.channelBytes, 'presence:')
+  const room = nameOf(prng, httpDefaults.maxChannelBytes, 'presence:')
   const member = { member: user, presence_session: 's'.repeat(prng.pick([1, 64, 64, 65])) }
-  const state = { t: 'x'.repeat(httpDefaults.infoBytes - prng.pick([8, 8, 7])) }
+  const state = { t: 'x'.repeat(httpDefaults.maxInfoBytes - prng.pick([8, 8, 7])) }
   const producer = { producer: `${prng.next()}`.slice(2).padEnd(64, 'p'), sequence: prng.pick([0, 1e14, 1e14 + 1]) }
   const item = itemOf(prng)
   return [
@@ -102,10 +108,10 @@ const startAccepting = async (t: Test): Promise<(prng: Prng) => Promise<Accepted
     accepted = { batches: [], joins: [] }
     const revoking: Promise<void>[] = []
     for (let i = 0; i < 16; i++) {
-      const tenant = nameOf(prng, httpDefaults.channelBytes)
-      const sub = nameOf(prng, prng.pick([httpDefaults.memberBytes, httpDefaults.channelBytes]))
+      const tenant = nameOf(prng, httpDefaults.maxChannelBytes)
+      const sub = nameOf(prng, prng.pick([httpDefaults.maxMemberBytes, httpDefaults.maxChannelBytes]))
       for (const request of requestsOf(prng, sub)) await post(tenant, { sub, sender: prng.chance(0.5) }, request)
-      const user = nameOf(prng, httpDefaults.channelBytes, 'revoked')
+      const user = nameOf(prng, httpDefaults.maxChannelBytes, 'revoked')
       for (const ban of ['forever', undefined]) revoking.push(post(tenant, { admin: true }, ['revoke', { user, ban }]))
     }
     await Promise.all(revoking)

@@ -23,8 +23,8 @@ const socketTo = async (t: Test, { port }: TestServer, query = ''): Promise<Sock
   return client
 }
 
-test('members, elements and escapes count towards jsonValues', async (t) => {
-  const server = await TestServer.set(t, { jsonValues: 100 })
+test('members, elements and escapes count towards maxJsonValues', async (t) => {
+  const server = await TestServer.set(t, { maxJsonValues: 100 })
   const values = (count: number) => [
     `[${Array(count).fill(1)}]`,
     `{${Array(count).fill('"":1')}}`,
@@ -35,7 +35,7 @@ test('members, elements and escapes count towards jsonValues', async (t) => {
   for (const value of values(98)) t.match(await publish(value), { status: 413, body: /send fewer messages/ })
   compare(
     t,
-    httpDefaults.jsonValues,
+    httpDefaults.maxJsonValues,
     '>',
     httpDefaults.maxMessageBytes / 2 + 10,
     'by default, every single message fits',
@@ -112,7 +112,7 @@ test('incomplete bodies without a token leave inbound bytes to clients with one'
   })
   const server = await TestServer.set(
     t,
-    { inboundBytes: 100_000, maxBatchBytes: 10_000, maxHeaderBytes: 1024 },
+    { maxInboundBytes: 100_000, maxBatchBytes: 10_000, maxHeaderBytes: 1024 },
     authenticator,
   )
   for (let i = 0; i < 60; i++) {

@@ -219,7 +219,12 @@ run('an invalid body is refused', [
 ])
 
 const big = 'x'.repeat(3000)
-const small: Partial<HttpOptions> = { maxMessageBytes: 1000, maxBatchBytes: 2000, dropBytes: 100, inboundBytes: 10_000 }
+const small: Partial<HttpOptions> = {
+  maxMessageBytes: 1000,
+  maxBatchBytes: 2000,
+  maxDropBytes: 100,
+  maxInboundBytes: 10_000,
+}
 
 run(
   'a body or message that is too large is refused',

@@ -34,9 +34,9 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
   t.teardown(() => {
     isOver = true
   })
-  connections.unsent.add('another client', context.options.outboundTotalBytes / 2)
+  connections.unsent.add('another client', context.options.maxOutboundTotalBytes / 2)
   t.equal((await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200)
-  connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes / 2)
+  connections.unsent.add('127.0.0.1', context.options.maxOutboundTotalBytes / 2)
   t.match(await server.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
   t.equal(server.node.polls.length, 1)
 })
@@ -46,11 +46,11 @@ test('a push connection waits while its client leaves too much unread elsewhere,
   const { connections, context } = server.node.http.server
   const socket = server.socket('?channel=a')
   await socket.frames.nth(0)
-  connections.unsent.add('127.0.0.1', context.options.outboundTotalBytes)
+  connections.unsent.add('127.0.0.1', context.options.maxOutboundTotalBytes)
   for (const n of [1, 2]) await server.publish('a', { n })
   socket.ws.ping()
   await once(socket.ws, 'pong')
   t.equal(socket.frames.items.length, 1, 'nothing was written before the pong')
-  connections.unsent.add('127.0.0.1', -context.options.outboundTotalBytes)
+  connections.unsent.add('127.0.0.1', -context.options.maxOutboundTotalBytes)
   t.match((await socket.frames.first(3)).slice(1), [{ message: { n: 1 } }, { message: { n: 2 } }])
 })

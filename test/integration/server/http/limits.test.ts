@@ -127,7 +127,7 @@ test('limits the connections of one address', async (t) => {
 })
 
 test('limits the total size of incomplete bodies', async (t) => {
-  const server = await TestServer.set(t, { inboundBytes: 1000 })
+  const server = await TestServer.set(t, { maxInboundBytes: 1000 })
   const head = ['Content-Type: application/json', 'Content-Length: 800']
   const other = await server.open()
   /** Sends a part of a body, and returns once the server has it. */
@@ -155,7 +155,7 @@ test('limits the total size of incomplete bodies', async (t) => {
 })
 
 test('a client that does not read is disconnected', async (t) => {
-  const server = await TestServer.set(t, { writeTimeoutMs: 1, writeBytesPerSecond: 2 ** 40, checkMs: 10 })
+  const server = await TestServer.set(t, { writeTimeoutMs: 1, minWriteBytesPerSecond: 2 ** 40, checkMs: 10 })
   const other = await server.open()
   const [stalled, reading] = [await server.open(), await server.open()]
   stalled.socket.pause()
@@ -180,7 +180,7 @@ test('a client that reads slowly is not disconnected', async (t) => {
 })
 
 test('limits the total size of unread responses', async (t) => {
-  const server = await TestServer.set(t, { outboundTotalBytes: 50 * 2 ** 20 })
+  const server = await TestServer.set(t, { maxOutboundTotalBytes: 50 * 2 ** 20 })
   const connections = await Promise.all([1, 2, 3].map(() => server.open()))
   for (const connection of connections) {
     connection.socket.pause()

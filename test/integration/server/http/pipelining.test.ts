@@ -85,7 +85,7 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
 }
 
 test('a bad request behind a waiting poll is refused after that poll has its response', async (t) => {
-  const server = await TestServer.set(t, { maxMessageBytes: 100, dropBytes: 10 })
+  const server = await TestServer.set(t, { maxMessageBytes: 100, maxDropBytes: 10 })
   for (const [bad, code] of [
     ['garbage\r\n\r\n', 'bad_request'],
     [post('/main/bus/poll', 'x'.repeat(101)), 'too_large'],

@@ -6,7 +6,7 @@ import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 import { upgrade } from '../node/raw-requests.js'
 
-const limits = { requestMemoryBytes: 50_000 }
+const limits = { maxRequestMemoryBytes: 50_000 }
 const large = `Cookie: ${'x'.repeat(14_000)}`
 const get = (path: string, header = 'A: 1'): string => `GET ${path} HTTP/1.1\r\nHost: h\r\n${header}\r\n\r\n`
 const post = (path: string, body: string, header = 'Cookie: a'): string =>
@@ -36,7 +36,7 @@ for (const [name, bytes] of Object.entries(held))
   })
 
 test('a refused head does not wait for its body if there is no capacity', async (t) => {
-  const server = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const server = await TestServer.set(t, { maxRequestMemoryBytes: 10_000 })
   const connection = (await server.open()).write(post('/nowhere', '{}', large).slice(0, -1))
   t.equal((await connection.reply()).status, 404)
   await connection.closed
@@ -57,7 +57,7 @@ test('finished requests no longer count', async (t) => {
 })
 
 test('a large head without capacity gets 503, and an EventSource is told to try again', async (t) => {
-  const server = await TestServer.set(t, { requestMemoryBytes: 12_000 })
+  const server = await TestServer.set(t, { maxRequestMemoryBytes: 12_000 })
   t.equal((await server.ask('GET', '/livez', undefined, [large])).status, 503)
   await until('it has closed', () => server.server.counters().http_connections === 0)
   const connection = await server.open()
@@ -66,7 +66,7 @@ test('a large head without capacity gets 503, and an EventSource is told to try 
 })
 
 test('one address leaves capacity for the others', async (t) => {
-  const server = await TestServer.set(t, { requestMemoryBytes: 200_000 })
+  const server = await TestServer.set(t, { maxRequestMemoryBytes: 200_000 })
   while (refusals(server) === 0) {
     ;(await server.open()).write(held['large heads without their body'])
     await server.roundTrip()
@@ -77,7 +77,7 @@ test('one address leaves capacity for the others', async (t) => {
 })
 
 test('requests after the last response are not parsed', async (t) => {
-  const server = await TestServer.set(t, { dropBytes: 1 })
+  const server = await TestServer.set(t, { maxDropBytes: 1 })
   let parsed = 0
   const count = (): number => parsed++
   subscribe('http.server.request.start', count)

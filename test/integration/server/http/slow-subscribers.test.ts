@@ -22,7 +22,7 @@ test('a client that does not read is disconnected, and can resume without loss',
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: never * 1000, slowBytes: 100_000 } },
+      limits: { http: { slowMs: never * 1000, maxSkippedBytes: 100_000 } },
       retentionCount: 10_000,
     }),
   )
@@ -50,7 +50,7 @@ test('a client that reads too slowly is disconnected after a time limit', async 
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: 100, pushCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
+      limits: { http: { slowMs: 100, pushCheckMs: 50, minWriteBytesPerSecond: 2 ** 30, maxSkippedBytes: 2 ** 30 } },
     }),
   )
   const slow = server.events('channel=a')
@@ -64,7 +64,7 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: never * 1000, slowBytes: 2 ** 30 } },
+      limits: { http: { slowMs: never * 1000, maxSkippedBytes: 2 ** 30 } },
       retentionCount: 10_000,
     }),
   )
@@ -90,7 +90,7 @@ test('a WebSocket client that does not read its responses is not read either', a
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: 100, pushCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
+      limits: { http: { slowMs: 100, pushCheckMs: 50, minWriteBytesPerSecond: 2 ** 30 } },
     }),
   )
   const socket = server.socket()

@@ -4,12 +4,12 @@ import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { connect, createServer } from 'node:tls'
 import { test } from 'tap'
-import { recordBytes, splitLargeWrites } from '../../../../src/server/http/connections/tls-writes.js'
+import { maxRecordBytes, splitLargeWrites } from '../../../../src/server/http/connections/tls-writes.js'
 import { Authority } from '../../../support/certificates.js'
 import { host } from '../../../support/free-port.js'
 
 test('buffered strings and buffers of any size arrive unchanged and in order', async (t) => {
-  const sizes = [1, 0, recordBytes + 1, 5, recordBytes - 5, 1, recordBytes, 3 * recordBytes, 0]
+  const sizes = [1, 0, maxRecordBytes + 1, 5, maxRecordBytes - 5, 1, maxRecordBytes, 3 * maxRecordBytes, 0]
   const chunks = sizes.map((size) => randomBytes(size))
   const authority = new Authority(t.testdir(), 'ca')
   const { cert, key } = authority.issue('node')

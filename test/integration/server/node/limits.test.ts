@@ -114,7 +114,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'inbound_bytes',
-    options: { limits: { http: { inboundBytes: mib } }, maxBatchBytes: mib, maxMessageBytes: mib },
+    options: { limits: { http: { maxInboundBytes: mib } }, maxBatchBytes: mib, maxMessageBytes: mib },
     reach: async (t, node) => {
       const halves = [await connectTo(t, node), await connectTo(t, node)]
       const head = `POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: ${mib}`

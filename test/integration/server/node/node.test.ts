@@ -229,7 +229,7 @@ test('the view does not change while nodes rotate their secret', async (t) => {
 
 test('the limits in the options of a node apply to requests', async (t) => {
   const limits = {
-    http: { messagesPerRequest: 2, channelsPerRequest: 2, maxPollLimit: 3 },
+    http: { maxMessagesPerRequest: 2, maxChannelsPerRequest: 2, maxPollLimit: 3 },
     core: { maxSubscribers: 1 },
   }
   const node = await startNode(t, {

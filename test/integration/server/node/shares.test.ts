@@ -110,7 +110,7 @@ for (const sub of ['eve', undefined])
   })
 
 test('unfinished bodies are evicted for the body of another user', async (t) => {
-  const { open, post } = await start(t, { limits: { http: { inboundBytes: 1_000_000, maxBatchBytes: 300_000 } } })
+  const { open, post } = await start(t, { limits: { http: { maxInboundBytes: 1_000_000, maxBatchBytes: 300_000 } } })
   const head = ['Content-Type: application/json', 'Content-Length: 20000', bearer(await tokenOf('eve'))]
   const statuses: number[] = []
   for (const _ of range(45)) {

@@ -241,7 +241,7 @@ test('a file system that cannot sync a folder is good enough', async (t) => {
 
 test('a node writes no file that is too large to be read again', async (t) => {
   const stateFile = await savedFile(t)
-  t.intercept(saveLimits, 'fileBytes', { value: 2000 })
+  t.intercept(saveLimits, 'maxFileBytes', { value: 2000 })
   const node = await start(t, stateFile)
   await publish(node, 'v:2', { text: 'x'.repeat(2000) })
   t.equal(await node.stateFile?.flush(waitLimitMs), false)

@@ -258,7 +258,7 @@ test('a node starts with any file that a node with its options has written, and 
       const nodes = [...'abcdef'.slice(0, sides)].flatMap((name) => net.start([name], options))
       const [writer] = nodes as [ScriptedNode]
       const disk = new MemoryDisk()
-      const journal = journalOf(writer, disk, { slackBytes, slices: 1, idleMs: 0 })
+      const journal = journalOf(writer, disk, { slackBytes, maxSlices: 1, idleMs: 0 })
       for (const { kind, group, count, bytes, isDeletion, pauseMs } of bursts) {
         for (const node of nodes)
           for (let n = 0; n < count; n++) {
@@ -316,7 +316,7 @@ test('saves are in slices, write only what has changed, and keep the file small'
   const { cluster, net, file } = stoppedCluster(3 * sliceValues)
   const node = startFrom(cluster, 'a', file)
   const disk = new MemoryDisk(file)
-  const journal = journalOf(node, disk, { slackBytes: 0, slices: 1, idleMs: 500 })
+  const journal = journalOf(node, disk, { slackBytes: 0, maxSlices: 1, idleMs: 500 })
   const save = (): number => {
     const before = disk.bytesWritten
     Array.from(journal.save())

@@ -26,7 +26,7 @@ test("a caller's further purges wait until its earlier ones are removed, and do 
       const body = new JsonReader(Buffer.from('{"patterns":["u:*"]}'), httpDefaults)
       route.handle({ ...request, respond, refuse, fail } as unknown as HttpRequest, body)
     })
-  const calls = [...Array.from({ length: removalLimits.queued / 2 + 1 }, () => purge('eve')), purge('ann')]
+  const calls = [...Array.from({ length: removalLimits.maxQueued / 2 + 1 }, () => purge('eve')), purge('ann')]
   await setImmediate()
   t.strictSame(begun, ['eve', 'eve', 'ann'])
   t.equal(await calls.at(-2), 429, 'half of the queue is for others')

@@ -30,7 +30,9 @@ test('each node answers a survey once, even without a direct link to the node th
 })
 
 test('a node whose answer fails, or is too large, is missing', async (t) => {
-  const [ask] = createCircle(t, 3, (i) => (i === 1 ? Promise.reject(new Error()) : 'x'.repeat(i * surveyLimits.bytes)))
+  const [ask] = createCircle(t, 3, (i) =>
+    i === 1 ? Promise.reject(new Error()) : 'x'.repeat(i * surveyLimits.maxBytes),
+  )
   t.strictSame(await ask?.(null), { answered: ['n0'], missing: ['n1', 'n2'], values: [''] })
 })
 
@@ -40,7 +42,7 @@ test('a node starts and answers a limited number of concurrent surveys', async (
     release = resolve
   })
   const [first, second] = createCircle(t, 2, (i) => (i === 0 ? held : 1))
-  const open = Array.from({ length: surveyLimits.open }, () => first?.(null))
+  const open = Array.from({ length: surveyLimits.maxOpen }, () => first?.(null))
   await t.rejects(async () => first?.(null), { code: 'too_many_requests' })
   t.strictSame((await second?.(null))?.missing, ['n0'])
   release(0)
@@ -54,11 +56,13 @@ test('a node answers any number of concurrent surveys if they are cheap', async 
     release = resolve
   })
   const answer = (): Promise<unknown> => {
-    if (++started === 3 * 3 * surveyLimits.open) release(0)
+    if (++started === 3 * 3 * surveyLimits.maxOpen) release(0)
     return held
   }
   const asks = createCircle(t, 3, answer, true)
-  const results = await Promise.all(asks.flatMap((ask) => Array.from({ length: surveyLimits.open }, () => ask(null))))
+  const results = await Promise.all(
+    asks.flatMap((ask) => Array.from({ length: surveyLimits.maxOpen }, () => ask(null))),
+  )
   t.strictSame(
     results.flatMap(({ missing }) => missing),
     [],

@@ -1,7 +1,7 @@
 // Which keys verify tokens, and how many verified tokens are cached.
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../../../src/server/auth/keys.js'
-import { cachedTokenBytes, TokenAuthenticator } from '../../../../src/server/auth/token-authenticator.js'
+import { maxCachedTokenBytes, TokenAuthenticator } from '../../../../src/server/auth/token-authenticator.js'
 import { authDefaults } from '../../../../src/server/config/limits.js'
 import { defaults } from '../../../../src/server/config/options.js'
 import { ec, mint, secret } from '../../../support/auth-server.js'
@@ -33,7 +33,7 @@ test('the cache of tokens drops the oldest when it is full', async (t) => {
     secrets,
     () => {},
   )
-  const padding = 'x'.repeat(cachedTokenBytes / 4)
+  const padding = 'x'.repeat(maxCachedTokenBytes / 4)
   const tokens = await Promise.all(['1', '2', '3'].map((sub) => mint({ sub, subscribe: '*', padding })))
   const caller = { permission: 'subscribe', tenant: 'main', address: '', clientAddress: '' } as const
   for (const i of [0, 1, 0, 1, 2, 0])

@@ -91,10 +91,10 @@ test('no fixed limit refuses what the largest options allow', (t) => {
   ]
   const { core, http, peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes, maxConnections }))
   compare(t, peer.maxPeerFrameBytes, '>', maxMessageBytes + 2 ** 19)
-  compare(t, peer.queueBytes, '>=', 2 * peer.maxPeerFrameBytes)
+  compare(t, peer.maxQueueBytes, '>=', 2 * peer.maxPeerFrameBytes)
   compare(t, core.unacknowledgedBytes, '>=', maxMessageBytes)
-  compare(t, http.jsonValues, '>=', maxMessageBytes / 2, 'a value takes at least two bytes')
-  compare(t, http.inboundBytes, '>=', maxBatchBytes)
+  compare(t, http.maxJsonValues, '>=', maxMessageBytes / 2, 'a value takes at least two bytes')
+  compare(t, http.maxInboundBytes, '>=', maxBatchBytes)
   compare(t, core.maxSubscribers, '>=', maxConnections)
   compare(t, (specOf('suspectTimeout').min ?? 0) * 1000, '>', core.heartbeatMs)
   t.end()

@@ -3,7 +3,7 @@ import { test } from 'tap'
 import {
   ConnectionMemory,
   connectionCosts,
-  connectionsPerUser,
+  maxConnectionsPerUser,
   trustedUser,
 } from '../../../../src/server/http/connections/memory.js'
 
@@ -24,7 +24,7 @@ const setUp = () => {
 
 test('the heaviest address loses its oldest connections, and users keep theirs', async (t) => {
   const { open, evicted } = setUp()
-  open(connectionsPerUser, 'flood', 'ann')
+  open(maxConnectionsPerUser, 'flood', 'ann')
   open(100, 'backend', trustedUser)
   open(2, 'light')
   open(15, 'flood')
@@ -43,11 +43,11 @@ test('among equal addresses the oldest connections are closed, so a flood cannot
 test('a heavy user displaces neither messages nor clients that have yet to authenticate', async (t) => {
   const { memory, open, evicted } = setUp()
   open(4, 'new')
-  open(connectionsPerUser + 13, 'heavy', 'heavy')
+  open(maxConnectionsPerUser + 13, 'heavy', 'heavy')
   await nextTurn()
   t.strictSame(evicted, ['heavy 0', 'heavy 1', 'heavy 2'])
-  t.equal(memory.userBytes, connectionsPerUser * plain)
-  t.equal(memory.userCapacity, 1000 - connectionsPerUser)
+  t.equal(memory.userBytes, maxConnectionsPerUser * plain)
+  t.equal(memory.userCapacity, 1000 - maxConnectionsPerUser)
 })
 
 test("a user's waiting input is safe from anonymous clients, but cannot exceed the reserve", async (t) => {

@@ -72,7 +72,7 @@ test('a response must be read in a time that grows with its size, and the next r
 })
 
 test('unread responses beyond the total limit cut their client off, unless they are small', async (t) => {
-  const { node, connect } = openPort(t, { outboundTotalBytes: 100 })
+  const { node, connect } = openPort(t, { maxOutboundTotalBytes: 100 })
   for (const delivery of [empty, large]) {
     const socket = await connect().stopReading().send(poll())
     node.answer(delivery)
@@ -82,7 +82,7 @@ test('unread responses beyond the total limit cut their client off, unless they 
 })
 
 test('a large head holds memory until its request is answered or abandoned', async (t) => {
-  const { node, connect } = openPort(t, { requestMemoryBytes: 10_000 })
+  const { node, connect } = openPort(t, { maxRequestMemoryBytes: 10_000 })
   const request = poll(`X-Large: ${'x'.repeat(8000)}`)
   await connect().send(request)
   const refused = await connect().send(request)
@@ -95,7 +95,7 @@ test('a large head holds memory until its request is answered or abandoned', asy
 })
 
 test('an unfinished body holds memory until it is handled or abandoned, and the largest one always fits', async (t) => {
-  const { connect } = openPort(t, { inboundBytes: 28 })
+  const { connect } = openPort(t, { maxInboundBytes: 28 })
   const start = publish().slice(0, -1)
   const first = await connect().send(start)
   t.match((await connect().send(start)).text, /inbound_bytes/)
@@ -322,12 +322,12 @@ test('a connection that has failed frees its place', async (t) => {
 })
 
 test('a body holds memory for what has arrived, not for what is announced', async (t) => {
-  const { connect } = openPort(t, { inboundBytes: 1000 })
+  const { connect } = openPort(t, { maxInboundBytes: 1000 })
   t.strictSame((await connect().send(post('/main/bus/publish', { text: large.cursor }).slice(0, 200))).statuses, [])
 })
 
 test('a body that nobody needs is skipped, and its request is answered without waiting for it', async (t) => {
-  const { connect } = openPort(t, { inboundBytes: 0 })
+  const { connect } = openPort(t, { maxInboundBytes: 0 })
   for (const [request, status] of [
     [`${get('/livez', 'Content-Length: 2')}{}`, 200],
     [publish('Content-Encoding: gzip'), 415],

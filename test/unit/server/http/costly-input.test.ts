@@ -29,7 +29,7 @@ test('only the first cookies of one name are tried', (t) => {
 })
 
 test('a tenant and a user leave inbound bytes to others, but the largest request fits', (t) => {
-  const options = { ...httpDefaults, inboundBytes: 1000, maxBatchBytes: 100, maxHeaderBytes: 0 }
+  const options = { ...httpDefaults, maxInboundBytes: 1000, maxBatchBytes: 100, maxHeaderBytes: 0 }
   const inbound = new Inbound(options)
   const sender = (tenant: string, user: string) => ({
     tenant,

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { anonymous } from '../../../../src/server/http/access/authenticator.js'
 import type { HttpOptions } from '../../../../src/server/http/limits.js'
-import { freeBodyBytes, type HttpRequest } from '../../../../src/server/http/request.js'
+import { type HttpRequest, maxFreeBodyBytes } from '../../../../src/server/http/request.js'
 import { sheddingDefaults } from '../../../../src/server/runtime/work-queue.js'
 import { empty } from '../../../support/fake-node.js'
 import { frame } from '../../../support/raw-socket.js'
@@ -151,7 +151,7 @@ test('no work is done for a client that has disconnected', async (t) => {
 })
 
 test('during overload, a publish is rejected without keeping its body, and the response is held back', async (t) => {
-  const { ask, connect, deliver, delay, clock, node } = openBusyPort(t, { inboundBytes: 40 })
+  const { ask, connect, deliver, delay, clock, node } = openBusyPort(t, { maxInboundBytes: 40 })
   await ask(publish())
   const timers: (() => void)[] = []
   const captured = t.capture(globalThis, 'setTimeout', (ring) => {
@@ -171,13 +171,13 @@ test('during overload, a publish is rejected without keeping its body, and the r
 })
 
 test('only a small and complete body waits in the queue without being charged', async (t) => {
-  const { ask } = openBusyPort(t, { inboundBytes: 0 })
+  const { ask } = openBusyPort(t, { maxInboundBytes: 0 })
   const sized = (bytes: number): string => {
     const empty = JSON.stringify({ channel: 'a', message: { text: '' } })
     return post('/main/bus/publish', { channel: 'a', message: { text: 'x'.repeat(bytes - empty.length) } })
   }
-  t.strictSame((await ask(sized(freeBodyBytes), 0)).statuses, [200])
-  t.match((await ask(sized(freeBodyBytes + 1), 0)).text, /inbound_bytes/)
+  t.strictSame((await ask(sized(maxFreeBodyBytes), 0)).statuses, [200])
+  t.match((await ask(sized(maxFreeBodyBytes + 1), 0)).text, /inbound_bytes/)
   t.match((await ask(sized(100).slice(0, -1), 0)).text, /inbound_bytes/)
 })
 

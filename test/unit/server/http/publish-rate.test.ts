@@ -60,7 +60,7 @@ test('a client may publish its burst immediately, and then at the rate', (t) => 
 })
 
 test('limits the number of tracked clients', (t) => {
-  const { rate, charge } = rateOf(1, 1, { publishClients: 2 })
+  const { rate, charge } = rateOf(1, 1, { maxPublishClients: 2 })
   for (const address of ['10.0.0.1', '10.0.0.2', '10.0.0.3']) t.equal(charge(1, address), undefined)
   t.equal(rate.clients, 2)
   t.equal(charge(1, '10.0.0.3'), 1)

@@ -354,7 +354,7 @@ test('a crowd of addresses that are each too light to be throttled does not star
 })
 
 test('fragments without a token take only the memory of their forwarded address', async (t) => {
-  const { connect, deliver, settle, counters } = setUp(t, { requestMemoryBytes: 100_000 })
+  const { connect, deliver, settle, counters } = setUp(t, { maxRequestMemoryBytes: 100_000 })
   const fragments = Buffer.concat([frame(1, '', { fin: false }), ...times(7, () => frame(0, '', { fin: false }))])
   while (!counters.limits.has('request_memory')) {
     deliver(await connect(proxy).send(centrifugo(from(hostile))), fragments)
@@ -365,7 +365,7 @@ test('fragments without a token take only the memory of their forwarded address'
 })
 
 test('the memory of a head moves to its user, and the heaviest client is evicted for a lighter one', async (t) => {
-  const { connect, server, node } = setUp(t, { requestMemoryBytes: 50_000 })
+  const { connect, server, node } = setUp(t, { maxRequestMemoryBytes: 50_000 })
   const { requestMemory } = server.connections
   const heavy = []
   for (let i = 0; i < 30; i++) heavy.push(await connect(hostile).send(poll(as('bob'), cookie)))
@@ -382,7 +382,7 @@ test('the memory of a head moves to its user, and the heaviest client is evicted
 })
 
 test('input that waits without a token counts as memory, also a head behind a proxy', async (t) => {
-  const { connect, reuse, deliver, throttle, counters } = setUp(t, { requestMemoryBytes: 10_000 })
+  const { connect, reuse, deliver, throttle, counters } = setUp(t, { maxRequestMemoryBytes: 10_000 })
   const shared = [await reuse(), await reuse()]
   throttle()
   const large = post('/main/bus/publish', { text: 'x'.repeat(9000) })

@@ -188,7 +188,7 @@ test('a repeated request is not authenticated again, until its token has expired
 })
 
 test('when memory for bodies is full, the heaviest user loses its oldest unfinished body', async (t) => {
-  const { connect } = openGuarded(t, { inboundBytes: 10 * 28 })
+  const { connect } = openGuarded(t, { maxInboundBytes: 10 * 28 })
   const begin = (who: string) => connect().send(publish(who).slice(0, -1))
   const finished = await (await begin(ann)).send('}')
   const hoarded = await Promise.all(Array(10).fill(ann).map(begin))

@@ -6,7 +6,7 @@ import { NodeError } from '../../../../src/shared/errors.js'
 import { fc } from '../../../support/seed.js'
 
 const maxDepth = 64
-const limits = { jsonDepth: maxDepth, jsonValues: 2 ** 30 }
+const limits = { maxJsonDepth: maxDepth, maxJsonValues: 2 ** 30 }
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 /** A simple reference: parses everything and counts the levels afterwards. */
@@ -272,7 +272,7 @@ test('white space may precede the value', (t) => {
 })
 
 test('values and escapes count towards the limit on values', (t) => {
-  const skip = (text: string): void => new JsonReader(Buffer.from(text), { ...limits, jsonValues: 2 }).skip()
+  const skip = (text: string): void => new JsonReader(Buffer.from(text), { ...limits, maxJsonValues: 2 }).skip()
   for (const text of ['[1,2]', '"\\n\\n"']) t.doesNotThrow(() => skip(text), text)
   for (const text of ['[1,2,3]', '"\\n\\n\\n"']) t.throws(() => skip(text), { code: 'too_large' }, text)
   t.end()

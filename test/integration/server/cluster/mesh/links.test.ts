@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { test } from 'tap'
 import type { PeerMessage } from '../../../../../src/core/peer-messages.js'
-import { shortFrameBytes } from '../../../../../src/server/cluster/mesh/link.js'
+import { maxShortFrameBytes } from '../../../../../src/server/cluster/mesh/link.js'
 import { encode } from '../../../../../src/server/cluster/wire/codec.js'
 import { closeCodes } from '../../../../../src/server/cluster/wire/peer-error.js'
 import { heartbeat, idOf, secret } from '../../../../unit/server/cluster/mesh/support.js'
@@ -39,7 +39,7 @@ test('frames of every kind of header arrive in order, from both ends', async (t)
   const { a, b } = await pairOf(t)
   b.links.seeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
-  const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, shortFrameBytes - i]).flat()
+  const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, maxShortFrameBytes - i]).flat()
   for (const [from, to] of [
     [a, b],
     [b, a],
@@ -177,7 +177,7 @@ test('a blocked peer may reconnect after blockedMs', async (t) => {
 })
 
 test('a peer that does not read is disconnected', async (t) => {
-  const node = await startPeer(t, { id: idOf(1), options: { queueBytes: 2 ** 20, closeMs: 10 } })
+  const node = await startPeer(t, { id: idOf(1), options: { maxQueueBytes: 2 ** 20, closeMs: 10 } })
   const stalled = await connectAsPeer(t, node)
   await greet(stalled, handshakeOf(idOf(2)))
   stalled.pause()

@@ -282,8 +282,8 @@ test('a subscription token must be valid, and be for the same user, tenant and c
   const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
   const cases = [
     ['nonsense', 109],
-    ['x'.repeat(httpDefaults.subscriptionTokenBytes), 109],
-    ['x'.repeat(httpDefaults.subscriptionTokenBytes + 1), 107],
+    ['x'.repeat(httpDefaults.maxSubscriptionTokenBytes), 109],
+    ['x'.repeat(httpDefaults.maxSubscriptionTokenBytes + 1), 107],
     [await tokenOf({ ...chat, sub: 'bo' }), 103],
     [await tokenOf({ subscribe: ['chat'] }), 103],
     [await tokenOf({ ...chat, tenants: ['other'] }), 103],
@@ -401,7 +401,7 @@ test('a refused refresh ends a subscription, and one that cannot be checked does
 })
 
 test('a subscription that the node has ended for good no longer counts towards the limit', async (t) => {
-  const server = await start(t, { limits: { http: { subscriptionsPerConnection: 1 } } })
+  const server = await start(t, { limits: { http: { maxSubscriptionsPerConnection: 1 } } })
   const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
   await client.call({ subscribe: { channel: 'chat', token: await tokenOf(chat) } })
   await client.call({ sub_refresh: { channel: 'chat', token: await tokenOf(ann) } })

@@ -48,7 +48,7 @@ test('a frame may hold several commands, null fields, and a final line feed', as
 })
 
 test('a connection that has not authenticated has a deadline and a small size limit', async (t) => {
-  const http = { checkMs: 20, connectBytes: 1000 }
+  const http = { checkMs: 20, maxConnectBytes: 1000 }
   const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 100_000, limits: { http } }))
   const padded = (bytes: number, command: string): string => command.padEnd(bytes)
   const connected = new PlainClient(t, server.url)
@@ -134,7 +134,7 @@ test('a client that does not read its replies makes the node buffer only one of 
 })
 
 test('the messages that a recovery collects count towards the memory for requests', async (t) => {
-  const http = { inboundBytes: 100_000, pageBytes: 10_000 }
+  const http = { maxInboundBytes: 100_000, maxPageBytes: 10_000 }
   const server = new NodeClient(
     t,
     await startNode(t, { maxMessageBytes: 20_000, maxBatchBytes: 20_000, limits: { http } }),
@@ -150,7 +150,7 @@ test('the messages that a recovery collects count towards the memory for request
 })
 
 test('a subscriber that reads too slowly is told to reconnect', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowBytes: 1000, pushCheckMs: 20 } } }))
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { maxSkippedBytes: 1000, pushCheckMs: 20 } } }))
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'a' } })
   client.socket.pause()
@@ -189,16 +189,21 @@ test('a user with too much unread output gets no further recovery or member list
 const longestEpoch = 'x'.repeat(6144)
 
 test('the longest subscribe commands of a full connection fit into its first message', (t) => {
-  const { channelBytes, subscriptionTokenBytes, subscriptionsPerConnection, connectBytes, reconnectBytes } =
-    httpDefaults
+  const {
+    maxChannelBytes,
+    maxSubscriptionTokenBytes,
+    maxSubscriptionsPerConnection,
+    maxConnectBytes,
+    maxReconnectBytes,
+  } = httpDefaults
   const subscribe = {
-    channel: '"'.repeat(channelBytes),
-    token: 'x'.repeat(subscriptionTokenBytes),
+    channel: '"'.repeat(maxChannelBytes),
+    token: 'x'.repeat(maxSubscriptionTokenBytes),
     epoch: longestEpoch,
   }
   const flags = { recover: true, offset: 2 ** 52, flag: 3, positioned: true, recoverable: true, join_leave: true }
   const { length } = `${JSON.stringify({ id: 2 ** 31, subscribe: { ...subscribe, ...flags } })}\n`
-  compare(t, connectBytes + subscriptionsPerConnection * length, '<=', reconnectBytes)
+  compare(t, maxConnectBytes + maxSubscriptionsPerConnection * length, '<=', maxReconnectBytes)
   t.end()
 })
 
@@ -215,7 +220,7 @@ for (const encoding of encodings)
   })
 
 test('the limit of the first message does not apply to later fragmented ones', async (t) => {
-  const http = { connectBytes: 1000, reconnectBytes: 2000 }
+  const http = { maxConnectBytes: 1000, maxReconnectBytes: 2000 }
   const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 10_000, limits: { http } }))
   const client = await PlainClient.connect(t, server.url)
   client.socket.send('{"id":2,"subscribe":{"channel":"a"}}', { fin: false })
@@ -224,7 +229,7 @@ test('the limit of the first message does not apply to later fragmented ones', a
 })
 
 test('a long first message may be fragmented, and only it may exceed the usual size', async (t) => {
-  const http = { connectBytes: 1000, reconnectBytes: 50_000 }
+  const http = { maxConnectBytes: 1000, maxReconnectBytes: 50_000 }
   const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 10_000, limits: { http } }))
   const [client, large] = [new PlainClient(t, server.url), new PlainClient(t, server.url)]
   await large.send(`${connect}\n{}`.padEnd(50_001))

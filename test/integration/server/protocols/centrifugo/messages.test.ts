@@ -89,7 +89,7 @@ test('map subscriptions and map publishes are not available', async (t) => {
 })
 
 test('a second subscribe replaces the first, and a connection has a limit of subscriptions', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { limits: { http: { subscriptionsPerConnection: 2 } } }))
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { maxSubscriptionsPerConnection: 2 } } }))
   const client = await PlainClient.connect(t, server.url)
   for (const channel of ['a', 'a', 'b']) t.match(await client.call({ subscribe: { channel } }), { subscribe: Object })
   t.match(await client.call({ subscribe: { channel: 'c' } }), { error: { code: 107, message: /at most 2 subscr/ } })
@@ -107,7 +107,7 @@ for (const encoding of encodings)
   test(`${encoding}: history returns the newest messages and the position after them, but nothing purged`, async (t) => {
     const server = new NodeClient(
       t,
-      await startNode(t, { retentionCount: 4, limits: { http: { recoveryBytes: 5000 } } }),
+      await startNode(t, { retentionCount: 4, limits: { http: { maxRecoveryBytes: 5000 } } }),
     )
     const sdk = new Sdk(t, server.url, encoding)
     const read = (options: object, channel = 'a') => sdk.client.history(channel, { reverse: true, ...options })

@@ -51,7 +51,7 @@ test('a position from one node recovers at another', async (t) => {
 })
 
 test('beyond a limit or an eviction, a client is told recovered: false, and continues with new messages', async (t) => {
-  const limits = { http: { recoveryMessages: 10, recoveryBytes: 5000, pageBytes: 1000 } }
+  const limits = { http: { maxRecoveryMessages: 10, maxRecoveryBytes: 5000, maxPageBytes: 1000 } }
   const cases = [
     ['10 messages', {}, 10, 0, true],
     ['11 messages', {}, 11, 0, false],

@@ -169,7 +169,9 @@ test('a socket limits the channels of a subscription and the size of an incomple
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { channelsPerRequest: 2, maxPipeline: 1, inboundBytes: 2 ** 23, maxClientFrameBytes: 2 ** 24 } },
+      limits: {
+        http: { maxChannelsPerRequest: 2, maxPipeline: 1, maxInboundBytes: 2 ** 23, maxClientFrameBytes: 2 ** 24 },
+      },
     }),
   )
   const client = server.socket('?channel=a')
@@ -195,7 +197,7 @@ test('publishes that wait are counted, and more of them are refused', async (t) 
 })
 
 test('fragments of incomplete messages count by their memory, for all sockets together', async (t) => {
-  const server = await TestServer.set(t, { requestMemoryBytes: 10_000 })
+  const server = await TestServer.set(t, { maxRequestMemoryBytes: 10_000 })
   const begin = async (fragments: number): Promise<SocketReader> => {
     const client = new SocketReader(server.port, '/main/bus/socket')
     t.teardown(() => client.close())

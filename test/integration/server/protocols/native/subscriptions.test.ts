@@ -73,7 +73,7 @@ test('a connection has limits of subscriptions and channels', async (t) => {
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
+      limits: { http: { maxSubscriptionsPerConnection: 2, maxChannelsPerConnection: 3 } },
     }),
   )
   const typesOf = async (...all: string[][]): Promise<string[]> => {

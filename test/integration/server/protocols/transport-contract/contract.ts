@@ -137,7 +137,7 @@ const checks: Readonly<Record<string, (t: Test, backend: Backend) => Promise<voi
   },
 
   'too many channels and too many subscribers are refused': async (t, backend) => {
-    const limits = { http: { channelsPerRequest: 2 }, core: { maxSubscribers: 1 } }
+    const limits = { http: { maxChannelsPerRequest: 2 }, core: { maxSubscribers: 1 } }
     for (const transport of transports) {
       const node = await startAlone(t, backend, { limits })
       const subscribe = (...channels: string[]) => new Subscriber(t, transport, { node, channels, from: 'earliest' })

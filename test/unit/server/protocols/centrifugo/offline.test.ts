@@ -13,7 +13,10 @@ const options = { retentionMs: 2000, channelRetention: ['a=100:8s'] }
 
 /** Returns the ids of the messages that a client gets whose last message had this id, or undefined for a loss. */
 const recoverAfter = (id: string | undefined, ask: Ask): unknown[] | undefined => {
-  const reads = recover({ epoch: '', offset: computeOffset(`${id}`) }, { recoveryMessages: 100, recoveryBytes: 10_000 })
+  const reads = recover(
+    { epoch: '', offset: computeOffset(`${id}`) },
+    { maxRecoveryMessages: 100, maxRecoveryBytes: 10_000 },
+  )
   let step = reads.next()
   while (!step.done) step = reads.next(ask(step.value.from, { waitMs: 0, showsEvicted: true }))
   return step.value?.messages.map((each) => each.id)

@@ -4,7 +4,7 @@ import { formatCursor } from '../../../../../src/core/log/cursor.js'
 import { readBacklog, recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
 
 test('a client does not recover while a gap is postponed', (t) => {
-  const limits = { recoveryMessages: 10, recoveryBytes: 1000 }
+  const limits = { maxRecoveryMessages: 10, maxRecoveryBytes: 1000 }
   for (const mark of [0, 2] as const) {
     const cursor = formatCursor({ time: 1, origins: ['0'.repeat(14) as never], seqs: [1], marks: [mark] })
     const reads = readBacklog(cursor, limits)
@@ -15,7 +15,7 @@ test('a client does not recover while a gap is postponed', (t) => {
 })
 
 test('a search is bounded on a channel that grows faster than it is read, and waits for the barrier last', (t) => {
-  const reads = recover({ epoch: '', offset: 1 }, { recoveryMessages: 100, recoveryBytes: 1000 })
+  const reads = recover({ epoch: '', offset: 1 }, { maxRecoveryMessages: 100, maxRecoveryBytes: 1000 })
   const message = { channel: 'a', id: 'id', head: '', tail: '}', late: false }
   const starts: unknown[] = []
   let count = 0

@@ -49,7 +49,7 @@ const batches = ({ node }: Scene): readonly string[] =>
   node.publishes.map(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key).join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
-  const all = scene({ batch: 3 })
+  const all = scene({ maxBatch: 3 })
   all.add('1', '2', '3', '4', '5', '6')
   t.strictSame(batches(all), ['1'])
   all.answer()
