@@ -1,7 +1,7 @@
 // Reads a saved report, and decides whether a new result is faster, slower, the same, or too noisy to compare.
 
 import { readFile } from 'node:fs/promises'
-import { messageOf } from '../src/sdk/client/core/failure.js'
+import { getErrorMessage } from '../src/sdk/client/core/failure.js'
 import { kebab } from '../src/server/config/sources.js'
 import { parseJson } from '../src/shared/parse-json.js'
 import { CommandError } from '../src/tools/cli/terminal.js'
@@ -75,7 +75,7 @@ const estimateError = (values: readonly number[]): number =>
  * standard error times an approximation of Student's quantile: 3.7 for three runs on each side, approaching 2.4 with
  * more runs.
  */
-const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
+const compareCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)
   const standardError = Math.sqrt(estimateError(earlier) + estimateError(later))
   const runs = Math.min(earlier.length, later.length)
@@ -122,7 +122,7 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
       const before = Math.exp(sign * average(earlier))
       const now = Math.exp(sign * average(later))
       const rate = isSearch ? undefined : steps[0]?.rate
-      return { rate, figure, before, now, change: now / before - 1, ...judgeCosts(earlier, later, threshold) }
+      return { rate, figure, before, now, change: now / before - 1, ...compareCosts(earlier, later, threshold) }
     }),
   )
 }
@@ -146,7 +146,7 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
 /** Reads a report that `--save` has written. Ends the command if the file is unreadable or has another format. */
 export const readBaseline = async (file: string): Promise<BenchReport> => {
   const text = await readFile(file, 'utf8').catch((error) => {
-    throw new CommandError(2, `cannot read the baseline: ${messageOf(error)}. Create one with --save.`)
+    throw new CommandError(2, `cannot read the baseline: ${getErrorMessage(error)}. Create one with --save.`)
   })
   const report = parseJson(text) as BenchReport | null | undefined
   const isCompleteResult = (result: BenchResult): boolean =>

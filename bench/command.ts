@@ -7,25 +7,33 @@ import { access, constants, stat, writeFile } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
-import { askAnyNode } from '../src/sdk/client/ask-node.js'
+import { requestAnyNode } from '../src/sdk/client/ask-node.js'
 import { optionNames, specOf } from '../src/server/config/options.js'
 import { clusterOptions, toVariableName } from '../src/server/config/sources.js'
 import type { LocalCluster } from '../src/server/node/local-cluster.js'
-import { askCluster, awaitOutcome } from '../src/tools/cli/client.js'
+import { awaitOutcome, requestCluster } from '../src/tools/cli/client.js'
 import {
-  bytesFrom,
+  bytesParser,
   createCommand,
   createServerOption,
-  numberFrom,
-  numbersFrom,
-  secondsFrom,
+  numberListParser,
+  numberParser,
+  secondsParser,
 } from '../src/tools/cli/flags.js'
 import { startCluster } from '../src/tools/cli/local-nodes.js'
-import { CommandError, ProgressLine, print, say, wrapped } from '../src/tools/cli/terminal.js'
+import { CommandError, ProgressLine, print, printMessage, wrapLine } from '../src/tools/cli/terminal.js'
 import { type Comparison, compareResults, findBaseline, minRuns, readBaseline } from './baseline.js'
 import { renderPage } from './html.js'
 import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
-import { describeTitle, formatHeader, formatResult, formatRow, formatSteps, type Judged, summarize } from './report.js'
+import {
+  type ComparedResult,
+  describeTitle,
+  formatHeader,
+  formatResult,
+  formatRow,
+  formatSteps,
+  summarize,
+} from './report.js'
 import {
   type BenchReport,
   type BenchResult,
@@ -56,7 +64,7 @@ interface BenchFlags extends Pick<Settings, Defaulted>, Partial<Omit<Settings, D
 /** The maximum number of load generator processes by default. More would take CPU time from the nodes under test. */
 const maxGenerators = 4
 /** The default duration of a load step in seconds, for a rate search and for a fixed rate. */
-const stepSeconds = { search: 3, given: 10 }
+const stepSeconds = { search: 3, fixed: 10 }
 /**
  * The defaults for `--overload`. The `connect` workload then lets more users connect concurrently, because 100 users
  * who each wait for their response cannot overload a node.
@@ -65,7 +73,7 @@ const overloadDefaults = { seconds: 20, connecting: 5000 }
 /** Default number of runs with `--save` or `--baseline`. */
 const comparedRuns = 3
 /** The timeout for checking an external node (`--server`) before the benchmark begins. */
-const answerMs = 5000
+const serverCheckTimeoutMs = 5000
 
 /**
  * The options that environment variables may set for the nodes that this command starts. Secrets are excluded, because
@@ -98,9 +106,9 @@ const refuse = (message: string): never => {
 }
 
 /** Converts the command's arguments to workloads. `all` selects every workload, and no argument selects `app`. */
-const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
-  if (given.includes('all')) return workloadNames
-  return (given.length > 0 ? given : ['app']).map(
+const parseWorkloads = (names: readonly string[]): readonly Workload[] => {
+  if (names.includes('all')) return workloadNames
+  return (names.length > 0 ? names : ['app']).map(
     (name) =>
       workloadNames.find((workload) => workload === name) ??
       refuse(`unknown workload "${name}": choose from ${workloadNames.join(', ')}, all`),
@@ -173,7 +181,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     size,
     rate,
     maxP99,
-    duration: flags.duration ?? stepSeconds[rate === 'search' ? 'search' : 'given'],
+    duration: flags.duration ?? stepSeconds[rate === 'search' ? 'search' : 'fixed'],
     warmup,
     generators: flags.generators ?? Math.min(maxGenerators, Math.ceil(availableParallelism() / 2)),
     kill,
@@ -203,10 +211,10 @@ const isSameFile = async (...names: readonly (string | undefined)[]): Promise<bo
 const checkServers = async (urls: readonly string[]): Promise<void> => {
   const urlByOldestMember = new Map<string, string>()
   for (const url of urls) {
-    await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
+    await awaitOutcome(requestAnyNode([url], { path: '/readyz', timeoutMs: serverCheckTimeoutMs }))
     // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
     // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
-    const { text } = await askCluster([url], answerMs).catch(() => ({ text: '{}' }))
+    const { text } = await requestCluster([url], serverCheckTimeoutMs).catch(() => ({ text: '{}' }))
     const { view_ids: memberIds } = JSON.parse(text)
     if (memberIds?.[0]) urlByOldestMember.set(memberIds[0], url)
   }
@@ -248,7 +256,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
       const { server, rate, maxP99 } = settings
       const goal = rate === 'search' ? `: searching for the highest rate with p99 below ${maxP99} ms` : ''
       const runNumber = repeat > 1 ? `, run ${round} of ${repeat}` : ''
-      show(wrapped(`${describeTitle(settings)}${runNumber}${goal}`))
+      show(wrapLine(`${describeTitle(settings)}${runNumber}${goal}`))
       show(formatHeader(settings))
 
       try {
@@ -298,11 +306,11 @@ const findRegression = (comparisons: readonly Comparison[], threshold: number): 
  * Runs `carillon bench`: measures each workload on each cluster size, prints the report, and writes the requested
  * files. Fails if a result is invalid, or if its comparison with the baseline fails.
  */
-const bench = async (given: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
+const bench = async (names: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
   const server = chooseServers(flags, command)
   const clusterSizes = server.length > 0 ? [server.length] : flags.nodes
   const plans = clusterSizes.flatMap((nodes) =>
-    parseWorkloads(given).map((workload) => resolveSettings(workload, nodes, server, flags)),
+    parseWorkloads(names).map((workload) => resolveSettings(workload, nodes, server, flags)),
   )
   const isCompared = (flags.save ?? flags.baseline) !== undefined
   const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
@@ -317,13 +325,15 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const machine = readMachine()
   const isOtherMachine = saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores)
   if (isOtherMachine)
-    say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
+    printMessage(
+      wrapLine(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`),
+    )
   await checkServers(server)
   const variables = server.length > 0 ? [] : listVariables()
 
-  const measured = await measureAll(plans, repeat, flags.json ? say : print)
+  const measured = await measureAll(plans, repeat, flags.json ? printMessage : print)
   const report: BenchReport = { format: reportFormat, machine, variables, results: measured }
-  const results = report.results.map((result, i): Judged => {
+  const results = report.results.map((result, i): ComparedResult => {
     const baseline = baselines[i]
     return { ...result, baseline, comparisons: baseline ? compareResults(result, baseline, flags.threshold) : [] }
   })
@@ -342,7 +352,7 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const verdicts = comparisons.map(({ verdict }) => verdict)
   const mayBeWorse = regression || verdicts.includes('slower') || !verdicts.includes('faster')
   if (mayBeWorse && (await isSameFile(flags.save, flags.baseline)))
-    say('carillon: the baseline was not replaced, because this result is not better')
+    printMessage('carillon: the baseline was not replaced, because this result is not better')
   else if (flags.save !== undefined) await writeFile(flags.save, `${json}\n`)
   if (regression) throw new CommandError(1, regression)
 }
@@ -372,45 +382,49 @@ export const command = (): Command =>
     .argument('[workload...]', 'see below (default: app)')
     .addHelpText('after', workloadHelp)
     .optionsGroup('Rate:')
-    .option('--rate <number,…>', 'rate per second of each step (default: search)', numbersFrom(1, searchLimits.maxRate))
-    .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberFrom(0.01, 60_000, false), 50)
-    .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsFrom(0.5, 86_400))
-    .option('--warmup <seconds>', 'unmeasured load before the first step', secondsFrom(0, 3600), 5)
-    .option('--overload <multiple>', 'finish with a load of this many times the capacity', numberFrom(1.1, 20, false))
-    .option('--overload-duration <seconds>', 'length of the overload (default: 20)', secondsFrom(0.5, 3600))
+    .option(
+      '--rate <number,…>',
+      'rate per second of each step (default: search)',
+      numberListParser(1, searchLimits.maxRate),
+    )
+    .option('--max-p99 <ms>', 'highest acceptable p99 latency', numberParser(0.01, 60_000, false), 50)
+    .option('--duration <seconds>', 'length of each step (default: 3 in a search, else 10)', secondsParser(0.5, 86_400))
+    .option('--warmup <seconds>', 'unmeasured load before the first step', secondsParser(0, 3600), 5)
+    .option('--overload <multiple>', 'finish with a load of this many times the capacity', numberParser(1.1, 20, false))
+    .option('--overload-duration <seconds>', 'length of the overload (default: 20)', secondsParser(0.5, 3600))
     .optionsGroup('Load:')
-    .option('--subscribers <number>', 'number of subscribers', numberFrom(0, 100_000, true))
-    .option('--channels <number>', 'number of channels', numberFrom(1, 1e6, true))
-    .option('--publishers <number>', 'number of publishers', numberFrom(1, 10_000, true))
-    .option('--through <number>', 'nodes that publishers connect to (default: all)', numberFrom(1, 1000, true))
-    .option('--size <bytes>', 'size of a message', bytesFrom(80, 1e6), 200)
+    .option('--subscribers <number>', 'number of subscribers', numberParser(0, 100_000, true))
+    .option('--channels <number>', 'number of channels', numberParser(1, 1e6, true))
+    .option('--publishers <number>', 'number of publishers', numberParser(1, 10_000, true))
+    .option('--through <number>', 'nodes that publishers connect to (default: all)', numberParser(1, 1000, true))
+    .option('--size <bytes>', 'size of a message', bytesParser(80, 1e6), 200)
     .addOption(new Option('--transport <name>', 'transport of the subscribers').choices(transports).default('ws'))
     .option('--tokens', 'give each subscriber a token (default; with --server, requires CARILLON_JWT_SECRET)')
     .option('--no-tokens', 'measure without tokens')
     .option('--keys', 'give each message an idempotency key')
-    .option('--linger <ms>', 'how long publishers may wait to fill a batch (default: 0)', numberFrom(0, 1000, false))
-    .option('--generators <number>', 'load generators (default: half the cores, at most 4)', numberFrom(1, 64, true))
+    .option('--linger <ms>', 'how long publishers may wait to fill a batch (default: 0)', numberParser(0, 1000, false))
+    .option('--generators <number>', 'load generators (default: half the cores, at most 4)', numberParser(1, 64, true))
     .optionsGroup('New nodes:')
     .addOption(
       new Option('--nodes <number,…>', 'nodes to start; a list measures each cluster size in turn')
         .default([3], '3')
-        .argParser(numbersFrom(1, 15)),
+        .argParser(numberListParser(1, 15)),
     )
-    .option('--observers <number>', 'observers to start; subscribers read from them', numberFrom(0, 15, true), 0)
-    .option('--workers <number>', 'worker processes per node', numberFrom(0, 64, true), 0)
+    .option('--observers <number>', 'observers to start; subscribers read from them', numberParser(0, 15, true), 0)
+    .option('--workers <number>', 'worker processes per node', numberParser(0, 64, true), 0)
     .option('--kill', 'kill a node halfway through the last step')
     .optionsGroup('Running nodes:')
     .addOption(createServerOption('URLs of the nodes to measure; set CARILLON_TOKEN to their API key'))
     .option('--tenant <name>', 'tenant for the channels of the benchmark', 'bench')
     .option('--allow-overload', "allow a search or --overload, which may evict real users' messages")
     .optionsGroup('Results:')
-    .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberFrom(1, 100, true))
+    .option('--repeat <number>', 'runs (default: 3 with --save or --baseline, else 1)', numberParser(1, 100, true))
     .option('--save <file>', 'save the results as a baseline')
     .option('--baseline <file>', 'compare with saved results')
     .option(
       '--threshold <percent>',
       'fail on a significant regression larger than this',
-      numberFrom(0, 1000, false),
+      numberParser(0, 1000, false),
       10,
     )
     .option('--json', 'print all results as JSON')

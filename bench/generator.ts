@@ -5,8 +5,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/sdk/client/client.js'
 import type { CarillonError } from '../src/sdk/client/core/errors.js'
-import { messageOf } from '../src/sdk/client/core/failure.js'
-import type { Open } from '../src/sdk/client/io.js'
+import { getErrorMessage } from '../src/sdk/client/core/failure.js'
+import type { OpenIo } from '../src/sdk/client/io.js'
 import { optionNames } from '../src/server/config/options.js'
 import { kebab, toVariableName } from '../src/server/config/sources.js'
 import {
@@ -18,18 +18,18 @@ import {
   type Stall,
   slices,
 } from './generators.js'
-import { histogram, pack, record } from './histogram.js'
-import { clock, createMessage, noFaults, SequenceCheck, scanMarks } from './message.js'
-import { createNetwork, type Trouble } from './network.js'
+import { createHistogram, pack, record } from './histogram.js'
+import { clock, createFaultCounts, createMessage, SequenceCheck, scanMarks } from './message.js'
+import { createNetwork, type RequestFailure } from './network.js'
 import { createTimeline, intervals, type LoadEvent } from './overload.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
 import {
   type BenchSubscriber,
   type BenchSubscription,
+  createToken,
   MinimalSubscriber,
   measureReconnect,
   subscribeWith,
-  tokenFor,
 } from './subscriber.js'
 
 const limits = {
@@ -65,12 +65,12 @@ const plannedAtIndex = 2
  * How long to wait, after publishing the messages that the `catch-up` workload will read, until they have reached all
  * read-only replicas and worker processes. A publish is acknowledged before those have the message.
  */
-const spreadMs = 500
+const replicationWaitMs = 500
 
 const send = (reply: GeneratorReply): void => {
   process.send?.(reply)
 }
-const fail = (error: unknown): void => send({ error: messageOf(error) })
+const fail = (error: unknown): void => send({ error: getErrorMessage(error) })
 
 /** Creates the empty counters and histograms for one load step. */
 const createTally = (offer: Offer) => ({
@@ -79,8 +79,8 @@ const createTally = (offer: Offer) => ({
   stalls: [] as Stall[],
   timeline: createTimeline(),
   replicas: new Set<number>(),
-  latency: histogram(),
-  acknowledgement: histogram(),
+  latency: createHistogram(),
+  acknowledgement: createHistogram(),
   cpu: process.cpuUsage(),
 })
 
@@ -96,16 +96,16 @@ const rotate = (urls: readonly string[], by: number): readonly string[] =>
 class LoadGenerator implements Calls {
   #job!: Job
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
-  readonly #faults = noFaults()
-  readonly #network = createNetwork((trouble) => this.#handleTrouble(trouble))
+  readonly #faults = createFaultCounts()
+  readonly #network = createNetwork((failure) => this.#onRequestFailure(failure))
   /**
    * Opens connections for the clients. During an overload step, also counts the messages that the client library really
    * sends rather than queues.
    */
-  readonly #open: Open = (effect, tell) => {
+  readonly #open: OpenIo = (effect, emit) => {
     if (this.#tally.offer.laterRate && effect.type === 'fetch')
       scanMarks(effect.body ?? '', () => this.#countEvent('sent'))
-    return this.#network(effect, tell)
+    return this.#network(effect, emit)
   }
   readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
@@ -118,7 +118,7 @@ class LoadGenerator implements Calls {
   readonly #failed = new Map<number, Set<number>>()
   #operations = 0
   #pending = 0
-  #lastTrouble = 'no error was reported'
+  #lastFailure = 'no error was reported'
 
   /**
    * Creates this generator's share of the publishers and subscribers, and waits until the subscribers are ready. For
@@ -128,17 +128,17 @@ class LoadGenerator implements Calls {
     this.#job = job
     this.#watchStalls()
     const { urls, observers, through, publishers, generators, index } = job
-    const isMine = (client: number): boolean => client % generators === index
+    const isOwn = (client: number): boolean => client % generators === index
 
     const members = urls.slice(0, urls.length - observers)
-    for (const id of upTo(publishers).filter(isMine))
+    for (const id of upTo(publishers).filter(isOwn))
       this.#publishers[id] = this.#createClient(rotate(members, id % through), process.env['CARILLON_TOKEN'])
     this.#published = upTo(countLanes(job)).fill(0)
-    this.#lanes = upTo(countLanes(job)).filter((lane) => isMine(lane % publishers))
+    this.#lanes = upTo(countLanes(job)).filter((lane) => isOwn(lane % publishers))
     if (job.workload === 'catch-up') await this.#publishHistory()
 
     if (this.#isVisiting) return
-    for (const id of upTo(job.subscribers).filter(isMine)) {
+    for (const id of upTo(job.subscribers).filter(isOwn)) {
       const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[plannedAtIndex], arrivedAt))
       this.#subscribers.push(subscriber)
       this.#trackPending(subscriber.ready)
@@ -191,8 +191,8 @@ class LoadGenerator implements Calls {
       }
 
       const isFull = this.#pending >= maxPending
-      const isHeldBack = isFull && started < total && planTime(started) <= clock()
-      if (isHeldBack) this.#tally.counts.wasCapped = true
+      const isThrottled = isFull && started < total && planTime(started) <= clock()
+      if (isThrottled) this.#tally.counts.wasCapped = true
     }
 
     if (started < total) this.#countEvent('skipped', clock(), total - started)
@@ -231,7 +231,7 @@ class LoadGenerator implements Calls {
     await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.waitLimitMs)
 
     for (const { check } of this.#subscribers) check.countMissing(published)
-    for (const { check } of this.#subscribers) check.excuse(failed)
+    for (const { check } of this.#subscribers) check.discountFailedPublishes(failed)
 
     const { counts, stalls, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
@@ -256,7 +256,7 @@ class LoadGenerator implements Calls {
     await this.#finishPending()
     reader.close()
     if (reader.check.isComplete(published))
-      throw new Error(`a subscriber stopped receiving messages that the nodes still retain: ${this.#lastTrouble}`)
+      throw new Error(`a subscriber stopped receiving messages that the nodes still retain: ${this.#lastFailure}`)
   }
 
   /**
@@ -281,8 +281,12 @@ class LoadGenerator implements Calls {
     const numbers = listChannels(job, id)
     const channels = numbers.map((channel) => prefix + channel)
     const lanes = numbers.flatMap((channel) => listLanes(job, channel))
-    const subscription = { channels, check: new SequenceCheck(lanes, isProbe ? noFaults() : this.#faults), onMessage }
-    const token = job.tokens ? tokenFor(channels, secret.trim()) : key
+    const subscription = {
+      channels,
+      check: new SequenceCheck(lanes, isProbe ? createFaultCounts() : this.#faults),
+      onMessage,
+    }
+    const token = job.tokens ? createToken(channels, secret.trim()) : key
     const servers = rotate(observers > 0 ? urls.slice(-observers) : urls, id)
     if (workload === 'app' && !isProbe) return subscribeWith(this.#createClient(servers, token), subscription)
     const from = workload === 'catch-up' || isProbe ? 'earliest' : 'now'
@@ -342,7 +346,7 @@ class LoadGenerator implements Calls {
     const plannedAt = 0
     for (const _ of upTo(historyLength)) await Promise.all(this.#lanes.map(() => this.#publish(plannedAt)))
     this.#published.fill(historyLength)
-    await sleep(spreadMs)
+    await sleep(replicationWaitMs)
   }
 
   /**
@@ -435,7 +439,7 @@ class LoadGenerator implements Calls {
   /** Waits until no operation is pending. Throws if there is no progress for `waitLimitMs`. */
   async #finishPending(): Promise<void> {
     if (await this.#waitUntil(() => this.#pending === 0, limits.waitLimitMs)) return
-    throw new Error(`the nodes have not responded for ${limits.waitLimitMs / 1000} s: ${this.#lastTrouble}`)
+    throw new Error(`the nodes have not responded for ${limits.waitLimitMs / 1000} s: ${this.#lastFailure}`)
   }
 
   /**
@@ -464,9 +468,9 @@ class LoadGenerator implements Calls {
    * Aborts the benchmark if a node refuses a request. Otherwise clients would retry or switch transports, which would
    * distort the result.
    */
-  #handleTrouble({ url, reason, limit, isRefusal, status, code }: Trouble): void {
+  #onRequestFailure({ url, reason, limit, isRefusal, status, code }: RequestFailure): void {
     const { host, pathname } = new URL(url)
-    this.#lastTrouble = `${host}: ${reason}`
+    this.#lastFailure = `${host}: ${reason}`
     if (/\b(EMFILE|ENFILE)\b/.test(reason)) fail(exhausted.files)
     if (reason.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
     // Consider only failures of publish and subscribe requests (paths under `/bus`). The client library also requests

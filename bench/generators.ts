@@ -1,6 +1,6 @@
 // Starts the load generator processes, and defines the IPC messages between them and `carillon bench`.
 
-import { deferred } from '../src/sdk/client/subscription.js'
+import { createDeferred } from '../src/sdk/client/subscription.js'
 import { resolveInDist } from '../src/server/runtime/package-files.js'
 import { SupervisedProcess } from '../src/server/runtime/supervised-process.js'
 import { CommandError } from '../src/tools/cli/terminal.js'
@@ -119,7 +119,7 @@ export class Generators {
   readonly #processes: readonly SupervisedProcess[]
   readonly #waiting: ((result: unknown) => void)[] = []
   /** Rejects at the first error of any generator, and never resolves. */
-  readonly #failure = deferred()
+  readonly #failure = createDeferred()
 
   /**
    * Prepares `count` generator processes, which `start` launches. An error or a crash in any of them fails all calls.

@@ -5,14 +5,14 @@ import { build, type Histogram, decodeFromCompressedBase64 as unpack } from 'hdr
 
 export { encodeIntoCompressedBase64 as pack } from 'hdr-histogram-js'
 
-const longestUs = 3_600_000_000
+const maxLatencyUs = 3_600_000_000
 
 /** Creates a histogram of microseconds with three significant digits. */
-export const histogram = (): Histogram =>
-  build({ lowestDiscernibleValue: 1, highestTrackableValue: longestUs, numberOfSignificantValueDigits: 3 })
+export const createHistogram = (): Histogram =>
+  build({ lowestDiscernibleValue: 1, highestTrackableValue: maxLatencyUs, numberOfSignificantValueDigits: 3 })
 
 export const record = (into: Histogram, ms: number): void =>
-  into.recordValue(Math.min(longestUs, Math.max(1, Math.round(ms * 1000))))
+  into.recordValue(Math.min(maxLatencyUs, Math.max(1, Math.round(ms * 1000))))
 
 const percentiles = ['p50', 'p75', 'p90', 'p95', 'p99', 'p99.5', 'p99.9', 'p99.99', 'max'] as const
 
@@ -21,7 +21,7 @@ export type Percentiles = { readonly [name in (typeof percentiles)[number]]: num
 
 /** Merges packed histograms and returns their percentiles, or undefined if they are empty. */
 export const mergeTimes = (packed: readonly string[]): Percentiles | undefined => {
-  const all = histogram()
+  const all = createHistogram()
   for (const each of packed) all.add(unpack(each))
   const read = (name: string): number => all.getValueAtPercentile(name === 'max' ? 100 : Number(name.slice(1))) / 1000
   const entries = percentiles.map((name) => [name, read(name)])

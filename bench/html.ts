@@ -6,13 +6,13 @@ import { duration, whole } from '../src/server/admin/page/format.js'
 import { resolveInDist } from '../src/server/runtime/package-files.js'
 import { upTo } from './plan.js'
 import {
+  type ComparedResult,
   describeSetup,
   describeTitle,
   isFailedRow,
-  type Judged,
-  judge,
   listNotes,
   summarize,
+  summarizeComparisons,
   type Table,
   tabulateComparisons,
   tabulateNodes,
@@ -22,7 +22,7 @@ import { type BenchReport, type BenchResult, findHeadline, findTypical, hasCrash
 import { isFaulty, type Step } from './run.js'
 
 /** Renders the HTML report with all results. */
-export const renderPage = (results: readonly Judged[], report: BenchReport): string => {
+export const renderPage = (results: readonly ComparedResult[], report: BenchReport): string => {
   const [logo] = /<h1>.*<\/h1>/.exec(readPageFile('page.html')) ?? []
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
@@ -56,8 +56,8 @@ const el = (name: string, attributes: Attributes, ...children: readonly (Html | 
 const readPageFile = (name: string): string => readFileSync(resolveInDist(`page/${name}`), 'utf8')
 
 /** Renders the section for one benchmark result: its summary, notes, charts, tables and setup. */
-const renderResult = (result: Judged, report: BenchReport): Html => {
-  const isWorse = judge(result) === 'slower' || judge(result) === 'too noisy to compare'
+const renderResult = (result: ComparedResult, report: BenchReport): Html => {
+  const isWorse = summarizeComparisons(result) === 'slower' || summarizeComparisons(result) === 'too noisy to compare'
   const isInvalid = hasCrash(result) || result.runs.some(({ faults }) => isFaulty(faults))
   const isFailure = isInvalid || hasFailed(findTypical(result))
   const setup = describeSetup(result.settings, report).map(([name, text = '']) =>
@@ -123,7 +123,7 @@ const listBestSteps = (result: BenchResult | undefined): readonly Step[] => {
 }
 
 /** Returns the chart of p50 and p99 latency by rate. `rates` holds all rates of the result and its baseline. */
-const createRateChart = (result: Judged, rates: readonly number[]): ReportChart => {
+const createRateChart = (result: ComparedResult, rates: readonly number[]): ReportChart => {
   const { baseline, settings } = result
   const maxRate = topOf(Math.max(...rates))
   const latencyDots = (source: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
@@ -143,7 +143,7 @@ const createRateChart = (result: Judged, rates: readonly number[]): ReportChart 
 }
 
 /** Returns the chart of the latency percentiles in the load step that summarizes the result, and in the baseline's. */
-const createDistributionChart = (result: Judged): ReportChart => {
+const createDistributionChart = (result: ComparedResult): ReportChart => {
   const headline = findHeadline(result)
   const baselineHeadline = result.baseline && findHeadline(result.baseline)
   const percentileDots = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
@@ -165,7 +165,7 @@ const createDistributionChart = (result: Judged): ReportChart => {
  * Returns the chart of the maximum latency over time. It shows the load step in which a node was killed, or else the
  * step that summarizes the result.
  */
-const createTimeChart = (result: Judged): ReportChart => {
+const createTimeChart = (result: ComparedResult): ReportChart => {
   const stepSeconds = result.settings.duration
   const step = findTypical(result).steps.find(({ killMs }) => killMs) ?? findHeadline(result)
   return {
@@ -177,7 +177,7 @@ const createTimeChart = (result: Judged): ReportChart => {
 }
 
 /** Returns the charts of a result. The chart of latency by rate is included only if several rates were measured. */
-const listCharts = (result: Judged): readonly ReportChart[] => {
+const listCharts = (result: ComparedResult): readonly ReportChart[] => {
   const rates = [result, result.baseline].flatMap(listBestSteps).map(({ rate }) => rate)
   const charts = [createDistributionChart(result), createTimeChart(result)]
   const hasSeveralRates = new Set(rates).size > 1

@@ -59,11 +59,11 @@ export interface DeliveryFaults {
   evicted: number
 }
 
-export const noFaults = (): DeliveryFaults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
+export const createFaultCounts = (): DeliveryFaults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
 
 /** Adds up the counters of several subscribers or load generators, for each kind of delivery error. */
 export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
-  const total = noFaults()
+  const total = createFaultCounts()
   for (const faults of all) {
     for (const name of Object.keys(total) as (keyof DeliveryFaults)[]) total[name] += faults[name]
   }
@@ -86,8 +86,8 @@ export class SequenceCheck {
   /** The highest sequence number received in each lane (one publisher's messages on one channel). */
   readonly #seen: Map<number, number>
   /**
-   * The ranges of sequence numbers that the subscriber has missed. The next call of `excuse` compares them with the
-   * failed publishes, whose messages do not count as lost.
+   * The ranges of sequence numbers that the subscriber has missed. The next call of `discountFailedPublishes` compares
+   * them with the failed publishes, whose messages do not count as lost.
    */
   readonly #holes: { lane: number; first: number; last: number; fault: 'evicted' | 'lost' }[] = []
 
@@ -102,7 +102,7 @@ export class SequenceCheck {
    * Checks a received message's sequence number `n` against the highest one so far in its lane (one publisher's
    * messages on one channel). Counts a repeated or reordered message, or counts the skipped numbers as missing.
    */
-  take([lane, n]: Mark): void {
+  record([lane, n]: Mark): void {
     const highestSeen = this.#seen.get(lane) ?? 0
     if (n === highestSeen) this.faults.repeated++
     else if (n < highestSeen) this.faults.reordered++
@@ -130,7 +130,7 @@ export class SequenceCheck {
    * Subtracts the messages whose publish has failed from the count of missing messages. Failed publishes are known only
    * at the end of a load step, because the publisher may run in another process.
    */
-  excuse(failed: FailedPublishes): void {
+  discountFailedPublishes(failed: FailedPublishes): void {
     for (const { lane, first, last, fault } of this.#holes.splice(0)) {
       for (let n = first; n <= last; n++) {
         if (failed.get(lane)?.has(n)) this.faults[fault]--

@@ -4,38 +4,45 @@
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
 import { type Failure, parseErrorFrame, parseErrorReply } from '../src/sdk/client/core/failure.js'
-import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type Tell } from '../src/sdk/client/io.js'
+import {
+  type ConnectEffect,
+  type Emit,
+  type FetchEffect,
+  type Io,
+  type OpenIo,
+  subprotocol,
+} from '../src/sdk/client/io.js'
 import { describeNetworkError } from '../src/sdk/client/node-errors.js'
 
 /**
  * A failed request or push connection. If a node refused it because of a limit, `limit` is the name of that limit.
  */
-export interface Trouble extends Failure {
+export interface RequestFailure extends Failure {
   readonly url: string
   readonly limit: string | undefined
 }
 
 /**
- * Creates the network layer of one load generator process, which reuses idle connections for requests. `onTrouble` is
+ * Creates the network layer of one load generator process, which reuses idle connections for requests. `onFailure` is
  * called for every failure, including failures that the client library hides by retrying.
  */
-export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
+export const createNetwork = (onFailure: (failure: RequestFailure) => void): OpenIo => {
   const pools = new Map<string, LeanConnection[]>()
-  return (effect, tell) => {
+  return (effect, emit) => {
     const pathAt = effect.url.indexOf('/', 'https://'.length)
     const origin = effect.url.slice(0, pathAt).replace(/^ws/, 'http')
     const idle = pools.get(origin) ?? []
     pools.set(origin, idle)
     const reused = effect.type === 'fetch' ? idle.pop() : undefined
-    const connection = reused ?? new LeanConnection(new URL(origin), idle, onTrouble)
-    return connection.request(effect, effect.url.slice(pathAt), tell)
+    const connection = reused ?? new LeanConnection(new URL(origin), idle, onFailure)
+    return connection.request(effect, effect.url.slice(pathAt), emit)
   }
 }
 
 /** One request and the part of its response that has been read. */
 interface OpenRequest {
-  readonly effect: FetchEffect | Connect
-  readonly tell: Tell
+  readonly effect: FetchEffect | ConnectEffect
+  readonly emit: Emit
   /** The response's status line and headers. Empty until they have been received completely. */
   head: string
   status: number
@@ -75,7 +82,7 @@ class LeanConnection {
   constructor(
     private readonly server: URL,
     private readonly idle: LeanConnection[],
-    private readonly onTrouble: (trouble: Trouble) => void,
+    private readonly onFailure: (failure: RequestFailure) => void,
   ) {
     const isTls = server.protocol === 'https:'
     const host = server.hostname.replace(/^\[|\]$/g, '')
@@ -93,9 +100,9 @@ class LeanConnection {
     this.#socket.on('error', (error) => this.#fail(error)).on('close', () => this.#fail('the connection was closed'))
   }
 
-  /** Sends an HTTP request or a WebSocket upgrade on this connection. The response is reported to `tell`. */
-  request(effect: FetchEffect | Connect, path: string, tell: Tell): Io {
-    const exchange = { effect, tell, head: '', status: 0, length: undefined, body: '' }
+  /** Sends an HTTP request or a WebSocket upgrade on this connection. The response is reported to `emit`. */
+  request(effect: FetchEffect | ConnectEffect, path: string, emit: Emit): Io {
+    const exchange = { effect, emit, head: '', status: 0, length: undefined, body: '' }
     this.#exchange = exchange
     const { method, headers, body = '' } = effect.type === 'fetch' ? effect : describeUpgrade(effect)
     let head = `${method} ${path} HTTP/1.1\r\nhost: ${this.server.host}\r\n`
@@ -132,7 +139,7 @@ class LeanConnection {
     exchange.status = Number(exchange.head.slice('HTTP/1.1 '.length, 'HTTP/1.1 200'.length))
     const length = /\ncontent-length: *(\d+)/i.exec(exchange.head)?.[1]
     exchange.length = length === undefined ? undefined : Number(length)
-    if (exchange.status === 101) exchange.tell({ type: 'opened', io: exchange.effect.io })
+    if (exchange.status === 101) exchange.emit({ type: 'opened', io: exchange.effect.io })
     return true
   }
 
@@ -141,7 +148,7 @@ class LeanConnection {
    * reported once it is complete, and the connection then returns to the idle pool unless the server closes it.
    */
   #readBody(exchange: OpenRequest): void {
-    const { effect, status, length, head, tell } = exchange
+    const { effect, status, length, head, emit } = exchange
     let isComplete = length !== undefined && this.#input.length >= length
     if (isComplete) exchange.body = this.#consume(0, this.#input.length)
 
@@ -160,7 +167,7 @@ class LeanConnection {
       const lines = exchange.body.split('\n')
       exchange.body = lines.pop() ?? ''
       const data = lines.filter((line) => line.startsWith('data: ')).map((line) => line.slice('data: '.length))
-      this.#passFrames(exchange, data)
+      this.#emitFrames(exchange, data)
       if (isComplete) this.#fail('the stream ended')
     } else if (isComplete) {
       const reply = { status, text: exchange.body }
@@ -168,7 +175,7 @@ class LeanConnection {
       if (/\nconnection: *close/i.test(head)) this.#close()
       else this.idle.push(this)
       if (status >= 300) this.#report(exchange, parseErrorReply('', reply), reply.text)
-      tell({ type: 'response', io: effect.io, reply })
+      emit({ type: 'response', io: effect.io, reply })
     }
   }
 
@@ -191,18 +198,18 @@ class LeanConnection {
       else if (opcode === opcodes.ping) this.#sendFrame(opcodes.pong, Buffer.from(payload, 'latin1'))
       else if (opcode === opcodes.close) isClosed = true
     }
-    this.#passFrames(exchange, texts)
+    this.#emitFrames(exchange, texts)
     if (isClosed) this.#fail('the node closed the WebSocket')
   }
 
   /**
-   * Passes received WebSocket frames or SSE events to the client. An error among them is also reported to `onTrouble`.
+   * Passes received WebSocket frames or SSE events to the client. An error among them is also reported to `onFailure`.
    */
-  #passFrames(exchange: OpenRequest, texts: readonly string[]): void {
+  #emitFrames(exchange: OpenRequest, texts: readonly string[]): void {
     // Only the last frame can be an error, because an error ends the connection's only subscription.
     const last = texts.at(-1)
     if (last?.includes('"error":{')) this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
-    if (last) exchange.tell({ type: 'frames', io: exchange.effect.io, texts })
+    if (last) exchange.emit({ type: 'frames', io: exchange.effect.io, texts })
   }
 
   /** Sends a WebSocket frame of less than 64 KiB. The masking key is zero, which leaves the payload unchanged. */
@@ -224,17 +231,17 @@ class LeanConnection {
   }
 
   #report({ effect }: OpenRequest, failure: Failure, text = ''): void {
-    this.onTrouble({ ...failure, url: effect.url, limit: /"limit":"(\w+)"/.exec(text)?.[1] })
+    this.onFailure({ ...failure, url: effect.url, limit: /"limit":"(\w+)"/.exec(text)?.[1] })
   }
 
-  /** Closes the connection. If a request is in progress, reports its failure to `onTrouble` and to the client. */
+  /** Closes the connection. If a request is in progress, reports its failure to `onFailure` and to the client. */
   #fail(error: unknown): void {
     const exchange = this.#exchange
     this.#close()
     if (!exchange) return
     const failure = describeNetworkError(exchange.effect.url, error)
     this.#report(exchange, failure)
-    exchange.tell({ type: 'failed', io: exchange.effect.io, failure })
+    exchange.emit({ type: 'failed', io: exchange.effect.io, failure })
   }
 
   /**
@@ -251,7 +258,7 @@ class LeanConnection {
 }
 
 /** Returns the request that opens a WebSocket. As in browsers, the token travels as a subprotocol. */
-const describeUpgrade = ({ token }: Connect): Pick<FetchEffect, 'method' | 'headers' | 'body'> => {
+const describeUpgrade = ({ token }: ConnectEffect): Pick<FetchEffect, 'method' | 'headers' | 'body'> => {
   const credentials = token && `, carillon.token.${Buffer.from(token).toString('base64url')}`
   const headers = {
     connection: 'Upgrade',

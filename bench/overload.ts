@@ -65,14 +65,14 @@ const findRecovery = (all: readonly Timeline[]): number | undefined =>
     return !hasLaterFailure && staysWithinP99
   })
 
-export type OverloadResult = Readonly<ReturnType<typeof judgeOverload>>
+export type OverloadResult = Readonly<ReturnType<typeof evaluateOverload>>
 
 /**
  * Returns the result of an overload test that applied `rate` for `seconds`. `offered`, `sent` and `goodput` are the
  * operations started, sent and successfully completed per second of overload. The total counts also include the
  * recovery phase. `recoveryMs` is null if the cluster did not recover.
  */
-export const judgeOverload = (all: readonly Timeline[], capacity: number, rate: number, seconds: number) => {
+export const evaluateOverload = (all: readonly Timeline[], capacity: number, rate: number, seconds: number) => {
   const perSecond = (name: LoadEvent): number => countEvents(all, [name], 0, drop) / seconds
   const total = (name: LoadEvent): number => countEvents(all, [name])
   const goodput = perSecond('confirmed')

@@ -2,7 +2,7 @@
 // (`html.ts`) both use them, so the two never disagree. The text states only what the run has checked.
 
 import { formatCount, whole } from '../src/server/admin/page/format.js'
-import { bold, formatTable, joinBlocks, red, toHeader, wrapped } from '../src/tools/cli/terminal.js'
+import { bold, formatTable, joinBlocks, red, toHeader, wrapLine } from '../src/tools/cli/terminal.js'
 import type { Comparison } from './baseline.js'
 import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'
@@ -26,7 +26,7 @@ import { isFaulty, type Run, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
 /** A result with its counterpart in the baseline, if one was given. */
-export interface Judged extends BenchResult {
+export interface ComparedResult extends BenchResult {
   readonly baseline: BenchResult | undefined
   readonly comparisons: readonly Comparison[]
 }
@@ -129,7 +129,7 @@ export const tabulateNodes = (result: BenchResult): Table => {
 }
 
 /** Returns a table with one row for each metric that was compared with the baseline. */
-export const tabulateComparisons = ({ comparisons, settings }: Judged): Table => {
+export const tabulateComparisons = ({ comparisons, settings }: ComparedResult): Table => {
   const rows = comparisons.map(({ rate, figure, before, now, change, noise, verdict }) => [
     nameFigure(figure, settings) + (rate === undefined ? '' : ` at ${formatFigure(rate)}/s`),
     ...[before, now].map(formatFigure),
@@ -152,7 +152,7 @@ const verdicts = Object.keys(conclusions) as readonly Comparison['verdict'][]
  * Returns the overall result of comparing a benchmark with its baseline. If any metric is slower or too noisy to
  * compare, the overall result says so, even if other metrics are faster.
  */
-export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
+export const summarizeComparisons = ({ comparisons }: ComparedResult): Comparison['verdict'] =>
   verdicts.find((each) => comparisons.some(({ verdict }) => verdict === each)) ?? 'within the noise'
 
 /**
@@ -181,10 +181,10 @@ export const describeCheck = ({ runs }: BenchResult): string => {
 const describeReplicas = (steps: readonly Step[]): string => {
   const replicas = steps.flatMap((step) => step.replicas)
   if (replicas.length === 0) return ''
-  const fewest = Math.min(...replicas)
-  const most = Math.max(...replicas)
-  const rangeStart = fewest < most ? `${fewest} to ` : ''
-  return `${rangeStart}${formatCount(most, 'replica')}`
+  const min = Math.min(...replicas)
+  const max = Math.max(...replicas)
+  const rangeStart = min < max ? `${min} to ` : ''
+  return `${rangeStart}${formatCount(max, 'replica')}`
 }
 
 /** Describes the maximum latency. With `--kill`, gives separate values for before and after the node was killed. */
@@ -250,13 +250,13 @@ const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string 
 }
 
 /** Returns the sentences that accompany the tables of a result. */
-export const listNotes = (result: Judged): readonly string[] => {
+export const listNotes = (result: ComparedResult): readonly string[] => {
   const { settings, runs } = result
   const steps = runs.flatMap((run) => run.steps)
   const shown = selectRows(result).flat()
   const otherCores = Math.max(...steps.map((step) => step.otherCores))
   const replicas = describeReplicas(steps)
-  const fate = settings.server.length > 0 ? 'stopped responding or was replaced' : 'crashed or lost a worker'
+  const whatHappened = settings.server.length > 0 ? 'stopped responding or was replaced' : 'crashed or lost a worker'
   const { generatorShare } = findHeadline(result) ?? {}
   const lacksMetrics = shown.length > 0 && tabulateNodes(result).length === 0
 
@@ -276,8 +276,10 @@ export const listNotes = (result: Judged): readonly string[] => {
     ...steps.map(describeReconnects),
     ...runs.map(({ overload }) => overload && describeOverload(overload, settings)),
     describeCheck(result),
-    ...new Set(runs.flatMap(({ died }) => died.map((url) => `The node at ${new URL(url).host} ${fate} during a run.`))),
-    result.comparisons.length > 0 && conclusions[judge(result)],
+    ...new Set(
+      runs.flatMap(({ died }) => died.map((url) => `The node at ${new URL(url).host} ${whatHappened} during a run.`)),
+    ),
+    result.comparisons.length > 0 && conclusions[summarizeComparisons(result)],
   ].flatMap((note) => note || [])
 }
 
@@ -348,14 +350,14 @@ export const formatRow = (cells: readonly string[]): string => {
  * Returns the final terminal output of a benchmark, ending with a one-sentence summary. It has a table only for the
  * medians of repeated runs, because each individual measurement was already printed when it finished.
  */
-export const formatResult = (result: Judged, report: BenchReport): string => {
+export const formatResult = (result: ComparedResult, report: BenchReport): string => {
   const medians = result.runs.length > 1 ? tabulateResult(result).slice(1).map(formatRow) : []
   return joinBlocks(
     [bold(`Result of ${describeTitle(result.settings)}`)],
-    describeSetup(result.settings, report).map(([name, text]) => wrapped(`${name}: ${text}`)),
+    describeSetup(result.settings, report).map(([name, text]) => wrapLine(`${name}: ${text}`)),
     medians.length > 0 ? [formatHeader(result.settings), ...medians] : [],
     ...[tabulateNodes(result), tabulateComparisons(result)].map(([head = [], ...rows]) => formatTable(head, rows)),
-    listNotes(result).map(wrapped),
-    [bold(wrapped(summarize(result)))],
+    listNotes(result).map(wrapLine),
+    [bold(wrapLine(summarize(result)))],
   ).join('\n')
 }

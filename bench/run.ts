@@ -9,8 +9,8 @@ import { formatCount } from '../src/server/admin/page/format.js'
 import type { LocalCluster } from '../src/server/node/local-cluster.js'
 import { type Counts, Generators, isStalledByGenerator, type Ledger, slices } from './generators.js'
 import { median, mergeTimes, type Percentiles } from './histogram.js'
-import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
-import { countEvents, judgeOverload, type OverloadResult } from './overload.js'
+import { clock, createFaultCounts, type DeliveryFaults, sumFaults } from './message.js'
+import { countEvents, evaluateOverload, type OverloadResult } from './overload.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
 import { hasGrowingBacklog, isOnePause, type Overload, searchLimits, searchRate } from './search.js'
 import { type NodeUsage, readProcess, readUsage } from './usage.js'
@@ -128,7 +128,13 @@ const disturbanceCores = 0.25
  */
 export class Runner {
   readonly #generators: Generators
-  readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults(), died: [] as string[] }
+  readonly #result = {
+    steps: [] as Step[],
+    checked: 0,
+    unchecked: 0,
+    faults: createFaultCounts(),
+    died: [] as string[],
+  }
   readonly #urls: readonly string[]
   #firstUsages: readonly NodeUsage[] = []
   #disturbedRepeats = 0
@@ -149,7 +155,7 @@ export class Runner {
     try {
       await this.#runSteps()
     } catch (error) {
-      if (!(error instanceof Faulty)) throw error
+      if (!(error instanceof DeliveryFaultError)) throw error
     } finally {
       await this.#generators.end()
     }
@@ -176,7 +182,7 @@ export class Runner {
 
     let capacity: number
     if (rate === 'search') {
-      capacity = await searchRate((each) => this.#keepsUp(each), first)
+      capacity = await searchRate((each) => this.#sustains(each), first)
       // The load step in which a node is killed runs at half the highest sustained rate, so that the remaining nodes
       // have capacity for the killed node's clients.
       if (kill && capacity > 0) await this.#runStep(capacity / 2, true)
@@ -198,26 +204,26 @@ export class Runner {
    * other programs were using the CPU, or because of one short latency spike. A spike in the repetition counts as a
    * failure, since the load itself may be its cause.
    */
-  async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
-    const { overload, otherCores } = await this.#runStep(rate, false, excusesPause)
-    if (overload === 'brief stall') return this.#keepsUp(rate, false)
+  async #sustains(rate: number, toleratesPause = true): Promise<boolean> {
+    const { overload, otherCores } = await this.#runStep(rate, false, toleratesPause)
+    if (overload === 'brief stall') return this.#sustains(rate, false)
     if (!overload) return true
 
     const mayRepeat = otherCores > 0 && this.#disturbedRepeats < searchLimits.maxDisturbed
     if (!mayRepeat) return false
     this.#disturbedRepeats++
-    return this.#keepsUp(rate)
+    return this.#sustains(rate)
   }
 
   /**
-   * Measures one load step, adds it to the result and reports it to `onStep`. With `excusesPause`, a step whose p99 was
-   * too high only because of one short pause is marked as a `brief stall`.
+   * Measures one load step, adds it to the result and reports it to `onStep`. With `toleratesPause`, a step whose p99
+   * was too high only because of one short pause is marked as a `brief stall`.
    */
-  async #runStep(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
+  async #runStep(rate: number, hasKill: boolean, toleratesPause = false): Promise<Step> {
     this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} per second`)
     let step = await this.#measure(rate, this.settings.duration, hasKill)
     const isBriefStall = step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99)
-    if (excusesPause && isBriefStall) step = { ...step, overload: 'brief stall' }
+    if (toleratesPause && isBriefStall) step = { ...step, overload: 'brief stall' }
     this.#result.steps.push(step)
     this.options.onStep(step)
     return step
@@ -279,7 +285,7 @@ export class Runner {
     if (countEvents(timelines, ['rejected', 'unknown']) > 0) overload = 'unconfirmed'
     const hasEvicted = this.#addDeliveryChecks(counts, ledger)
     if (hasEvicted) overload = 'evicted'
-    if (capacity) this.#overload = judgeOverload(timelines, capacity, rate, seconds / 2)
+    if (capacity) this.#overload = evaluateOverload(timelines, capacity, rate, seconds / 2)
 
     const times = counts.flatMap(({ reconnectMs }) => reconnectMs).toSorted((a, b) => a - b)
     const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
@@ -296,7 +302,7 @@ export class Runner {
       generatorShare: total('cpuMs') / (total('cpuMs') + nodesMs),
       nodes,
       overload,
-      ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, isStalled, nodes }, settings),
+      ...findSaturation({ cores: availableParallelism(), machineBusy, generatorCores, isStalled, nodes }, settings),
       wasCapped: counts.some(({ wasCapped }) => wasCapped),
       replicas: [...new Set(counts.flatMap(({ replicas }) => [...replicas]))],
       killMs: kill && kill.at - startAt,
@@ -320,8 +326,8 @@ export class Runner {
   }
 
   /**
-   * Adds the delivery checks of one load step to the totals of the run. Throws `Faulty` if a message was lost,
-   * duplicated or reordered. Returns true if the nodes evicted messages before subscribers could read them.
+   * Adds the delivery checks of one load step to the totals of the run. Throws `DeliveryFaultError` if a message was
+   * lost, duplicated or reordered. Returns true if the nodes evicted messages before subscribers could read them.
    */
   #addDeliveryChecks(counts: readonly Counts[], { published, failed }: Ledger): boolean {
     const result = this.#result
@@ -334,7 +340,7 @@ export class Runner {
     const confirmed = published.map((count, lane) => count - (failed.get(lane)?.size ?? 0))
     if (workload !== 'catch-up')
       result.unchecked = sum(confirmed.filter((_, lane) => !subscribedChannels.has(lane % channels)))
-    if (isFaulty(result.faults)) throw new Faulty()
+    if (isFaulty(result.faults)) throw new DeliveryFaultError()
     return result.faults.evicted > evictedBefore
   }
 
@@ -390,7 +396,7 @@ interface Utilization {
  * Identifies the process or machine whose CPU was saturated. Recommends more generators only if a core is free for
  * them.
  */
-export const judgeUtilization = (
+export const findSaturation = (
   { cores, machineBusy, generatorCores, isStalled, nodes }: Utilization,
   { server, workers }: Pick<Settings, 'server' | 'workers'>,
 ): Pick<Step, 'bottleneck' | 'otherCores'> => {
@@ -421,4 +427,4 @@ export const judgeUtilization = (
 }
 
 /** Thrown to end a run at the first message that was lost, duplicated or reordered. */
-class Faulty extends Error {}
+class DeliveryFaultError extends Error {}

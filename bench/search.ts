@@ -53,19 +53,19 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
 }
 
 /**
- * Resolves with the highest rate for which `keepsUp` succeeds, or with 0 if there is none.
+ * Resolves with the highest rate for which `sustains` succeeds, or with 0 if there is none.
  *
  * A successful step proves that the cluster sustains its rate, but a step may fail merely because the machine paused
  * once. A binary search would never recover from such a failure. So every step tries a multiple of the best rate so
  * far: the factor shrinks after a failure, and grows again after two consecutive successes.
  */
-export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
+export const searchRate = async (sustains: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
   const { minFactor, maxFactor, maxFailures, maxDescents, maxRate } = searchLimits
   const round = (rate: number): number => Math.min(maxRate, Number(rate.toPrecision(3)))
 
   // Lower the rate until the cluster sustains it.
   let best = round(first)
-  for (let tried = 1; !(await keepsUp(best)); tried++) {
+  for (let tried = 1; !(await sustains(best)); tried++) {
     if (tried === maxDescents) return 0
     best = round(best / maxFactor ** 2)
   }
@@ -76,7 +76,7 @@ export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, fi
   let wasGood = false
   while (failures < maxFailures && best < maxRate) {
     const rate = round(best * factor)
-    const isGood = await keepsUp(rate)
+    const isGood = await sustains(rate)
     const failedAtSmallestIncrement = !isGood && factor <= minFactor
     failures = failedAtSmallestIncrement ? failures + 1 : 0
     if (isGood) best = rate

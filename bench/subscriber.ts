@@ -3,9 +3,9 @@
 import { randomUUID } from 'node:crypto'
 import type { Client } from '../src/sdk/client/client.js'
 import type { NetworkInput } from '../src/sdk/client/core/network.js'
-import type { Io, Open } from '../src/sdk/client/io.js'
+import type { Io, OpenIo } from '../src/sdk/client/io.js'
 import type { BusEvent, SubscriptionStatus } from '../src/sdk/client/public.js'
-import { deferred } from '../src/sdk/client/subscription.js'
+import { createDeferred } from '../src/sdk/client/subscription.js'
 import { sign } from '../src/server/auth/jwt.js'
 import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
 import type { BenchTransport } from './plan.js'
@@ -53,7 +53,7 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Be
   const onEvent = ({ message }: BusEvent<{ mark: Mark }>): void => {
     if (!message) check.hasGap = true
     else {
-      check.take(message.mark)
+      check.record(message.mark)
       onMessage(message.mark, clock())
     }
   }
@@ -66,7 +66,7 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Be
 
 /** The connection settings of a `MinimalSubscriber`, the benchmark's lightweight alternative to the client library. */
 export interface SubscriberRoute {
-  readonly open: Open
+  readonly open: OpenIo
   /** The nodes, in the order in which they are tried. */
   readonly servers: readonly string[]
   readonly tenant: string
@@ -86,7 +86,7 @@ const pollSeconds = 20
  */
 export class MinimalSubscriber implements BenchSubscriber {
   readonly check: SequenceCheck
-  readonly #ready = deferred()
+  readonly #ready = createDeferred()
   readonly ready = this.#ready.promise
   readonly subscribed: NodeEvent[] = []
   /**
@@ -131,15 +131,15 @@ export class MinimalSubscriber implements BenchSubscriber {
     const { open, tenant, transport, token = '' } = this.route
     const { channels } = this.subscription
     const base = `${this.#server}/${encodeURIComponent(tenant)}/bus`
-    const tell = (input: NetworkInput): void => this.#receive(input)
+    const emit = (input: NetworkInput): void => this.#receive(input)
     const fetch = (path: string, terms?: object): Io => {
       const body = terms && JSON.stringify({ channels, ...terms })
       const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) }
       const method = body ? 'POST' : 'GET'
-      return open({ type: 'fetch', io: 0, url: base + path, method, headers, body, isStream: !body }, tell)
+      return open({ type: 'fetch', io: 0, url: base + path, method, headers, body, isStream: !body }, emit)
     }
     const query = (): string => `?channel=${channels.join('&channel=')}&from=${this.#cursor}`
-    if (transport === 'ws') this.#io = open({ type: 'connect', io: 0, url: `${base}/socket${query()}`, token }, tell)
+    if (transport === 'ws') this.#io = open({ type: 'connect', io: 0, url: `${base}/socket${query()}`, token }, emit)
     else if (transport === 'sse') this.#io = fetch(`/events${query()}`)
     else if (transport === 'bus' && this.#isReady) this.#io = fetch('', { last_message: this.#cursor })
     else this.#io = fetch('/poll', { cursor: this.#cursor, timeout: this.#isReady ? pollSeconds : 0, limit: 1000 })
@@ -161,13 +161,13 @@ export class MinimalSubscriber implements BenchSubscriber {
   #read(texts: readonly string[]): void {
     const { check, onMessage } = this.subscription
     const arrivedAt = clock()
-    const take = (mark: Mark): void => {
-      check.take(mark)
+    const onMark = (mark: Mark): void => {
+      check.record(mark)
       onMessage(mark, arrivedAt)
     }
     for (const text of texts) {
       if (text.includes('gap"')) check.hasGap = true
-      scanMarks(text, take)
+      scanMarks(text, onMark)
     }
 
     // Search the last two received frames for the subscription's resume cursor. The last frame alone is not enough,
@@ -200,7 +200,7 @@ const tokenSeconds = 2 * 86_400
 /**
  * Signs a token for a new user, with the issuer and audience that the environment variables configure for the nodes.
  */
-export const tokenFor = (channels: readonly string[], secret: string): string => {
+export const createToken = (channels: readonly string[], secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
   const claims = { sub: randomUUID(), subscribe: channels, tenants: '*', iss, aud, iat, exp: iat + tokenSeconds }

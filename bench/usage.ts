@@ -1,8 +1,8 @@
 // Reads the CPU time, memory and load of the measured nodes: from /metrics, and for local processes from /proc.
 
 import { existsSync, readFileSync } from 'node:fs'
-import { AttemptFailed, askNode } from '../src/sdk/client/ask-node.js'
-import { tokenOfUser } from '../src/tools/cli/client.js'
+import { AttemptError, requestNode } from '../src/sdk/client/ask-node.js'
+import { readUserToken } from '../src/tools/cli/client.js'
 import { sum } from './plan.js'
 
 /** A node's resource usage and message counts since it started. Unknown values are NaN. */
@@ -67,13 +67,13 @@ const workerMetricsSeconds = 5
  * started the node.
  */
 export const readUsage = async (url: string, pid: number | undefined, seconds: number): Promise<NodeUsage> => {
-  const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
-  const answer = await askNode(url, question).catch((error: Error) => error)
-  const text = answer instanceof Error ? '' : answer.text
+  const request = { path: '/metrics', token: readUserToken(), timeoutMs: metricsTimeoutMs }
+  const response = await requestNode(url, request).catch((error: Error) => error)
+  const text = response instanceof Error ? '' : response.text
 
   // Treat a node as unresponsive only if the metrics request got no response. A node that denies access to its metrics
   // is still running.
-  const start = answer instanceof AttemptFailed ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
+  const start = response instanceof AttemptError ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
   const read = (name: string): number => {
     const sample = new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm')
     const values = [...text.matchAll(sample)].map(([, value]) => Number(value))

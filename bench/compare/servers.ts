@@ -12,13 +12,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { freePort } from '../../src/server/runtime/listening.js'
-import { secondsFrom } from '../../src/tools/cli/flags.js'
+import { secondsParser } from '../../src/tools/cli/flags.js'
 import { host, startCluster } from '../../src/tools/cli/local-nodes.js'
 import { formatTable } from '../../src/tools/cli/terminal.js'
 import { type Settings, sum } from '../plan.js'
 import { describeMachine } from '../report.js'
 import { readMachine } from '../result.js'
-import { tokenFor } from '../subscriber.js'
+import { createToken } from '../subscriber.js'
 import { readProcess } from '../usage.js'
 
 interface RunningServer {
@@ -66,7 +66,7 @@ const pushHeaders = {
 }
 
 /** Repeats the request, each time on a new connection, until the response matches `wanted`. */
-const untilAnswer = async (port: number, request: string, wanted: RegExp): Promise<void> => {
+const waitForResponse = async (port: number, request: string, wanted: RegExp): Promise<void> => {
   for (let attempt = 0; attempt < 200; attempt++) {
     let response = ''
     const socket = connect(port, host).on('error', () => {})
@@ -95,7 +95,7 @@ const spawnAll = async (program: string, args: string[][], port: number, ready: 
   return { port, pids: children.map(({ pid = 0 }) => pid), stop }
 }
 
-const threePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
+const findThreePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
 
 const secret = randomBytes(32).toString('hex')
 const apiKey = randomBytes(32).toString('hex')
@@ -132,7 +132,7 @@ const ws: ComparedServer = {
   async start() {
     const port = await freePort(0)
     const args = [fileURLToPath(new URL('ws-server.js', import.meta.url)), `${port}`, secret, apiKey]
-    return spawnAll(process.execPath, [args], port, () => untilAnswer(port, get('/'), /^HTTP/))
+    return spawnAll(process.execPath, [args], port, () => waitForResponse(port, get('/'), /^HTTP/))
   },
 }
 
@@ -152,7 +152,7 @@ const nchan: ComparedServer = {
       }`
     writeFileSync(join(folder, 'nginx.conf'), config)
     const args = ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr']
-    return spawnAll('nginx', [args], port, () => untilAnswer(port, get('/'), /^HTTP/))
+    return spawnAll('nginx', [args], port, () => waitForResponse(port, get('/'), /^HTTP/))
   },
   publish: (channel, message) => post(`/publish?channel=${channel}`, message),
   acknowledgement: /^HTTP\/1\.1 20.*last message id: \S+$/s,
@@ -172,8 +172,8 @@ const natsRequest = (subject: string, body: string): string => `PUB ${subject} a
 const nats: ComparedServer = {
   name: 'NATS JetStream',
   async start(folder) {
-    const ports = await threePorts()
-    const peerPorts = await threePorts()
+    const ports = await findThreePorts()
+    const peerPorts = await findThreePorts()
     const routes = peerPorts.map((port) => `nats://${host}:${port}`)
     const args = ports.map((port, i) => {
       const cluster = `--cluster_name bench --cluster ${routes[i]} --routes ${routes}`
@@ -181,7 +181,7 @@ const nats: ComparedServer = {
     })
     const stream = { name: 'b', subjects: ['b.*'], storage: 'memory', num_replicas: 3, max_msgs_per_subject: 1000 }
     const create = natsGreeting + natsRequest('$JS.API.STREAM.CREATE.b', JSON.stringify(stream))
-    return spawnAll('nats-server', args, ports[0], () => untilAnswer(ports[0], create, /"created"/))
+    return spawnAll('nats-server', args, ports[0], () => waitForResponse(ports[0], create, /"created"/))
   },
   greeting: natsGreeting,
   publish: (channel, message) => natsRequest(`b.${channel}`, message),
@@ -195,12 +195,12 @@ const redisCommand = (...words: readonly string[]): string =>
 const redis: ComparedServer = {
   name: 'Redis, WAIT 2',
   async start(folder) {
-    const ports = await threePorts()
+    const ports = await findThreePorts()
     const args = ports.map((port, i) => {
       const own = ['--bind', host, '--port', `${port}`, '--save', '', '--dir', folder, '--dbfilename', `${port}.rdb`]
       return i === 0 ? own : [...own, '--replicaof', host, `${ports[0]}`]
     })
-    const hasReplicas = () => untilAnswer(ports[0], 'INFO replication\r\n', /state=online.*state=online/s)
+    const hasReplicas = () => waitForResponse(ports[0], 'INFO replication\r\n', /state=online.*state=online/s)
     return spawnAll('redis-server', args, ports[0], hasReplicas)
   },
   publish: (channel, message) =>
@@ -260,7 +260,7 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   let isRunning = true
   const subscribe = (channel: number, before = ''): void => {
     let last = before
-    const token = tokenFor([`c${channel}`], secret)
+    const token = createToken([`c${channel}`], secret)
     const request = (): string => server.subscribe?.(`c${channel}`, transport, last, token) ?? ''
     const isComplete = (text: string): boolean => text.includes(ending) && (transport !== 'poll' || text.endsWith('}'))
     const socket = open(request(), isComplete, (text) => {
@@ -374,7 +374,7 @@ const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promis
 
 await new Command('compare')
   .addArgument(new Argument('<comparison>').choices(Object.keys(comparisons)))
-  .option('--duration <seconds>', 'length of each run', secondsFrom(0.5, 3600), 10)
-  .option('--warmup <seconds>', 'unmeasured load before each run', secondsFrom(0, 3600), 10)
+  .option('--duration <seconds>', 'length of each run', secondsParser(0.5, 3600), 10)
+  .option('--warmup <seconds>', 'unmeasured load before each run', secondsParser(0, 3600), 10)
   .action(compare)
   .parseAsync()

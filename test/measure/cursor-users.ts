@@ -4,7 +4,7 @@
 // step prints one line.
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { histogram, record } from '../../bench/histogram.js'
+import { createHistogram, record } from '../../bench/histogram.js'
 import { signToken } from '../../src/index.js'
 import { connect } from '../../src/sdk/client/index.js'
 
@@ -43,7 +43,7 @@ const position = {
 
 const { nodes, jwtSecret, sender, boardSize }: Plan = JSON.parse(process.argv[2] ?? '')
 const { createCursorSender } = await import(sender)
-const latencies = histogram()
+const latencies = createHistogram()
 
 const addUser = async (index: number): Promise<void> => {
   const sub = `user-${index}`

@@ -3,7 +3,7 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import type { Test } from 'tap'
-import { verdictLines } from '../../src/tools/cli/verify.js'
+import { formatVerdict } from '../../src/tools/cli/verify.js'
 import type { Verdict } from '../../src/tools/verify/checker/verdict.js'
 import type { VerifiedNode } from '../../src/tools/verify/context.js'
 
@@ -40,7 +40,7 @@ export const underLoad = async (t: Test, cluster: Cluster, operate: () => Promis
     const summary = `no message is lost, repeated or reordered (${acknowledged} published, ${deliveries} delivered)`
     const found = { ok: verdict.ok, complete: verdict.complete, gaps, late }
     t.strictSame(found, { ok: true, complete: true, gaps: 0, late: 0 }, summary, {
-      report: verdictLines(verdict).join('\n'),
+      report: formatVerdict(verdict).join('\n'),
     })
   } finally {
     child.kill('SIGKILL')

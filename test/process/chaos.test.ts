@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
-import { ownNodes, verdictLines } from '../../src/tools/cli/verify.js'
+import { formatVerdict, planOwnNodes } from '../../src/tools/cli/verify.js'
 import { readHistory } from '../../src/tools/verify/checker/history.js'
-import { judge } from '../../src/tools/verify/checker/verdict.js'
+import { checkHistory } from '../../src/tools/verify/checker/verdict.js'
 import { faultKinds } from '../../src/tools/verify/faults.js'
 import { type RunProgress, verify } from '../../src/tools/verify/run.js'
 import { compare } from '../support/compare.js'
@@ -17,7 +17,7 @@ test(`every guarantee holds while real processes are killed, paused and partitio
   const progress: RunProgress[] = []
   const verdict = await verify({
     ...{
-      nodes: await ownNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),
+      nodes: await planOwnNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),
       tenant: 'main',
       seed: `${seed}`,
       faults: faultKinds,
@@ -27,14 +27,14 @@ test(`every guarantee holds while real processes are killed, paused and partitio
     signal: new AbortController().signal,
     onProgress: (each) => progress.push(each),
   })
-  const summary = verdictLines(verdict).join('\n')
+  const summary = formatVerdict(verdict).join('\n')
   t.strictSame(foundIn(verdict), {}, summary)
   compare(t, Object.keys(verdict.faults).length, '>', 0, 'there were faults')
   t.ok(
     ['byPattern', 'shared', 'leaves'].every((name) => verdict.counts[name]),
     'and all features were used',
   )
-  t.strictSame(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
+  t.strictSame(checkHistory(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
   t.match(progress.at(-1), { phase: 'draining', share: 1 })
   t.comment(summary)
 })
@@ -42,7 +42,7 @@ test(`every guarantee holds while real processes are killed, paused and partitio
 test('verify detects a node that drops room members during a page reload', async (t) => {
   const program = [command, 'start', '--presence-grace', '0.5']
   const verdict = await verify({
-    nodes: await ownNodes({ members: 1, observers: 0, areCut: false }, program),
+    nodes: await planOwnNodes({ members: 1, observers: 0, areCut: false }, program),
     ...{
       tenant: 'main',
       seed: '1',

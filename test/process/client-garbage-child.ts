@@ -3,10 +3,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { getHeapSpaceStatistics } from 'node:v8'
 import { Client } from '../../src/sdk/client/client.js'
-import type { Open } from '../../src/sdk/client/io.js'
+import type { OpenIo } from '../../src/sdk/client/io.js'
 
 const text = JSON.stringify({ message_ids: new Array(1000).fill('id'), replicas: 3 })
-const open: Open = ({ io }, tell) => {
+const open: OpenIo = ({ io }, tell) => {
   setImmediate(tell, { type: 'response', io, reply: { status: 200, text } })
   return { abort() {} }
 }

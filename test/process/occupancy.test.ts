@@ -6,7 +6,7 @@ import { WebSocket } from 'ws'
 import type { OccupancyTable } from '../../src/core/occupancy/table.js'
 import { type OccupancyTracker, trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
-import { askNode } from '../../src/sdk/client/ask-node.js'
+import { requestNode } from '../../src/sdk/client/ask-node.js'
 import { readApiKey } from '../../src/server/auth/api-keys.js'
 import type { NodeRuntime } from '../../src/server/node/node.js'
 import { occupancyLimits } from '../../src/server/protocols/native/occupancy.js'
@@ -33,7 +33,7 @@ const options = { ...tracking, auth: 'jwt', jwtSecret, secret } as const
 const post = async (url: string, route: string, body: object, claims: object = backendClaims) => {
   const token = await signToken({ ...claims }, jwtSecret)
   const request = { path: `/main/bus/${route}`, body: JSON.stringify(body), token, timeoutMs: waitLimitMs }
-  return JSON.parse((await askNode(url, request)).text)
+  return JSON.parse((await requestNode(url, request)).text)
 }
 
 const names = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, i) => prefix + i)

@@ -122,7 +122,7 @@ test('a partition while a cluster grows from three nodes to five leaves one side
   const network = new ProxyNetwork(plans)
   await network.open()
   t.teardown(() => network.close())
-  const join = plans.map(({ name }) => `${host}:${network.portOf(name)}`)
+  const join = plans.map(({ name }) => `${host}:${network.getPort(name)}`)
   const nodes = await Promise.all(
     plans.map(({ name, peerPort }, i) =>
       startNode(t, {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { SupervisedProcess } from '../../src/server/runtime/supervised-process.js'
-import { ownNodes, verdictLines } from '../../src/tools/cli/verify.js'
+import { formatVerdict, planOwnNodes } from '../../src/tools/cli/verify.js'
 import { ConnectedPeriods } from '../../src/tools/verify/checker/connected-periods.js'
 import { verify } from '../../src/tools/verify/run.js'
 import { leaderOf, startNatsCluster } from '../interop/jetstream/elections.js'
@@ -49,7 +49,7 @@ test('kills, hangs and planned restarts cause no loss, repeat, gap or false depa
     return kill.call(this, signal)
   }
   // The checker excuses departures around a paused node, which may split a mesh. Nodes on JetStream cannot split.
-  ConnectedPeriods.prototype.mayBeSplit = () => false
+  ConnectedPeriods.prototype.mayBePartitioned = () => false
 
   const history = join(tmpdir(), `carillon-jetstream-faults-${process.pid}.ndjson`)
   let isRunning = false
@@ -73,7 +73,7 @@ test('kills, hangs and planned restarts cause no loss, repeat, gap or false depa
       await inject(server)
     }
   }
-  const nodes = await ownNodes({ members: 3, observers: 0, areCut: false, jetstream: urlsOf(servers) }, [
+  const nodes = await planOwnNodes({ members: 3, observers: 0, areCut: false, jetstream: urlsOf(servers) }, [
     carillon,
     'start',
   ])
@@ -87,7 +87,7 @@ test('kills, hangs and planned restarts cause no loss, repeat, gap or false depa
     verify({ ...load, nodes, durationMs, faults: ['kill', 'pause'], history, signal: stop.signal, onProgress }),
     disturb(),
   ])
-  t.comment(`${verdictLines(verdict).join('\n')}\nFaults: ${JSON.stringify(counts)}\nHistory: ${history}`)
+  t.comment(`${formatVerdict(verdict).join('\n')}\nFaults: ${JSON.stringify(counts)}\nHistory: ${history}`)
   t.match(verdict, { ok: true, complete: true })
   t.equal(verdict.counts['gaps'], 0, 'nothing is evicted, so every gap is needless')
   for (const name of ['deliveries', 'lists', 'occupancies']) t.ok(verdict.counts[name], `there are ${name}`)

@@ -3,7 +3,7 @@
 import { Agent, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { clock, createMessage, type DeliveryFaults, noFaults, SequenceCheck } from '../../bench/message.js'
+import { clock, createFaultCounts, createMessage, type DeliveryFaults, SequenceCheck } from '../../bench/message.js'
 import { createNetwork } from '../../bench/network.js'
 import { upTo } from '../../bench/plan.js'
 import { MinimalSubscriber } from '../../bench/subscriber.js'
@@ -31,7 +31,7 @@ export class NormalClients {
   readonly #published = upTo(normalClientPairs).fill(0)
   readonly #acknowledged: number[] = []
   readonly #delivered: number[] = []
-  readonly #faults = noFaults()
+  readonly #faults = createFaultCounts()
   readonly #agent = new Agent({ keepAlive: true, noDelay: true })
   #publishing: readonly Promise<void>[] = []
   #isPublishing = true

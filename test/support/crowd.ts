@@ -5,7 +5,7 @@ import { EventSource } from 'eventsource'
 import { WebSocket } from 'ws'
 import { Client } from '../../src/sdk/client/client.js'
 import type { TransportName } from '../../src/sdk/client/core/options.js'
-import { type Open, overNetwork } from '../../src/sdk/client/io.js'
+import { createNetworkIo, type OpenIo } from '../../src/sdk/client/io.js'
 import { describeNetworkError } from '../../src/sdk/client/node-errors.js'
 
 export interface CrowdClient {
@@ -20,9 +20,9 @@ export interface CrowdClient {
 
 const createClient = (kind: string): CrowdClient => ({ kind, seen: [], moves: 0, isReady: false, close() {} })
 
-const open = overNetwork({
+const open = createNetworkIo({
   openSocket: (url, protocols) => new WebSocket(url, protocols),
-  failureOf: describeNetworkError,
+  describeFailure: describeNetworkError,
 })
 
 /** Library clients and event sources are members of rooms of this size. */
@@ -30,9 +30,9 @@ const roomSize = 50
 
 const roomOf = (index: number): string => `presence:crowd:${Math.floor(index / roomSize)}`
 
-const library = (transport: TransportName, network: Open) => (url: string, index: number) => {
+const library = (transport: TransportName, network: OpenIo) => (url: string, index: number) => {
   const client = createClient(`library, ${transport}`)
-  const countingMoves: Open = (effect, tell) =>
+  const countingMoves: OpenIo = (effect, tell) =>
     network(effect, (input) => {
       let text = ''
       if (input.type === 'frames') text = input.texts.join()
@@ -100,7 +100,7 @@ const poller = (isTryton: boolean) => (url: string, _index: number, start: strin
 }
 
 /** Returns all kinds of clients. Those of the library use this network. */
-export const createKinds = (network: Open) => ({
+export const createKinds = (network: OpenIo) => ({
   ws: library('ws', network),
   sse: library('sse', network),
   poll: library('poll', network),

@@ -50,7 +50,7 @@ export const startPartitionable = async (t: Test, flags: readonly string[] = [])
   const network = new ProxyNetwork(plans)
   await network.open()
   t.teardown(() => network.close())
-  const addressOf = (name: string): string => `${host}:${network.portOf(name)}`
+  const addressOf = (name: string): string => `${host}:${network.getPort(name)}`
   const nodes = plans.map(({ name, port, peerPort }) => {
     const ports = [
       '--listen',

@@ -15,7 +15,7 @@ const deltaFields = new Map([
 ])
 
 /** Returns the text of `chunk` if it is a delta that adds nothing but text to `previous`. */
-const continuationOf = (previous: Fields, chunk: Fields): string | undefined => {
+const findContinuation = (previous: Fields, chunk: Fields): string | undefined => {
   const fields = deltaFields.get(String(chunk['type']))
   if (!fields) return undefined
   const isSamePart = chunk['type'] === previous['type'] && chunk[fields.id] === previous[fields.id]
@@ -31,7 +31,7 @@ const continuationOf = (previous: Fields, chunk: Fields): string | undefined => 
 export const createPacker = (): ((chunk: UIMessageChunk) => PackedChunk) => {
   let previous: Fields = {}
   return (chunk) => {
-    const text = continuationOf(previous, chunk)
+    const text = findContinuation(previous, chunk)
     previous = chunk
     return text ?? chunk
   }

@@ -30,13 +30,13 @@ export const isToolPart = (part: Part): part is ToolPart =>
   part.type === 'dynamic-tool' || part.type.startsWith('tool-')
 
 /** Returns the turn of a message. A message whose turn is complete has none. */
-export const turnOf = (message: UIMessage | undefined): Turn | undefined => {
+export const getTurn = (message: UIMessage | undefined): Turn | undefined => {
   const part = message?.parts.find(({ type }) => type === turnPartType)
   return part && 'data' in part ? (part.data as Turn) : undefined
 }
 
 /** Returns whether a message is complete, or why it is not. Use it to label a partial answer. */
-export const turnStatusOf = (message: UIMessage): TurnStatus => turnOf(message)?.status ?? 'complete'
+export const turnStatusOf = (message: UIMessage): TurnStatus => getTurn(message)?.status ?? 'complete'
 
 /** Returns a copy of the message with this turn, or without any turn if `turn` is undefined. */
 export const withTurn = (message: UIMessage, turn: Turn | undefined): UIMessage => {
@@ -53,7 +53,7 @@ export interface RunningTurn {
 
 export const findRunningTurn = (messages: readonly UIMessage[]): RunningTurn | undefined => {
   for (const message of messages) {
-    const turn = turnOf(message)
+    const turn = getTurn(message)
     if (turn?.status === 'running') return { turn, message }
   }
   return undefined

@@ -1,5 +1,5 @@
-// What a tab and the chat route exchange: HTTP requests, and notices on the chat's channel. docs/reference/chat-route.md
-// specifies them.
+// What a tab and the chat route exchange: HTTP requests, and notices on the chat's channel.
+// docs/reference/chat-route.md specifies them.
 import type { UIMessage } from 'ai'
 
 /** Identifies one saved state of a chat. The application chooses it. It is null for a chat that was never saved. */

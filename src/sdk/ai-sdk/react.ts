@@ -7,7 +7,9 @@ import type { Bus } from '../client/public.js'
 import { CarillonContext } from '../react/context.js'
 import { CarillonChatTransport, type ChatTransportOptions } from './tab/transport.js'
 
-/** The options of a chat. They come from `@ai-sdk/react`, which may have another version of `ai` than the application. */
+/**
+ * The options of a chat. They come from `@ai-sdk/react`, which may have another version of `ai` than the application.
+ */
 type ChatInit<Message extends UIMessage> = ConstructorParameters<typeof Chat<Message>>[0]
 
 export interface UseCarillonChatOptions<Message extends UIMessage = UIMessage>
@@ -37,8 +39,8 @@ export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = Pick<
 >
 
 /**
- * Like `useChat`, but the chat is loaded from the route, and follows the turns of other tabs. The option `messages` only
- * fills the first rendering. `stop` stops the response in all tabs, and unmounting never does. Callbacks such as
+ * Like `useChat`, but the chat is loaded from the route, and follows the turns of other tabs. The option `messages`
+ * only fills the first rendering. `stop` stops the response in all tabs, and unmounting never does. Callbacks such as
  * `onToolCall` run only in the tab that has begun the turn.
  */
 export const useCarillonChat = <Message extends UIMessage = UIMessage>(

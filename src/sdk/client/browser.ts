@@ -1,8 +1,8 @@
 // The entry point of the client library in browsers.
 import { type AnyChannels, Client } from './client.js'
-import { messageOf } from './core/failure.js'
+import { getErrorMessage } from './core/failure.js'
 import type { ConnectOptions } from './core/options.js'
-import { overNetwork, type Platform, type WebSocketLike } from './io.js'
+import { createNetworkIo, type Platform, type WebSocketLike } from './io.js'
 
 export * from './public.js'
 
@@ -12,7 +12,7 @@ const platform: Platform = {
   openSocket: (url, protocols) => new WebSocket(url, protocols),
   // Mark every failure as `inDoubt` (the server may have executed the request), because a browser does not reveal
   // whether a failed request reached the server.
-  failureOf: (_url, error) => ({ reason: messageOf(error), inDoubt: true }),
+  describeFailure: (_url, error) => ({ reason: getErrorMessage(error), inDoubt: true }),
 }
 
 /**
@@ -20,4 +20,4 @@ const platform: Platform = {
  * message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, overNetwork(platform))
+  new Client(options, createNetworkIo(platform))

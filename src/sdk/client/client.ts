@@ -8,13 +8,13 @@ import { type ConnectionStatus, StatusTracker } from './connection-status.js'
 import type { ApiRequest } from './core/api-call.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
-import { messageOf } from './core/failure.js'
-import type { SubscriptionInterest } from './core/feed-entry.js'
+import { getErrorMessage } from './core/failure.js'
+import type { SubscriptionTarget } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, encodeMessage, PublishCall, type Published, type PublishOptions } from './core/outbox.js'
-import type { Io, Open } from './io.js'
+import type { Io, OpenIo } from './io.js'
 import {
   type ChannelEvent,
   type Occupancy,
@@ -107,17 +107,17 @@ export interface Revoked {
  */
 export type Purged = Revoked
 
-const historyConnectMs = 30_000
+const historyConnectTimeoutMs = 30_000
 /**
  * The most `history` calls that run at once. Each takes one of the connection's 1,000 subscriptions, so a burst of
  * calls would otherwise make the node refuse the application's own subscriptions.
  */
 const maxLookups = 100
-const callMs = 30_000
+const callTimeoutMs = 30_000
 /** How long a node may wait for the other nodes to confirm a revocation or purge before it responds. */
 const confirmationMs = 8000
 /** How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long. */
-const watchMs = 5000
+const watchPollMs = 5000
 
 /** The options that `presence` passes on to its subscription. */
 const sharedOptions = ['signal', 'connectTimeoutMs', 'onStatus', 'onError']
@@ -134,7 +134,7 @@ const knownOptions = {
  * A placeholder base URL for resolving a server that is given as a path (`/push`) outside a browser page. A client with
  * this URL throws as soon as it is used.
  */
-const noPage = 'http://no-page.invalid'
+const placeholderBaseUrl = 'http://no-page.invalid'
 
 /** The longest delay that `setTimeout` supports, about 24 days. A longer delay would overflow. */
 const maxTimerMs = 2 ** 31 - 1
@@ -147,7 +147,7 @@ const maxTimerMs = 2 ** 31 - 1
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: ClientMachine
   readonly #options: ConnectOptions
-  readonly #openIo: Open
+  readonly #openIo: OpenIo
   readonly #lacksPage: boolean
   readonly #owner: Owner
   readonly #open = new Map<number, Io>()
@@ -177,19 +177,19 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    *
    * @internal
    */
-  constructor(given: ConnectOptions, open: Open, firstServer?: string) {
-    const options = withDefaults(given)
+  constructor(connectOptions: ConnectOptions, open: OpenIo, firstServer?: string) {
+    const options = withDefaults(connectOptions)
     // Resolve a server that is given as a path, such as `/push`, against the URL of the browser page. There is no page
     // during server-side rendering; creating the client must still succeed there, and only using it fails.
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
     const isInPage = page !== undefined
-    const baseUrl = page ?? noPage
+    const baseUrl = page ?? placeholderBaseUrl
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, baseUrl).href : server))
     this.#lacksPage = !isInPage && options.servers.some(isPath)
 
     const resolved = { ...options, servers, firstServer, isInPage }
-    this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishRetry)
-    this.#options = given
+    this.#machine = new ClientMachine(resolved, Math.random, createRandomId, connectOptions.onPublishRetry)
+    this.#options = connectOptions
     this.#openIo = open
     this.#owner = {
       step: (input) => this.#step(input),
@@ -198,15 +198,18 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         try {
           await listener()
         } catch (cause) {
-          this.#report(new CarillonError('handler_failed', `${name} failed: ${messageOf(cause)}`, { cause }), onError)
+          this.#report(
+            new CarillonError('handler_failed', `${name} failed: ${getErrorMessage(cause)}`, { cause }),
+            onError,
+          )
         }
       },
       trackStatus: () => this.#status.add(),
       closeMs: Math.min(maxTimerMs, options.attemptTimeoutMs),
     }
 
-    given.signal?.addEventListener('abort', this.#abort)
-    if (given.signal?.aborted) this.#abort()
+    connectOptions.signal?.addEventListener('abort', this.#abort)
+    if (connectOptions.signal?.aborted) this.#abort()
   }
 
   /**
@@ -321,10 +324,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   ): Subscription<unknown> {
     const hasHandler = typeof first === 'function'
     const handler = hasHandler ? (first as Handler<unknown>) : undefined
-    const given = hasHandler ? second : first
-    const options = given === undefined ? {} : given
+    const lastArgument = hasHandler ? second : first
+    const options = lastArgument === undefined ? {} : lastArgument
     checkOptions('subscribe', options, knownOptions.subscribe)
-    return this.#subscribe(parseInterest(channels), handler, options)
+    return this.#subscribe(parseSelection(channels), handler, options)
   }
 
   /**
@@ -343,13 +346,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   ): Promise<History<BusEvent<Body>>>
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
     checkOptions('history', options, knownOptions.history)
-    const interest = parseInterest(channels)
-    let { connectTimeoutMs = historyConnectMs } = options
+    const target = parseSelection(channels)
+    let { connectTimeoutMs = historyConnectTimeoutMs } = options
     if (this.#runningLookups < maxLookups) this.#runningLookups++
     else connectTimeoutMs -= await this.#waitForLookup(options.signal)
 
     try {
-      return await this.#lookUp(interest, { ...options, connectTimeoutMs })
+      return await this.#lookUp(target, { ...options, connectTimeoutMs })
     } finally {
       // Pass the turn on. This also empties the queue of a closed client, where each lookup fails immediately.
       const [startNext] = this.#waitingLookups
@@ -378,14 +381,14 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /** Subscribes, and closes the subscription as soon as it has replayed the retained messages. */
-  async #lookUp(interest: SubscriptionInterest, options: HistoryOptions): Promise<History<unknown>> {
+  async #lookUp(target: SubscriptionTarget, options: HistoryOptions): Promise<History<unknown>> {
     const { from = 'earliest', connectTimeoutMs, text, signal } = options
     let cursor: string | undefined
     const onCaughtUp = (): void => {
       cursor = subscription.cursor
       void subscription.close()
     }
-    const subscription = this.#subscribe<BusEvent>(interest, undefined, {
+    const subscription = this.#subscribe<BusEvent>(target, undefined, {
       from,
       connectTimeoutMs,
       text,
@@ -421,8 +424,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
     const channel = `presence:${room}`
     const presenceSession = member === undefined ? undefined : this.#getPresenceSession(channel, member)
-    const interest = { channels: [channel], member, presenceSession: presenceSession?.id, info, isState: true } as const
-    const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
+    const target = { channels: [channel], member, presenceSession: presenceSession?.id, info, isState: true } as const
+    const subscribe = (handler: Handler, subscribeOptions: SubscribeOptions) =>
+      this.#subscribe(target, handler, subscribeOptions)
     return this.#track(() => new Presence(this.#owner, subscribe, options, presenceSession))
   }
 
@@ -504,16 +508,19 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (typeof handler !== 'function') throw new TypeError('the handler must be a function')
     checkOptions('a watcher', options, ['signal', 'onError'])
     if (this.#state !== 'open') throw new ClosedError()
-    const request = { route: '/occupancy/watch', expects: 'buckets', waitMs: watchMs }
+    const request = { route: '/occupancy/watch', expects: 'buckets', waitMs: watchPollMs }
     const poll = (cursor: string, signal: AbortSignal): Promise<never> => {
-      const fields = { ...what, cursor, timeout: watchMs / 1000 }
+      const fields = { ...what, cursor, timeout: watchPollMs / 1000 }
       return this.#call({ ...request, fields, signal }, Number.POSITIVE_INFINITY)
     }
     const emit = (name: string, isPresent: boolean): unknown => handler(toEvent(name, isPresent))
     return this.#track(() => startWatcher(this.#owner, poll, emit, options))
   }
 
-  #call<Result>(request: Omit<ApiRequest, 'timeoutMs' | 'resolve' | 'reject'>, timeoutMs = callMs): Promise<Result> {
+  #call<Result>(
+    request: Omit<ApiRequest, 'timeoutMs' | 'resolve' | 'reject'>,
+    timeoutMs = callTimeoutMs,
+  ): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
       this.#beginUse()
@@ -533,7 +540,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #getPresenceSession(channel: string, member: string): PresenceSession {
     const key = `${channel}\0${member}`
     const presenceSession: PresenceSession = this.#presenceSessions.get(key) ?? {
-      id: randomText(),
+      id: createRandomId(),
       users: 0,
       send: (field, json, options, version) =>
         this.#publish(channel, () => json, options, {
@@ -549,7 +556,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   #subscribe<Events>(
-    interest: SubscriptionInterest,
+    target: SubscriptionTarget,
     handler: Handler<Events> | undefined,
     options: SubscribeOptions,
   ): Subscription<Events> {
@@ -557,7 +564,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#beginUse()
     if (typeof (options.from ?? '') !== 'string')
       throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
-    return this.#track(() => new Subscription(this.#owner, interest, options, handler))
+    return this.#track(() => new Subscription(this.#owner, target, options, handler))
   }
 
   /** Starts a subscription, `Presence` or watcher, and remembers it, so that closing the client also closes it. */
@@ -605,8 +612,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #step(input: ClientInput): void {
     const ms = performance.now()
     Client.detach(() => {
-      for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#carryOut(effect)
-      this.#wakeAt(this.#machine.wakeAt, ms)
+      for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#performEffect(effect)
+      this.#scheduleTick(this.#machine.wakeAt, ms)
     })
   }
 
@@ -615,7 +622,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * early is harmless, so a running timer is changed only if the next deadline has moved earlier, or if no deadline is
    * left.
    */
-  #wakeAt(at: number, nowMs: number): void {
+  #scheduleTick(at: number, nowMs: number): void {
     if (at <= nowMs) {
       if (!this.#isTickQueued) queueMicrotask(() => this.#tick())
       this.#isTickQueued = true
@@ -642,7 +649,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#step({ type: 'tick' })
   }
 
-  #carryOut(effect: ClientEffect): void {
+  #performEffect(effect: ClientEffect): void {
     switch (effect.type) {
       case 'fetch':
       case 'connect': {
@@ -658,7 +665,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         this.#open.delete(effect.io)
         break
       case 'getToken':
-        this.#getToken(effect)
+        this.#fetchToken(effect)
         break
       case 'report':
         this.#report(effect.error)
@@ -669,7 +676,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /** Calls the application's token function in a microtask, and passes the result to the state machine. */
-  #getToken({ call, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
+  #fetchToken({ call, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
     const { token: source } = this.#options
     Promise.resolve()
       .then(() => (typeof source === 'function' ? source(isRefused) : source))
@@ -690,8 +697,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
 
 /** Turns a name or a list of names into a list without duplicates. Throws TypeError for any other value. */
-const checkNames = (what: 'channel' | 'pattern', given: unknown): readonly string[] => {
-  const all: readonly unknown[] = Array.isArray(given) ? given : [given]
+const checkNames = (what: 'channel' | 'pattern', value: unknown): readonly string[] => {
+  const all: readonly unknown[] = Array.isArray(value) ? value : [value]
   if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
   const expected = what === 'channel' ? 'name or a list of names' : 'string or a list of strings'
   throw new TypeError(`${what}s must be a ${expected}`)
@@ -701,9 +708,9 @@ const checkNames = (what: 'channel' | 'pattern', given: unknown): readonly strin
  * Returns a deep copy of a room member's `info`. The info is sent again on every reconnect, so later changes to the
  * caller's object must not affect it. Throws TypeError if the info is not a JSON object.
  */
-const copyInfo = (given: unknown): unknown => {
-  if (given === undefined) return undefined
-  const info: unknown = JSON.parse(JSON.stringify(given))
+const copyInfo = (value: unknown): unknown => {
+  if (value === undefined) return undefined
+  const info: unknown = JSON.parse(JSON.stringify(value))
   const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
   if (!isObject) throw new TypeError('info must be an object')
   return info
@@ -713,20 +720,20 @@ const copyInfo = (given: unknown): unknown => {
  * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if the argument is
  * invalid.
  */
-const parseInterest = (given: Names<string> | Selection): SubscriptionInterest => {
-  const { channels, patterns } = (given ?? {}) as Selection
-  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', given) }
-  checkOptions('a selection', given as Selection, knownOptions.selection)
+const parseSelection = (value: Names<string> | Selection): SubscriptionTarget => {
+  const { channels, patterns } = (value ?? {}) as Selection
+  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', value) }
+  checkOptions('a selection', value as Selection, knownOptions.selection)
   return {
     channels: checkNames('channel', channels ?? []),
     patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
   }
 }
 
-const hex = (byte: number): string => byte.toString(16).padStart(2, '0')
+const toHex = (byte: number): string => byte.toString(16).padStart(2, '0')
 
 /** Returns a random id. `crypto.randomUUID` is not used, because browsers omit it on pages loaded over plain HTTP. */
-const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(hex).join('')
+const createRandomId = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(toHex).join('')
 
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 

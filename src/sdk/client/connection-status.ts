@@ -23,8 +23,8 @@ export class StatusTracker {
   #subscriptions = 0
   #connected = 0
 
-  /** `changed` is called with each status that differs from the one before. */
-  constructor(private readonly changed: (status: ConnectionStatus) => void) {}
+  /** `onChange` is called with each status that differs from the one before. */
+  constructor(private readonly onChange: (status: ConnectionStatus) => void) {}
 
   /** Counts a new subscription. Returns the function that takes its statuses, of which the last must be `ended`. */
   add(): (status: SubscriptionStatus) => void {
@@ -51,6 +51,6 @@ export class StatusTracker {
     const isRepeated = JSON.stringify(status) === JSON.stringify(this.current)
     if (isRepeated || this.current.type === 'closed') return
     this.current = status
-    this.changed(status)
+    this.onChange(status)
   }
 }

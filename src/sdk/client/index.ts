@@ -1,7 +1,7 @@
 // The entry point of the client library in Node.js.
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
-import { overNetwork, type Platform, type WebSocketLike } from './io.js'
+import { createNetworkIo, type Platform, type WebSocketLike } from './io.js'
 import { describeNetworkError, isConnectionRefused } from './node-errors.js'
 import { hasCustomDispatcher, isFetchReplaced, withDispatcher } from './node-request.js'
 
@@ -45,7 +45,7 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
  * transport, because `fetch` may have a route, a resolver or a CA that `ws` lacks. The exception is a refused
  * connection, since the server would refuse the built-in `fetch` too.
  */
-const failureOf: Platform['failureOf'] = (url, error) => {
+const describeFailure: Platform['describeFailure'] = (url, error) => {
   const failure = describeNetworkError(url, error)
   const mayFetchWork = url.startsWith('ws') && (isFetchReplaced() || !isConnectionRefused(error))
   return mayFetchWork ? { ...failure, inDoubt: true } : failure
@@ -56,4 +56,4 @@ const failureOf: Platform['failureOf'] = (url, error) => {
  * message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, withDispatcher(overNetwork({ openSocket, failureOf })))
+  new Client(options, withDispatcher(createNetworkIo({ openSocket, describeFailure })))

@@ -21,7 +21,7 @@ export interface WebSocketLike {
 /** The I/O functions that differ between browsers and Node.js. */
 export interface Platform {
   openSocket(url: string, protocols: string[]): WebSocketLike | Promise<WebSocketLike>
-  failureOf(url: string, error: unknown): Failure
+  describeFailure(url: string, error: unknown): Failure
 }
 
 /** An open request or socket. */
@@ -30,15 +30,15 @@ export interface Io {
   abort(): void
 }
 
-export type Tell = (input: NetworkInput) => void
+export type Emit = (input: NetworkInput) => void
 export type FetchEffect = Extract<ClientEffect, { type: 'fetch' }>
-export type Connect = Extract<ClientEffect, { type: 'connect' }>
+export type ConnectEffect = Extract<ClientEffect, { type: 'connect' }>
 
 /**
- * A function that opens a request or a socket, and reports its events to the callback `tell`. The function must not
- * call `tell` synchronously.
+ * A function that opens a request or a socket, and reports its events to the callback `emit`. The function must not
+ * call `emit` synchronously.
  */
-export type Open = (effect: FetchEffect | Connect, tell: Tell) => Io
+export type OpenIo = (effect: FetchEffect | ConnectEffect, emit: Emit) => Io
 
 export const subprotocol = 'carillon.v1'
 
@@ -46,7 +46,7 @@ export const subprotocol = 'carillon.v1'
  * Returns the subprotocols to offer for a WebSocket. Browsers cannot set the headers of a WebSocket, so the token is
  * offered as a second subprotocol, in base64url.
  */
-const protocolsFor = (token: string): string[] => {
+const listSubprotocols = (token: string): string[] => {
   const encoded = btoa(token).replace(/\+/g, '-').replace(/\//g, '_').replace(/=/g, '')
   return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
 }
@@ -61,18 +61,18 @@ const tooLarge = {
   isRefusal: true,
 }
 
-/** Opens a WebSocket, and reports its events to `tell`. The result can abort the socket even before it exists. */
-const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
+/** Opens a WebSocket, and reports its events to `emit`. The result can abort the socket even before it exists. */
+const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, emit: Emit): Io => {
   let socket: WebSocketLike | undefined
   let isAborted = false
   const texts: string[] = []
 
   const flush = (): void => {
-    if (texts.length > 0) tell({ type: 'frames', io, texts: texts.splice(0) })
+    if (texts.length > 0) emit({ type: 'frames', io, texts: texts.splice(0) })
   }
   const reportFailure = (error: unknown): void => {
     flush()
-    tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
+    emit({ type: 'failed', io, failure: platform.describeFailure(url, error) })
   }
   const abort = (): void => {
     isAborted = true
@@ -81,8 +81,8 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
   }
 
   const begin = async (): Promise<void> => {
-    socket = await platform.openSocket(url, protocolsFor(token))
-    socket.onopen = () => tell({ type: 'opened', io })
+    socket = await platform.openSocket(url, listSubprotocols(token))
+    socket.onopen = () => emit({ type: 'opened', io })
     // Collect all frames that arrive in one read from the socket, so that the client's state machine gets them as one
     // input.
     socket.onmessage = ({ data }: { data: unknown }) => {
@@ -92,7 +92,7 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
     // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
     socket.onerror = ({ error }: { error?: unknown }) => reportFailure(error ?? 'the WebSocket failed')
     socket.onclose = ({ code, reason }: { code: number; reason: string }) => {
-      if (code === messageTooBig) tell({ type: 'failed', io, failure: tooLarge })
+      if (code === messageTooBig) emit({ type: 'failed', io, failure: tooLarge })
       else reportFailure(reason || `closed with ${code}`)
     }
     if (isAborted) abort()
@@ -123,20 +123,21 @@ const fetchResponse = async ({ url, method, headers, body }: FetchEffect, signal
 }
 
 /**
- * Passes each chunk of a response's body to `take` as text, until the body ends or `take` returns false. The `fetch` of
- * React Native or node-fetch has no web streams. The body is then one chunk, so SSE times out and the client polls.
+ * Passes each chunk of a response's body to `onPart` as text, until the body ends or `onPart` returns false. The
+ * `fetch` of React Native or node-fetch has no web streams. The body is then one chunk, so SSE times out and the client
+ * polls.
  */
-const readParts = async (response: Response, take: (part: string) => boolean): Promise<void> => {
+const readParts = async (response: Response, onPart: (part: string) => boolean): Promise<void> => {
   const reader = response.body?.getReader?.()
   if (!reader) {
-    take(await response.text())
+    onPart(await response.text())
     return
   }
 
   const decoder = new TextDecoder()
   let chunk = await reader.read()
   while (chunk.value) {
-    const wantsMore = take(decoder.decode(chunk.value, { stream: true }))
+    const wantsMore = onPart(decoder.decode(chunk.value, { stream: true }))
     if (!wantsMore) return
     chunk = await reader.read()
   }
@@ -152,9 +153,9 @@ export const createReply = (response: Response, text: string): HttpReply => ({
 })
 
 /** The maximum size of one server-sent event, in characters. */
-const maxEvent = 2 ** 25
+const maxEventSize = 2 ** 25
 /** The maximum size of a response body, in characters. The client stops reading a larger response. */
-export const maxResponse = 4 * maxEvent
+export const maxResponseSize = 4 * maxEventSize
 
 /**
  * Parses an SSE response, and passes the data of the events in each chunk to `received`. Nodes end lines with LF only,
@@ -166,7 +167,7 @@ const readEvents = (response: Response, received: (texts: string[]) => void): Pr
     const events = (incompleteEvent + part).split('\n\n')
     incompleteEvent = events.pop() ?? ''
     received(events.map(readEventData).filter((data) => data !== ''))
-    return incompleteEvent.length < maxEvent
+    return incompleteEvent.length < maxEventSize
   })
 }
 
@@ -179,10 +180,10 @@ const readEventData = (event: string): string => {
 }
 
 /**
- * Sends an HTTP request, and reports its response, its SSE events or its failure to `tell`. SSE connections also use
+ * Sends an HTTP request, and reports its response, its SSE events or its failure to `emit`. SSE connections also use
  * `fetch`, because an EventSource can send neither an Authorization header nor a body.
  */
-const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
+const request = (effect: FetchEffect, platform: Platform, emit: Emit): Io => {
   const { io, url, isStream } = effect
   const controller = new AbortController()
   let isDone = false
@@ -192,22 +193,22 @@ const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
     const { ok, headers } = response
     const hasSseType = /^text\/event-stream/i.test(headers.get('content-type') ?? '')
     if (isStream && ok && hasSseType) {
-      await readEvents(response, (texts) => tell({ type: 'frames', io, texts }))
+      await readEvents(response, (texts) => emit({ type: 'frames', io, texts }))
       throw new Error('the stream ended')
     }
 
     let text = ''
     await readParts(response, (part) => {
       const isLaterPart = text !== ''
-      if (ok && isLaterPart) tell({ type: 'progress', io })
+      if (ok && isLaterPart) emit({ type: 'progress', io })
       text += part
-      return text.length < maxResponse
+      return text.length < maxResponseSize
     })
     isDone = true
-    tell({ type: 'response', io, reply: createReply(response, text) })
+    emit({ type: 'response', io, reply: createReply(response, text) })
   }
 
-  run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
+  run().catch((error) => emit({ type: 'failed', io, failure: platform.describeFailure(url, error) }))
   return {
     abort: () => {
       if (!isDone) controller.abort()
@@ -215,8 +216,8 @@ const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
   }
 }
 
-/** Returns the `Open` function that reaches nodes over the network, as opposed to a node in the same process. */
-export const overNetwork =
-  (platform: Platform): Open =>
-  (effect, tell) =>
-    effect.type === 'fetch' ? request(effect, platform, tell) : connectSocket(effect, platform, tell)
+/** Returns the `OpenIo` function that reaches nodes over the network, as opposed to a node in the same process. */
+export const createNetworkIo =
+  (platform: Platform): OpenIo =>
+  (effect, emit) =>
+    effect.type === 'fetch' ? request(effect, platform, emit) : connectSocket(effect, platform, emit)

@@ -9,7 +9,7 @@ const unknownAuthority =
  * The Node.js error codes which prove that a request was never sent. Each code maps to a clearer error message, or to
  * undefined if Node.js's own message is good enough.
  */
-const notSent: ReadonlyMap<string, string | undefined> = new Map([
+const notSentCodes: ReadonlyMap<string, string | undefined> = new Map([
   ['ECONNREFUSED', 'connection refused'],
   ['ENOTFOUND', undefined],
   ['EAI_AGAIN', undefined],
@@ -27,11 +27,11 @@ const notSent: ReadonlyMap<string, string | undefined> = new Map([
 ])
 
 /** Returns the underlying error, because `fetch` wraps every network error in a generic TypeError. */
-const causeOf = (error: unknown): unknown => (error instanceof Error && error.cause ? error.cause : error)
+const findCause = (error: unknown): unknown => (error instanceof Error && error.cause ? error.cause : error)
 
 /** Returns the code of an error, or its message if it has no code, as with the errors that `fetch` raises itself. */
-const codeOf = (error: unknown): string => {
-  const cause = causeOf(error)
+const getErrorCode = (error: unknown): string => {
+  const cause = findCause(error)
   // Use the first attempt's error if there are several: a host name with multiple addresses fails with an
   // AggregateError.
   const first = cause instanceof AggregateError ? cause.errors[0] : cause
@@ -41,7 +41,7 @@ const codeOf = (error: unknown): string => {
   return String('code' in first ? first.code : first.message)
 }
 
-export const isConnectionRefused = (error: unknown): boolean => codeOf(error) === 'ECONNREFUSED'
+export const isConnectionRefused = (error: unknown): boolean => getErrorCode(error) === 'ECONNREFUSED'
 
 /**
  * True if the server closed the connection without sending anything, as a TLS port does when it receives plain HTTP.
@@ -53,20 +53,22 @@ const isClosedUnread = (cause: unknown): boolean => {
 }
 
 /** Describes a connection error for the user, with advice if the error has a common cause. */
-export const wordsFor = (server: string, error: unknown): string => {
-  const cause = causeOf(error)
+export const describeConnectionError = (server: string, error: unknown): string => {
+  const cause = findCause(error)
   if (!(cause instanceof Error)) return String(cause)
   if (/SSL routines.*wrong version number/.test(cause.message)) return speaksHttp
-  const description = notSent.get(codeOf(error)) ?? cause.message
+  const description = notSentCodes.get(getErrorCode(error)) ?? cause.message
   const isPlainHttp = /^(http|ws):/.test(server)
   if (isPlainHttp && isClosedUnread(cause))
     return `${description}; perhaps this port speaks https, or a proxy is full or has no ready node`
   return description
 }
 
-/** True if an established connection has failed. It can do so with the code of a failed connect, such as EHOSTUNREACH. */
+/**
+ * True if an established connection has failed. It can do so with the code of a failed connect, such as EHOSTUNREACH.
+ */
 const wasConnected = (error: unknown): boolean => {
-  const { syscall } = (causeOf(error) ?? {}) as { syscall?: string }
+  const { syscall } = (findCause(error) ?? {}) as { syscall?: string }
   return syscall === 'read' || syscall === 'write'
 }
 
@@ -75,6 +77,6 @@ const wasConnected = (error: unknown): boolean => {
  * failed.
  */
 export const describeNetworkError = (url: string, error: unknown): Failure => ({
-  reason: wordsFor(url, error),
-  inDoubt: wasConnected(error) || !notSent.has(codeOf(error)),
+  reason: describeConnectionError(url, error),
+  inDoubt: wasConnected(error) || !notSentCodes.has(getErrorCode(error)),
 })

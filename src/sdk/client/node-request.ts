@@ -4,7 +4,7 @@
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { HttpReply } from './core/failure.js'
-import { type FetchEffect, type Io, maxResponse, type Open, type Tell } from './io.js'
+import { type Emit, type FetchEffect, type Io, maxResponseSize, type OpenIo } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
 /** Version 1 of undici's Dispatcher API, which all supported releases of Node.js provide. */
@@ -21,12 +21,12 @@ interface DispatchHandler {
 }
 
 /** Returns the global dispatcher, which all copies of undici share under a well-known key for each API version. */
-const dispatcherOf = (version: 1 | 2): Dispatcher | undefined =>
+const getDispatcher = (version: 1 | 2): Dispatcher | undefined =>
   Reflect.get(globalThis, Symbol.for(`undici.globalDispatcher.${version}`))
 
 /** True if the application has installed another kind of dispatcher than the default, such as a `ProxyAgent`. */
 export const hasCustomDispatcher = (): boolean => {
-  const dispatcher = dispatcherOf(2) ?? dispatcherOf(1)
+  const dispatcher = getDispatcher(2) ?? getDispatcher(1)
   return dispatcher !== undefined && dispatcher.constructor.name !== 'Agent'
 }
 
@@ -43,21 +43,21 @@ export const isFetchReplaced = (): boolean => globalThis.fetch !== fetchAtImport
  * where possible, and passes all other requests to `open`. Once a write has been redirected, the wrapper passes all
  * requests to `open`, because only `open` follows redirects.
  */
-export const withDispatcher = (open: Open): Open => {
+export const withDispatcher = (open: OpenIo): OpenIo => {
   let isRedirected = false
-  return (effect, tell) => {
+  return (effect, emit) => {
     const isWrite = effect.type === 'fetch' && /\/(publish|revoke|purge)(\?|$)/.test(effect.url)
-    if (!isWrite || isRedirected || isFetchReplaced()) return open(effect, tell)
+    if (!isWrite || isRedirected || isFetchReplaced()) return open(effect, emit)
     // Reading `Headers` makes Node.js load undici, which installs the dispatcher. Other runtimes have no dispatcher.
-    const dispatcher = globalThis.Headers && dispatcherOf(1)
-    if (!dispatcher) return open(effect, tell)
+    const dispatcher = globalThis.Headers && getDispatcher(1)
+    if (!dispatcher) return open(effect, emit)
 
     let request = dispatch(dispatcher, effect, (input) => {
       const isRedirect = input.type === 'response' && input.reply.status >= 300 && input.reply.status < 400
       if (isRedirect) {
         isRedirected = true
-        request = open(effect, tell)
-      } else tell(input)
+        request = open(effect, emit)
+      } else emit(input)
     })
     return { abort: () => request.abort() }
   }
@@ -69,14 +69,14 @@ export const withDispatcher = (open: Open): Open => {
  */
 const defaultHeaders = { accept: '*/*', 'user-agent': 'node', 'accept-encoding': 'identity' }
 
-/** Sends one request through undici's dispatcher, and reports its progress, response or failure to `tell`. */
-const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io => {
+/** Sends one request through undici's dispatcher, and reports its progress, response or failure to `emit`. */
+const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io => {
   const { io, url, method, headers, body } = effect
   const { origin, pathname, search } = new URL(url)
   const chunks: Buffer[] = []
   const bytes = Buffer.from(body ?? '')
   let fields: readonly Buffer[] = []
-  const headerOf = (name: string): string | null => findHeader(fields, name)
+  const getHeader = (name: string): string | null => findHeader(fields, name)
   let status = 0
   let size = 0
   let isDone = false
@@ -84,9 +84,9 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io =
   let cancel: (() => void) | undefined
 
   // Report in a microtask, because undici may call the handler synchronously, or from within its parser.
-  const report: Tell = (input) => {
+  const report: Emit = (input) => {
     void Promise.resolve().then(() => {
-      if (!isAborted) tell(input)
+      if (!isAborted) emit(input)
     })
   }
   const fail = (error: unknown): void => {
@@ -117,13 +117,13 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io =
       chunks.push(chunk)
       if (chunks.length > 1 && status < 300) report({ type: 'progress', io })
       size += chunk.length
-      if (size >= maxResponse) fail(new Error('the response is too large'))
+      if (size >= maxResponseSize) fail(new Error('the response is too large'))
       return true
     },
     onComplete: () => {
       isDone = true
-      usableUntilMs.set(origin, Date.now() + parseKeepAliveMs(headerOf('keep-alive')))
-      if (status === 503 && headerOf('connection') === 'close') {
+      usableUntilMs.set(origin, Date.now() + parseKeepAliveMs(getHeader('keep-alive')))
+      if (status === 503 && getHeader('connection') === 'close') {
         // A node that is not ready closes the connection, so that a load balancer can choose another node. Idle
         // connections may lead to the same node.
         closeIdleConnections(origin)
@@ -132,7 +132,7 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io =
         closeIdleConnections(origin, (socket) => socket.writableLength > 0)
       }
       const text = Buffer.concat(chunks).toString()
-      const reply: HttpReply = { status, text, retryAfter: headerOf('retry-after'), upgrade: headerOf('upgrade') }
+      const reply: HttpReply = { status, text, retryAfter: getHeader('retry-after'), upgrade: getHeader('upgrade') }
       report({ type: 'response', io, reply })
     },
     onError: fail,

@@ -2,7 +2,7 @@
 // send events, but the names of the currently occupied channels or online users. The watcher derives events by
 // comparing those names with the names that it already knows, and so cannot miss a change.
 import type { CarillonError } from './core/errors.js'
-import { deferred, type Owner, type SubscribeOptions } from './subscription.js'
+import { createDeferred, type Owner, type SubscribeOptions } from './subscription.js'
 
 /** The names to look up: at most 1,000 in total. */
 export interface OccupancyQuery {
@@ -59,8 +59,8 @@ export const startWatcher = (
   handler: (name: string, isPresent: boolean) => unknown,
   { signal, onError }: WatchOptions,
 ): Watcher => {
-  const ready = deferred()
-  const done = deferred()
+  const ready = createDeferred()
+  const done = createDeferred()
   const stop = new AbortController()
   /** The names that the handler knows as present. Nodes divide the names into buckets, and send changed buckets. */
   const namesByBucket = new Map<number, Set<string>>()
@@ -87,8 +87,8 @@ export const startWatcher = (
       const listed = new Set([...active, ...pending])
       for (const name of names) {
         // An incomplete response may lack names that are still present.
-        const isGone = complete && !listed.has(name)
-        if (!isGone) continue
+        const isRemoved = complete && !listed.has(name)
+        if (!isRemoved) continue
         names.delete(name)
         await emit(name, false)
       }

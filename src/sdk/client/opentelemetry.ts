@@ -5,7 +5,7 @@ import { context, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, TraceFlags,
 import { Client } from './client.js'
 import { CarillonError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
-import { messageOf } from './core/failure.js'
+import { getErrorMessage } from './core/failure.js'
 import type { PublishOptions } from './core/outbox.js'
 
 /**
@@ -45,7 +45,7 @@ const runIn = async <T>(span: Span, work: () => T): Promise<Awaited<T>> => {
   } catch (error) {
     const errorType = error instanceof CarillonError ? error.code : Object(error).name
     span.setAttribute('error.type', errorType ?? '_OTHER')
-    span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(error) })
+    span.setStatus({ code: SpanStatusCode.ERROR, message: getErrorMessage(error) })
     throw error
   } finally {
     span.end()
@@ -55,7 +55,7 @@ const runIn = async <T>(span: Span, work: () => T): Promise<Awaited<T>> => {
 for (const method of ['publish', 'publishText'] as const) {
   const publish = Client.prototype[method]
   Client.prototype[method] = function (this: Client, channel: unknown, message: unknown, options: PublishOptions = {}) {
-    const send = (given: PublishOptions) => Reflect.apply(publish, this, [channel, message, given])
+    const send = (publishOptions: PublishOptions) => Reflect.apply(publish, this, [channel, message, publishOptions])
     const parent = trace.getActiveSpan()
     if (!parent) return send(options)
     // Leave invalid options for `publish` to refuse, and keep a trace context that the application has set.

@@ -3,7 +3,7 @@
 import { ClosedError } from './core/errors.js'
 import type { BusEvent, Content } from './core/event.js'
 import { encodeMessage, type PublishOptions, type Receipt } from './core/outbox.js'
-import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
+import { createDeferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
 /** A member of a presence room. All connections that join with the same `id` count as one member. */
 export interface Member<Info = Content> {
@@ -95,8 +95,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   readonly #owner: Owner
   readonly #options: PresenceOptions<Info>
   readonly #presenceSession: PresenceSession | undefined
-  readonly #ready = deferred()
-  readonly #done = deferred()
+  readonly #ready = createDeferred()
+  readonly #done = createDeferred()
   readonly #subscription: Subscription
   #room: Room<Info> = { count: 0, members: [] }
   /** The current member list as JSON. It is used to ignore the unchanged lists that nodes resend periodically. */
@@ -130,8 +130,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     // `oldest` (the id of the oldest retained message) means that the node has no list at all, so the room is treated
     // as empty.
     const handler = (event: BusEvent): void => {
-      if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
-      else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
+      if (event.type === 'message') this.#applyList(event.message as Content as ListMessage<Info>)
+      else if (event.oldest === undefined) this.#applyList({ count: 0, members: [] })
     }
     const end = async (error?: unknown): Promise<void> => {
       this.#isClosed = true
@@ -213,7 +213,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
   }
 
   /** Applies a member list, and calls the application's listeners for each difference from the previous list. */
-  #show({ count, members }: ListMessage<Info>): void {
+  #applyList({ count, members }: ListMessage<Info>): void {
     const { onJoin, onLeave, onUpdate, onChange } = this.#options
     const publicMembers = members?.map(({ state_version: _, ...member }) => member) ?? []
     const room = { count, members: publicMembers }

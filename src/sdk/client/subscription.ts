@@ -4,8 +4,8 @@
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
-import { messageOf } from './core/failure.js'
-import type { FeedSubscriber, SubscriptionInterest, SubscriptionStatus } from './core/feed-entry.js'
+import { getErrorMessage } from './core/failure.js'
+import type { FeedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
 
 /**
@@ -92,8 +92,8 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   readonly #owner: Owner
   readonly #options: SubscribeOptions
   readonly #trackStatus: (status: SubscriptionStatus) => void
-  readonly #ready = deferred()
-  readonly #done = deferred()
+  readonly #ready = createDeferred()
+  readonly #done = createDeferred()
   #backlog: Backlog
   #subscriber: FeedSubscriber | undefined
   /**
@@ -119,11 +119,11 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   /** Use `Client.subscribe` to create a subscription. @internal */
-  constructor(owner: Owner, interest: SubscriptionInterest, options: SubscribeOptions, handler?: Handler<Events>) {
+  constructor(owner: Owner, interest: SubscriptionTarget, options: SubscribeOptions, handler?: Handler<Events>) {
     this.#owner = owner
     this.#options = options
     this.#trackStatus = owner.trackStatus()
-    this.#backlog = this.#backlogFrom(options.from ?? 'now')
+    this.#backlog = this.#createBacklog(options.from ?? 'now')
     options.signal?.addEventListener('abort', this.#abort)
     if (options.signal?.aborted) this.#abort()
     else void this.#start(interest)
@@ -184,9 +184,9 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#isRead = true
     try {
       do {
-        for (let event = this.#take(); event; event = this.#take()) {
+        for (let event = this.#beginProcessing(); event; event = this.#beginProcessing()) {
           yield event
-          this.#processed()
+          this.#markProcessed()
         }
       } while (await this.#waitForMore())
       if (this.#error) throw this.#error
@@ -200,7 +200,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
    * Returns the next event and marks it as being processed. Returns undefined if the backlog is empty or the
    * subscription is closed.
    */
-  #take(): Events | undefined {
+  #beginProcessing(): Events | undefined {
     const hasJustCaughtUp = !this.#isCaughtUp && this.#backlog.isCaughtUp
     if (hasJustCaughtUp && this.#state !== 'closed') {
       this.#isCaughtUp = true
@@ -219,21 +219,23 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     })
   }
 
-  #backlogFrom(cursor: string): Backlog {
+  #createBacklog(cursor: string): Backlog {
     return new Backlog(cursor, Math.max(1, this.#options.backlog ?? 1000))
   }
 
   /** Loads the saved cursor, if there is a store, and then hands the subscription to the client's state machine. */
-  async #start(interest: SubscriptionInterest): Promise<void> {
+  async #start(interest: SubscriptionTarget): Promise<void> {
     const { store, text = false, connectTimeoutMs } = this.#options
     try {
       const stored = store && (await store.load())
       if (stored && typeof stored !== 'string') throw new TypeError('a cursor is a string')
-      if (stored) this.#backlog = this.#backlogFrom(stored)
+      if (stored) this.#backlog = this.#createBacklog(stored)
     } catch (cause) {
-      const error = new CarillonError('store_failed', `the cursor could not be loaded: ${messageOf(cause)}`, { cause })
+      const error = new CarillonError('store_failed', `the cursor could not be loaded: ${getErrorMessage(cause)}`, {
+        cause,
+      })
       // Report the error asynchronously, because `subscribe` may not have returned the subscription to its caller yet.
-      queueMicrotask(() => this.#changed({ type: 'ended', error }))
+      queueMicrotask(() => this.#onStatus({ type: 'ended', error }))
       return
     }
     this.#saved = this.cursor
@@ -243,8 +245,15 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
       this.#wake()
       this.#save()
     }
-    const changed = (status: SubscriptionStatus): void => this.#changed(status)
-    this.#subscriber = { ...interest, backlog: this.#backlog, withText: text, connectTimeoutMs, received, changed }
+    const changed = (status: SubscriptionStatus): void => this.#onStatus(status)
+    this.#subscriber = {
+      ...interest,
+      backlog: this.#backlog,
+      withText: text,
+      connectTimeoutMs,
+      onReceived: received,
+      onStatus: changed,
+    }
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
 
@@ -254,18 +263,20 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
    */
   #handle(handler: Handler<Events>): void {
     if (this.#isProcessing) return
-    for (let event = this.#take(); event; event = this.#take()) {
+    for (let event = this.#beginProcessing(); event; event = this.#beginProcessing()) {
       const pending = this.#call(handler, event)
       if (pending) {
-        void pending.then(() => this.#processed()).then(this.#wake)
+        void pending.then(() => this.#markProcessed()).then(this.#wake)
         return
       }
-      this.#processed()
+      this.#markProcessed()
     }
     if (this.#state === 'failed') void this.close()
   }
 
-  /** Calls the handler and reports its errors. Returns a promise, which never rejects, if the handler is not done yet. */
+  /**
+   * Calls the handler and reports its errors. Returns a promise, which never rejects, if the handler is not done yet.
+   */
   #call(handler: Handler<Events>, event: Events): Promise<unknown> | undefined {
     this.#isInHandler = true
     try {
@@ -284,9 +295,9 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#report('handler_failed', 'the handler failed, and the subscription continues', cause)
 
   /** Moves the cursor past the current event, and resumes fetching if that makes room in a full backlog. */
-  #processed(): void {
+  #markProcessed(): void {
     const wasFull = this.#backlog.isFull
-    this.#backlog.processed()
+    this.#backlog.markProcessed()
     const hasRoomAgain = wasFull && !this.#backlog.isFull
     if (hasRoomAgain && this.#state === 'open') this.#owner.step({ type: 'resume' })
     this.#save()
@@ -299,10 +310,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   /** Passes a new status to the application. If the status is a final error, the subscription fails. */
-  #changed(status: SubscriptionStatus): void {
+  #onStatus(status: SubscriptionStatus): void {
     if (this.#state !== 'open') return
     if (status.type === 'connected') this.#ready.settle()
-    this.#tell(status)
+    this.#notifyStatus(status)
     if (status.type !== 'ended' || !status.error) return
 
     const { onError } = this.#options
@@ -317,13 +328,13 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     if (!this.#isRead) void this.close()
   }
 
-  #tell(status: SubscriptionStatus): void {
+  #notifyStatus(status: SubscriptionStatus): void {
     this.#trackStatus(status)
     void this.#owner.call('onStatus', () => this.#options.onStatus?.(status), this.#options.onError)
   }
 
   #report(code: string, what: string, cause: unknown): void {
-    this.#owner.report(new CarillonError(code, `${what}: ${messageOf(cause)}`, { cause }), this.#options.onError)
+    this.#owner.report(new CarillonError(code, `${what}: ${getErrorMessage(cause)}`, { cause }), this.#options.onError)
   }
 
   /** Calls the store's `save` repeatedly until the latest cursor is saved. Only one call runs at a time. */
@@ -366,7 +377,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
 
     this.#save()
     while (this.#saving) await this.#saving
-    if (!this.#error) this.#tell({ type: 'ended' })
+    if (!this.#error) this.#notifyStatus({ type: 'ended' })
     this.#ready.settle()
     this.#done.settle(this.#error)
   }
@@ -393,7 +404,7 @@ const bindContext = (work: () => void): (() => void) => {
  * Creates a promise and the function that settles it. A rejection that nobody awaits does not count as unhandled,
  * because callers also report the error to `onError`.
  */
-export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
+export const createDeferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
   let settle = (_error?: unknown): void => {}
   const promise = new Promise<void>((resolve, reject) => {
     settle = (error) => {

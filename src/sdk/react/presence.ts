@@ -16,7 +16,9 @@ export interface PresenceResult<Info = Content> extends Room<Info> {
   readonly isLoading: boolean
   /** Why the room is no longer followed, such as a missing permission or a ban. The list is then empty. */
   readonly error: CarillonError | undefined
-  /** Replaces the user's `state` in the room, like `Presence.update`. It is the same function until the room changes. */
+  /**
+   * Replaces the user's `state` in the room, like `Presence.update`. It is the same function until the room changes.
+   */
   readonly update: (state: object) => Promise<void>
 }
 

@@ -7,8 +7,8 @@ import { logError, Session, type SessionOptions } from './session.js'
 
 export type CarillonProviderProps = {
   /**
-   * The id of the signed-in user, which is the `sub` claim of the user's tokens, or null or undefined for a visitor. When
-   * the id changes, the provider closes the client, and mounts its children anew with a new client.
+   * The id of the signed-in user, which is the `sub` claim of the user's tokens, or null or undefined for a visitor.
+   * When the id changes, the provider closes the client, and mounts its children anew with a new client.
    */
   readonly user: string | number | null | undefined
   readonly children?: ReactNode
@@ -52,8 +52,8 @@ const ProvideSession = ({ user, options, children }: InnerProps & { readonly opt
   useInsertionEffect(() => {
     session.options = options
   })
-  // Closing is final, so it needs an insertion effect. React also cleans up the other effects of a component that stays,
-  // in StrictMode and inside a hidden Activity.
+  // Closing is final, so it needs an insertion effect. React also cleans up the other effects of a component that
+  // stays, in StrictMode and inside a hidden Activity.
   useInsertionEffect(() => () => session.close(), [session])
 
   return createElement(Provide, { user, bus: session.bus, report: session.report }, children)

@@ -23,7 +23,7 @@ export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'>
 }
 
 /** A token request that hangs is aborted after this time, so that it does not use up the browser's connections. */
-const tokenRequestMs = 30_000
+const tokenTimeoutMs = 30_000
 
 export class Session {
   readonly bus: Bus
@@ -31,7 +31,9 @@ export class Session {
   #isClosed = false
   #isSignedOut = false
 
-  /** Returns a text that changes with each option that needs a new client. A session reads the others when it uses them. */
+  /**
+   * Returns a text that changes with each option that needs a new client. A session reads the others when it uses them.
+   */
   static identify({ token, tokenUrl, ...others }: SessionOptions): string {
     return JSON.stringify([others, (token ?? tokenUrl) === undefined])
   }
@@ -58,8 +60,8 @@ export class Session {
   }
 
   /**
-   * Returns the user's next token, and throws if the user is signed out. The client then keeps asking, so it recovers if
-   * the user signs in again, also in another tab.
+   * Returns the user's next token, and throws if the user is signed out. The client then keeps asking, so it recovers
+   * if the user signs in again, also in another tab.
    */
   async #getToken(isRefused: boolean): Promise<string> {
     const token = this.#isClosed ? undefined : await this.#requestToken(isRefused)
@@ -94,7 +96,7 @@ export const logError = (error: unknown): void => console.error('carillon:', err
 
 /** Requests a token from the application's route. Returns null if the user is signed out. */
 const fetchToken = async (url: string): Promise<string | null> => {
-  const request = { cache: 'no-store', signal: AbortSignal.timeout(tokenRequestMs) } as const
+  const request = { cache: 'no-store', signal: AbortSignal.timeout(tokenTimeoutMs) } as const
   const response = await fetch(url, request)
   const type = response.headers.get('content-type') ?? ''
   const isLoginPage = response.ok && response.redirected && type.includes('html')

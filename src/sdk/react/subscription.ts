@@ -72,7 +72,9 @@ export function useSubscription(
   return useSource(source, { handler, onStatus: options.onStatus })
 }
 
-/** Returns null for a target that has only empty lists, as for a user without rooms. A node would refuse that target. */
+/**
+ * Returns null for a target that has only empty lists, as for a user without rooms. A node would refuse that target.
+ */
 const nullIfEmpty = (target: Target): Target => {
   if (!target || typeof target !== 'object') return target
   const lists: unknown[] = Array.isArray(target) ? [target] : Object.values(target)
@@ -116,7 +118,7 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
 
   #subscribeFrom(from: string | undefined, signal: AbortSignal): void {
     if (!this.target) return
-    const subscription: Subscription = this.bus.subscribe(this.target, (event) => this.#take(event, signal), {
+    const subscription: Subscription = this.bus.subscribe(this.target, (event) => this.#onEvent(event, signal), {
       from,
       signal,
       onCaughtUp: () => queueMicrotask(() => this.set({ isLoading: false })),
@@ -129,7 +131,7 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
     this.#subscription = subscription
   }
 
-  #take(event: BusEvent, signal: AbortSignal): unknown {
+  #onEvent(event: BusEvent, signal: AbortSignal): unknown {
     if (event.type === 'gap') this.set({ gap: event })
     if (this.hasHandler) return this.callbacks?.handler?.(event)
 
@@ -139,7 +141,9 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
     return undefined
   }
 
-  /** After a gap, each latest value may be stale. A new subscription from `last` fetches the values that still exist. */
+  /**
+   * After a gap, each latest value may be stale. A new subscription from `last` fetches the values that still exist.
+   */
   #startOver(signal: AbortSignal): void {
     const { from } = this.options
     const hadValues = this.#list.toArray().length > 0

@@ -15,10 +15,10 @@ export interface ThrottledPublishOptions {
 }
 
 /**
- * Returns a function that publishes to a channel, and may be called for every mouse move or keystroke. The first message
- * is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot be sent
- * in time is dropped. A refusal goes to the provider's `onError`, and pauses the sending for five seconds. With null,
- * the function does nothing.
+ * Returns a function that publishes to a channel, and may be called for every mouse move or keystroke. The first
+ * message is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot
+ * be sent in time is dropped. A refusal goes to the provider's `onError`, and pauses the sending for five seconds. With
+ * null, the function does nothing.
  */
 export const useThrottledPublish = <Name extends ChannelName>(
   channel: Name | null | undefined,

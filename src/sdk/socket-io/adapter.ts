@@ -15,37 +15,37 @@ import {
   sessionKey,
 } from './entry.js'
 import { historyLimits, type RecoveryHistory, type Replay } from './history.js'
-import { type Log, noOffset, type Returned } from './log.js'
+import { type Log, noOffset, type ReadBackCallback } from './log.js'
 import type { Peers } from './peers.js'
-import type { HeldSession, Sessions } from './sessions.js'
+import type { OwnedSession, Sessions } from './sessions.js'
 import { type Namespace, type PacketWriter, packetTypes, type Socket } from './writer.js'
 
 /** The objects that all namespaces of one Socket.IO server share. */
-export interface Shared {
+export interface SharedState {
   readonly log: Log
   readonly peers: Peers
   readonly writer: PacketWriter
   /** `history` and `sessions` are undefined unless the server has the option `connectionStateRecovery`. */
   readonly history: RecoveryHistory | undefined
   readonly sessions: Sessions | undefined
-  closed(adapter: CarillonAdapter): Promise<void>
+  onAdapterClosed(adapter: CarillonAdapter): Promise<void>
 }
 
 /**
  * A packet that waits to be sent to a client until its event has come back from the log that all servers share. Calling
  * the function sends the packet immediately.
  */
-type Owed = (socket: Socket) => void
+type QueuedPacket = (socket: Socket) => void
 
 /** The adapter's record of a socket that is connected to this server. */
-interface Local {
+interface LocalSocket {
   readonly socket: Socket
-  readonly held: HeldSession
+  readonly session: OwnedSession
   /** The packets that the application has emitted to this client and that have not been sent yet, in order. */
-  readonly owed: Set<Owed>
+  readonly queued: Set<QueuedPacket>
   timer?: NodeJS.Timeout
   /** True if the socket disconnected for a reason after which Socket.IO lets its client recover the session. */
-  mayReturn?: true
+  mayRecover?: true
 }
 
 /**
@@ -67,24 +67,24 @@ export const timeouts = { requestMs: 5000, claimMs: 30_000 }
  */
 export class CarillonAdapter extends Adapter {
   declare readonly nsp: Namespace
-  readonly #shared: Shared
-  readonly #locals = new Map<string, Local>()
-  readonly #byPid = new Map<string, Local>()
-  readonly #changed = new Set<Local>()
+  readonly #shared: SharedState
+  readonly #locals = new Map<string, LocalSocket>()
+  readonly #byPid = new Map<string, LocalSocket>()
+  readonly #changed = new Set<LocalSocket>()
   /**
    * Disconnected sockets that still have events to receive, with the rooms that they were in. `io.close()` keeps their
    * connections open until those events are sent.
    */
-  readonly #leaving = new Map<Local, ReadonlySet<Room>>()
+  readonly #leaving = new Map<LocalSocket, ReadonlySet<Room>>()
   /** The events that this server has written to the log and has not read back yet. */
-  readonly #emits = new Map<Owed, { readonly target: BroadcastTarget; readonly receivers: Set<Local> }>()
+  readonly #emits = new Map<QueuedPacket, { readonly target: BroadcastTarget; readonly receivers: Set<LocalSocket> }>()
   /** Recovered sessions whose sockets are still going through the application's middlewares, by socket id. */
   readonly #restored = new Map<string, Replay>()
   /** The number of reconnecting clients that wait for other servers to hand over their sessions. */
   #claiming = 0
   #isClosed = false
 
-  constructor(nsp: Namespace, shared: Shared) {
+  constructor(nsp: Namespace, shared: SharedState) {
     super(nsp)
     this.#shared = shared
     // Use a microtask to wrap Socket.IO's function that removes an empty child namespace. That function does not exist
@@ -132,7 +132,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** Closes the connections of all clients, and tells them that they have missed events. */
-  releaseAll(): void {
+  closeAllConnections(): void {
     for (const local of this.#locals.values()) this.#closeConnection(local, noOffset)
     for (const replay of this.#restored.values()) replay.hasEnded = true
   }
@@ -253,7 +253,7 @@ export class CarillonAdapter extends Adapter {
   /** Notes that a disconnecting client may recover its session. Socket.IO calls this just before `delAll`. */
   override persistSession({ sid }: Pick<Session, 'sid'>): void {
     const local = this.#locals.get(sid)
-    if (local) local.mayReturn = true
+    if (local) local.mayRecover = true
   }
 
   /** Removes a socket from all rooms. Socket.IO calls this method when the socket disconnects. */
@@ -291,14 +291,14 @@ export class CarillonAdapter extends Adapter {
    */
   override async close(): Promise<void> {
     this.#isClosed = true
-    await this.#shared.closed(this)
+    await this.#shared.onAdapterClosed(this)
   }
 
   /**
    * Writes an entry to the log, and returns the entry's JSON. Pending changes of sockets' rooms are written first.
    * Throws if the entry cannot be encoded.
    */
-  #append(fields: EntryContent, returned?: Returned): string {
+  #append(fields: EntryContent, returned?: ReadBackCallback): string {
     this.#storeChanged()
     return this.#shared.log.append(this.nsp.name, fields, returned)
   }
@@ -321,8 +321,8 @@ export class CarillonAdapter extends Adapter {
     // If this join, leave or disconnect targets sockets that have already disconnected, discard the events still queued
     // for them, because the rooms recorded for those sockets are now out of date. Their clients receive the discarded
     // events when they recover.
-    for (const [{ owed }, rooms] of this.#leaving) {
-      if (isTarget(call.opts, rooms)) owed.clear()
+    for (const [{ queued }, rooms] of this.#leaving) {
+      if (isTarget(call.opts, rooms)) queued.clear()
     }
 
     const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
@@ -339,22 +339,22 @@ export class CarillonAdapter extends Adapter {
     packet: Packet,
     opts: BroadcastTarget,
     request: string | undefined,
-    deliver: (receivers: ReadonlySet<Local>, event: AdapterEntry<'event'>, offset: string) => void,
+    deliver: (receivers: ReadonlySet<LocalSocket>, event: AdapterEntry<'event'>, offset: string) => void,
   ): void {
     const receivers = this.#findReceivers(opts)
     // This function sends the event early and without an offset, if a socket disconnects before the event is read back.
-    const owed: Owed = (socket) => this.#sendEvent([{ socket }], decode(JSON.parse(text)), noOffset)
+    const sendEarly: QueuedPacket = (socket) => this.#sendEvent([{ socket }], decode(JSON.parse(text)), noOffset)
     const packed = { ...packet, data: this.#shared.writer.pack(packet.data) }
     const text = this.#append({ type: 'event', packet: packed, opts, request }, (entry, offset = noOffset) => {
-      this.#emits.delete(owed)
+      this.#emits.delete(sendEarly)
       for (const local of receivers) {
-        const wasStillOwed = local.owed.delete(owed)
-        if (!wasStillOwed) receivers.delete(local)
+        const wasStillQueued = local.queued.delete(sendEarly)
+        if (!wasStillQueued) receivers.delete(local)
       }
       if (entry?.type === 'event') deliver(receivers, entry, offset)
     })
-    this.#emits.set(owed, { target: opts, receivers })
-    for (const local of receivers) local.owed.add(owed)
+    this.#emits.set(sendEarly, { target: opts, receivers })
+    for (const local of receivers) local.queued.add(sendEarly)
   }
 
   /** Sends another server's event to the matching sockets. For a broadcast with acknowledgements, also replies. */
@@ -365,7 +365,7 @@ export class CarillonAdapter extends Adapter {
       // Also send this event to disconnecting clients that still have later events waiting to be sent. If they skipped
       // it, the later events would advance their recovery offset past this event, and a recovery would never replay it.
       for (const [local, rooms] of this.#leaving) {
-        if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
+        if (local.queued.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       }
       this.#sendEvent(receivers, event, offset)
       return
@@ -380,8 +380,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** Returns this server's sockets that a broadcast selects. An empty list of rooms selects all sockets. */
-  #findReceivers({ rooms, except }: BroadcastTarget): Set<Local> {
-    const receivers = new Set<Local>()
+  #findReceivers({ rooms, except }: BroadcastTarget): Set<LocalSocket> {
+    const receivers = new Set<LocalSocket>()
     const idsByRoom = rooms.length === 0 ? [this.#locals.keys()] : rooms.map((room) => this.rooms.get(room) ?? [])
     for (const ids of idsByRoom) {
       for (const id of ids) {
@@ -399,7 +399,7 @@ export class CarillonAdapter extends Adapter {
    * acknowledgement, and the acknowledgement id is returned.
    */
   #sendEvent(
-    receivers: Iterable<Pick<Local, 'socket'>>,
+    receivers: Iterable<Pick<LocalSocket, 'socket'>>,
     event: AdapterEntry<'event'>,
     offset: string,
     onAck?: (response: unknown) => void,
@@ -409,7 +409,7 @@ export class CarillonAdapter extends Adapter {
 
     // The packet is built and encoded only once, and only if there is a receiver.
     let packet: Packet | undefined
-    let send: Owed | undefined
+    let send: QueuedPacket | undefined
     for (const { socket } of receivers) {
       packet ??= { ...this.#toPacket(event, offset), id }
       send ??= this.#shared.writer.prepare(this.nsp.name, packet, event.opts.flags)
@@ -458,16 +458,16 @@ export class CarillonAdapter extends Adapter {
     let isStored = false
     this.#append({ type: 'claim', pid, request: id }, (entry) => {
       isStored = entry !== undefined
-      expect(history?.findTrail(key)?.holders ?? [])
+      expect(history?.findSessionIndex(key)?.owners ?? [])
       if (entry) this.receive(entry, offset)
       sessions?.handOver(key)
     })
     const { error } = await outcome
     if (error || !isStored) return undefined
-    await log.drain()
+    await log.flush()
     // Return the missed events only if this is still the client's latest recovery attempt. Otherwise the newer attempt
     // gets the session.
-    const isLatestClaim = history?.findTrail(key)?.claim === id
+    const isLatestClaim = history?.findSessionIndex(key)?.claim === id
     return isLatestClaim ? history?.replay(key, offset) : undefined
   }
 
@@ -490,7 +490,11 @@ export class CarillonAdapter extends Adapter {
     const { id: sid, pid } = socket
     const replay = this.#restored.get(sid)
     const epoch = Math.max(Date.now(), (replay?.session.epoch ?? 0) + 1)
-    const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
+    const local: LocalSocket = {
+      socket,
+      session: { nsp: this.nsp.name, sid, pid, epoch, source: socket },
+      queued: new Set(),
+    }
     this.#restored.delete(sid)
 
     const isAccepted = !this.#isClosed && (!replay || this.#catchUp(local, replay))
@@ -510,7 +514,7 @@ export class CarillonAdapter extends Adapter {
       for (const { offset, event } of missed) this.#sendOffset(socket, offset, event)
     }
     this.#shared.writer.watch(socket.conn)
-    this.#shared.sessions?.hold(local.held)
+    this.#shared.sessions?.add(local.session)
     this.#locals.set(sid, local)
     this.#byPid.set(pid, local)
   }
@@ -519,17 +523,17 @@ export class CarillonAdapter extends Adapter {
    * Extends a recovering client's list of missed events with those that arrived while the application's middlewares
    * ran. Returns false if the session has meanwhile ended, changed its rooms or been taken over by another server.
    */
-  #catchUp(local: Local, replay: Replay): boolean {
-    const stateOf = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
-    const before = stateOf(replay)
+  #catchUp(local: LocalSocket, replay: Replay): boolean {
+    const formatState = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
+    const before = formatState(replay)
     replay.advance()
-    if (replay.hasEnded || stateOf(replay) !== before) return false
+    if (replay.hasEnded || formatState(replay) !== before) return false
 
     // The socket must also receive the events that this server has emitted and not yet read back from the log.
-    for (const [owed, { target, receivers }] of this.#emits) {
+    for (const [sendEarly, { target, receivers }] of this.#emits) {
       if (!isTarget(target, replay.rooms)) continue
       receivers.add(local)
-      local.owed.add(owed)
+      local.queued.add(sendEarly)
     }
     return true
   }
@@ -539,25 +543,25 @@ export class CarillonAdapter extends Adapter {
    * the socket's latest room changes are stored in the log. Otherwise a client could see a join acknowledged, and then
    * recover without that room.
    */
-  #sendInOrder(local: Local, packet: Packet, flags?: BroadcastFlags): void {
+  #sendInOrder(local: LocalSocket, packet: Packet, flags?: BroadcastFlags): void {
     const { log, writer } = this.#shared
-    if (packet.type === packetTypes.disconnect) sendOwed(local)
+    if (packet.type === packetTypes.disconnect) flushQueued(local)
     else this.#storeChanged()
     const send = writer.prepare(this.nsp.name, packet, flags)
-    if (local.owed.size === 0) {
+    if (local.queued.size === 0) {
       send(local.socket)
       return
     }
 
-    local.owed.add(send)
+    local.queued.add(send)
     log.afterPending(() => {
-      const wasStillOwed = local.owed.delete(send)
-      if (wasStillOwed) send(local.socket)
+      const wasStillQueued = local.queued.delete(send)
+      if (wasStillQueued) send(local.socket)
     })
   }
 
   /** Marks a socket's session as changed. All changes made in the same tick are written to the log as one entry. */
-  #markChanged(local: Local | undefined): void {
+  #markChanged(local: LocalSocket | undefined): void {
     if (!local || !this.#shared.sessions) return
     if (this.#changed.size === 0) queueMicrotask(() => this.#storeChanged())
     this.#changed.add(local)
@@ -569,16 +573,16 @@ export class CarillonAdapter extends Adapter {
    */
   #storeChanged(): void {
     for (const local of this.#changed) {
-      const { socket, held, owed } = local
+      const { socket, session, queued } = local
       this.#changed.delete(local)
       // This placeholder sends nothing, but makes later packets for the socket wait until the session is stored.
-      const placeholder: Owed = () => {}
-      owed.add(placeholder)
+      const placeholder: QueuedPacket = () => {}
+      queued.add(placeholder)
       clearTimeout(local.timer)
       local.timer = setTimeout(() => this.#markChanged(local), historyLimits.refreshMs).unref()
-      this.#shared.sessions?.write(held, 'open', [...socket.rooms], (_, offset = noOffset) => {
-        const wasStillOwed = owed.delete(placeholder)
-        if (wasStillOwed) this.#sendOffset(socket, offset)
+      this.#shared.sessions?.write(session, 'open', [...socket.rooms], (_, offset = noOffset) => {
+        const wasStillQueued = queued.delete(placeholder)
+        if (wasStillQueued) this.#sendOffset(socket, offset)
       })
     }
   }
@@ -587,9 +591,9 @@ export class CarillonAdapter extends Adapter {
    * Closes a socket's connection and discards its unsent packets. If the client is still alive, it reconnects. If
    * `offset` is given, it is sent first as the client's recovery offset; `noOffset` makes the recovery fail.
    */
-  #closeConnection(local: Local, offset?: string): void {
+  #closeConnection(local: LocalSocket, offset?: string): void {
     if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
-    local.owed.clear()
+    local.queued.clear()
     // Close the Socket.IO socket directly. If only the underlying connection were closed and that connection is dead,
     // the socket would not notice until the ping timeout.
     local.socket._onclose('transport close')
@@ -600,8 +604,8 @@ export class CarillonAdapter extends Adapter {
    * Forgets a disconnected socket, and writes its session to the log: as `closed` if the client may recover the
    * session, and otherwise as `ended`.
    */
-  #disconnect(local: Local): void {
-    const { socket, held, mayReturn } = local
+  #disconnect(local: LocalSocket): void {
+    const { socket, session, mayRecover } = local
     this.#storeChanged()
     clearTimeout(local.timer)
     this.#locals.delete(socket.id)
@@ -609,9 +613,9 @@ export class CarillonAdapter extends Adapter {
     // If the disconnecting client may recover its session, keep its pending events queued until they come back from the
     // shared log. Only then do they get the offsets that a recovery needs. If the client cannot recover, send the
     // events now.
-    if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
-    else sendOwed(local)
-    this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))
+    if (mayRecover) this.#leaving.set(local, new Set(socket.rooms))
+    else flushQueued(local)
+    this.#shared.sessions?.write(session, mayRecover ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))
   }
 }
 
@@ -626,7 +630,7 @@ const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): 
  * Returns the details of a socket that `fetchSockets` sends to other servers. express-session's `sessionStore` is left
  * out, because it has circular references.
  */
-const describeSocket = ({ socket: { id, handshake, rooms, data } }: Local): object => ({
+const describeSocket = ({ socket: { id, handshake, rooms, data } }: LocalSocket): object => ({
   id,
   handshake: { ...handshake, sessionStore: undefined },
   rooms: [...rooms],
@@ -634,7 +638,7 @@ const describeSocket = ({ socket: { id, handshake, rooms, data } }: Local): obje
 })
 
 /** Immediately sends all packets that are queued for a socket, in order. */
-const sendOwed = ({ socket, owed }: Local): void => {
-  for (const send of owed) send(socket)
-  owed.clear()
+const flushQueued = ({ socket, queued }: LocalSocket): void => {
+  for (const send of queued) send(socket)
+  queued.clear()
 }

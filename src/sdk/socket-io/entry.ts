@@ -86,7 +86,7 @@ export const isTarget = ({ rooms, except }: BroadcastTarget, socketRooms: Readon
   return isIncluded && !except.some((room) => socketRooms.has(room))
 }
 
-export const randomId = (): string => randomBytes(9).toString('base64url')
+export const createRandomId = (): string => randomBytes(9).toString('base64url')
 
 /** Returns a Buffer over the bytes of an ArrayBuffer or a typed array, or undefined for any other value. */
 const toBuffer = (value: unknown): Buffer | undefined => {
@@ -99,7 +99,7 @@ const toBuffer = (value: unknown): Buffer | undefined => {
  * random marker, so that no ordinary string can be mistaken for one. If there are binary values, the result is the JSON
  * array `[marker, json]`. Pass a `createMarker` that returns a constant to make the output deterministic.
  */
-export const encode = (object: object, createMarker = randomId): string => {
+export const encode = (object: object, createMarker = createRandomId): string => {
   let marker: string | undefined
   const json = JSON.stringify(object, function (this: { readonly [name: string]: unknown }, name, value) {
     const bytes = typeof value === 'object' ? toBuffer(this[name]) : undefined

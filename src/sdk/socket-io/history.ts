@@ -19,7 +19,7 @@ export const historyLimits = {
 }
 
 /** One element of the linked list of retained batches. */
-interface Kept {
+interface RetainedBatch {
   readonly batch: EntryBatch
   /** The position of this batch among all batches that this server has read. */
   readonly number: number
@@ -30,11 +30,11 @@ interface Kept {
    * which is much cheaper for the garbage collector.
    */
   entries?: readonly AdapterEntry[]
-  next?: Kept
+  next?: RetainedBatch
 }
 
 interface RecoveryPosition {
-  readonly kept: Kept
+  readonly retained: RetainedBatch
   readonly index: number
 }
 
@@ -57,7 +57,7 @@ export class Replay {
    * with the `local` flag is replayed only if that server has emitted it.
    */
   #owner: string
-  #kept: Kept
+  #retained: RetainedBatch
   #index: number
 
   /**
@@ -68,9 +68,9 @@ export class Replay {
     start: RecoveryPosition,
     private readonly offset: RecoveryPosition,
   ) {
-    this.#kept = start.kept
+    this.#retained = start.retained
     this.#index = start.index
-    this.session = entriesIn(start.kept)[start.index] as AdapterEntry<'session'>
+    this.session = getEntries(start.retained)[start.index] as AdapterEntry<'session'>
     this.rooms = new Set(this.session.rooms)
     this.#owner = this.session.uid
   }
@@ -78,14 +78,14 @@ export class Replay {
   /** Continues the replay up to the newest batch that this server has read. */
   advance(): void {
     for (;;) {
-      const entries = entriesIn(this.#kept)
-      const next = this.#kept.next
+      const entries = getEntries(this.#retained)
+      const next = this.#retained.next
       for (; this.#index < entries.length; this.#index++) {
         const entry = entries[this.#index]
         if (entry?.nsp === this.session.nsp) this.#applyEntry(entry)
       }
       if (!next) return
-      this.#kept = next
+      this.#retained = next
       this.#index = 0
     }
   }
@@ -97,7 +97,7 @@ export class Replay {
   #applyEntry(entry: AdapterEntry): void {
     switch (entry.type) {
       case 'event':
-        if (isAfter(this.#kept, this.#index, this.offset)) this.#applyEvent(entry)
+        if (isAfter(this.#retained, this.#index, this.offset)) this.#applyEvent(entry)
         break
       case 'session':
         if (entry.pid === this.session.pid) this.#applySession(entry)
@@ -135,7 +135,7 @@ export class Replay {
 
   /** Adds the current log position to `missed`. Without `event`, the item only advances the client's offset. */
   #addMissed(event?: AdapterEntry<'event'>): void {
-    this.missed.push({ offset: formatOffset(this.#kept.batch, this.#index), event })
+    this.missed.push({ offset: formatOffset(this.#retained.batch, this.#index), event })
   }
 
   /**
@@ -146,16 +146,16 @@ export class Replay {
     this.hasEnded ||= entry.state === 'ended'
     if (entry.epoch < this.session.epoch) return
     this.session = entry
-    if (entry.state === 'closed') this.closedAt = this.#kept.batch.at
+    if (entry.state === 'closed') this.closedAt = this.#retained.batch.at
     if (entry.state !== 'open') return
     this.closedAt = Number.POSITIVE_INFINITY
     this.rooms = new Set(entry.rooms)
-    if (isAfter(this.#kept, this.#index, this.offset)) this.#addMissed()
+    if (isAfter(this.#retained, this.#index, this.offset)) this.#addMissed()
   }
 }
 
 /** An index of one session's log entries, so that a recovery need not search the log. */
-interface Trail {
+interface SessionIndex {
   /**
    * The log positions of the entries that list this session's rooms (state `open`). A replay of missed events starts at
    * one of them, because it must know the client's rooms.
@@ -166,7 +166,7 @@ interface Trail {
    * The servers that may still have a socket for this session: the server that last opened it, and all servers that
    * have tried to take it over since.
    */
-  holders: string[]
+  owners: string[]
   /** The request id of the latest attempt by a server to claim (take over) this session. */
   claim?: string
 }
@@ -176,27 +176,27 @@ interface Trail {
  * recovery need not fetch history from Carillon.
  */
 export class RecoveryHistory {
-  readonly #byKey = new Map<string, Kept>()
-  readonly #trails = new Map<string, Trail>()
-  #oldest: Kept | undefined
-  #newest: Kept | undefined
+  readonly #byKey = new Map<string, RetainedBatch>()
+  readonly #sessionIndexes = new Map<string, SessionIndex>()
+  #oldest: RetainedBatch | undefined
+  #newest: RetainedBatch | undefined
   #size = 0
 
-  /** `awayMs` is how long a client may be disconnected and still recover. */
-  constructor(private readonly awayMs: number) {}
+  /** `maxDisconnectionMs` is how long a client may be disconnected and still recover. */
+  constructor(private readonly maxDisconnectionMs: number) {}
 
   /** Appends a batch to the history and indexes its session entries. Then drops the batches that exceed the limits. */
   add(batch: EntryBatch, entries: readonly AdapterEntry[]): void {
-    const kept = { batch, number: (this.#newest?.number ?? 0) + 1, sessions: [] }
-    if (this.#newest) this.#newest.next = kept
-    this.#newest = kept
-    this.#oldest ??= kept
+    const retained = { batch, number: (this.#newest?.number ?? 0) + 1, sessions: [] }
+    if (this.#newest) this.#newest.next = retained
+    this.#newest = retained
+    this.#oldest ??= retained
     this.#size += batch.text.length
-    this.#byKey.set(batch.key, kept)
-    for (const [index, entry] of entries.entries()) this.#indexEntry(entry, { kept, index })
+    this.#byKey.set(batch.key, retained)
+    for (const [index, entry] of entries.entries()) this.#indexEntry(entry, { retained, index })
 
     // Drop the oldest batches while they are too old for any recovery, or the history is too large.
-    const retainedFrom = Date.now() - this.awayMs - historyLimits.refreshMs
+    const retainedFrom = Date.now() - this.maxDisconnectionMs - historyLimits.refreshMs
     while (this.#oldest) {
       const isExpired = this.#oldest.batch.at < retainedFrom
       if (!isExpired && this.#size <= historyLimits.size) break
@@ -214,71 +214,73 @@ export class RecoveryHistory {
    */
   replay(session: string, offset: string): Replay | undefined {
     const [key = '', digits] = offset.split('.')
-    const kept = this.#byKey.get(key)
+    const retained = this.#byKey.get(key)
     const index = Number(digits)
-    if (!kept || !entriesIn(kept)[index]) return undefined
+    if (!retained || !getEntries(retained)[index]) return undefined
 
     // Start at the last entry at or before the offset that lists the session's rooms.
-    const from = { kept, index }
-    const positions = this.#trails.get(session)?.positions
-    const start = positions?.findLast((each) => !isAfter(each.kept, each.index, from))
+    const from = { retained, index }
+    const positions = this.#sessionIndexes.get(session)?.positions
+    const start = positions?.findLast((each) => !isAfter(each.retained, each.index, from))
     if (!start) return undefined
 
     const replay = new Replay(start, from)
     replay.advance()
-    const hasExpired = Date.now() - replay.closedAt > this.awayMs
+    const hasExpired = Date.now() - replay.closedAt > this.maxDisconnectionMs
     return replay.hasEnded || hasExpired ? undefined : replay
   }
 
-  findTrail(key: string): Readonly<Trail> | undefined {
-    return this.#trails.get(key)
+  findSessionIndex(key: string): Readonly<SessionIndex> | undefined {
+    return this.#sessionIndexes.get(key)
   }
 
   /**
-   * Updates a session's index (`Trail`) with a log entry. A `claim` entry adds its server to the session's holders. A
-   * session entry with the state `open` becomes a position at which a replay can start. Other entries are ignored.
+   * Updates a session's index (`SessionIndex`) with a log entry. A `claim` entry adds its server to the session's
+   * owners. A session entry with the state `open` becomes a position at which a replay can start. Other entries are
+   * ignored.
    */
   #indexEntry(entry: AdapterEntry, position: RecoveryPosition): void {
     if (entry.type !== 'claim' && entry.type !== 'session') return
     if (entry.type === 'session' && entry.state !== 'open') return
 
     const key = sessionKey(entry)
-    const trail = this.#trails.get(key) ?? { positions: [], epoch: 0, holders: [entry.uid] }
+    const sessionIndex = this.#sessionIndexes.get(key) ?? { positions: [], epoch: 0, owners: [entry.uid] }
     if (entry.type === 'claim') {
-      trail.holders = [...trail.holders.filter((uid) => uid !== entry.uid), entry.uid]
-      trail.claim = entry.request
-    } else if (entry.epoch >= trail.epoch) {
-      trail.epoch = entry.epoch
-      // The server that has opened the session took it over from all earlier holders.
-      const openerIndex = trail.holders.indexOf(entry.uid)
-      trail.holders = trail.holders.slice(Math.max(0, openerIndex))
-      trail.positions.push(position)
-      position.kept.sessions.push(key)
-      this.#trails.set(key, trail)
+      sessionIndex.owners = [...sessionIndex.owners.filter((uid) => uid !== entry.uid), entry.uid]
+      sessionIndex.claim = entry.request
+    } else if (entry.epoch >= sessionIndex.epoch) {
+      sessionIndex.epoch = entry.epoch
+      // The server that has opened the session took it over from all earlier owners.
+      const openerIndex = sessionIndex.owners.indexOf(entry.uid)
+      sessionIndex.owners = sessionIndex.owners.slice(Math.max(0, openerIndex))
+      sessionIndex.positions.push(position)
+      position.retained.sessions.push(key)
+      this.#sessionIndexes.set(key, sessionIndex)
     }
   }
 
   /**
-   * Removes the oldest batch, `kept`, from the history, along with the sessions' index positions that point into it.
+   * Removes the oldest batch, `retained`, from the history, along with the sessions' index positions that point into
+   * it.
    */
-  #dropOldest(kept: Kept): void {
-    this.#oldest = kept.next
-    this.#size -= kept.batch.text.length
-    this.#byKey.delete(kept.batch.key)
-    for (const key of kept.sessions) {
-      const positions = this.#trails.get(key)?.positions
+  #dropOldest(retained: RetainedBatch): void {
+    this.#oldest = retained.next
+    this.#size -= retained.batch.text.length
+    this.#byKey.delete(retained.batch.key)
+    for (const key of retained.sessions) {
+      const positions = this.#sessionIndexes.get(key)?.positions
       positions?.shift()
-      if (positions?.length === 0) this.#trails.delete(key)
+      if (positions?.length === 0) this.#sessionIndexes.delete(key)
     }
   }
 }
 
 /** Returns the entries of a retained batch, which are decoded on first use. */
-const entriesIn = (kept: Kept): readonly AdapterEntry[] => {
-  kept.entries ??= decodeEntries(kept.batch)
-  return kept.entries
+const getEntries = (retained: RetainedBatch): readonly AdapterEntry[] => {
+  retained.entries ??= decodeEntries(retained.batch)
+  return retained.entries
 }
 
-/** True if the entry at `index` of the batch `kept` comes later in the log than the position `other`. */
-const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
-  kept === other.kept ? index > other.index : kept.number > other.kept.number
+/** True if the entry at `index` of the batch `retained` comes later in the log than the position `other`. */
+const isAfter = (retained: RetainedBatch, index: number, other: RecoveryPosition): boolean =>
+  retained === other.retained ? index > other.index : retained.number > other.retained.number

@@ -5,7 +5,7 @@ import type { Adapter } from 'socket.io-adapter'
 import type { Node } from '../../server/node/embedded.js'
 import { checkOptions } from '../client/core/options.js'
 import type { Bus } from '../client/public.js'
-import { CarillonAdapter, type Shared } from './adapter.js'
+import { CarillonAdapter, type SharedState } from './adapter.js'
 import { type AdapterEntry, sessionKey } from './entry.js'
 import { RecoveryHistory } from './history.js'
 import { Log } from './log.js'
@@ -31,13 +31,13 @@ export interface AdapterOptions {
 type AnyBus = Bus & Partial<Pick<Node, 'name' | 'address' | 'on' | 'off'>>
 
 /** How long `io.close()` waits for the last log entries to be stored, if Carillon does not respond. */
-const closeMs = 5000
+const closeTimeoutMs = 5000
 
 /**
  * The adapter's state for one Socket.IO server. The server's namespaces share one subscription, which ends when the
  * last namespace closes.
  */
-class SocketIoServer implements Shared {
+class SocketIoServer implements SharedState {
   readonly log: Log
   readonly peers: Peers
   readonly writer: PacketWriter
@@ -60,42 +60,42 @@ class SocketIoServer implements Shared {
     { channel = 'socket.io', batchMs = 10, onError = (error) => console.error('carillon:', error) }: AdapterOptions,
     io: Namespace['server'],
   ) {
-    const awayMs = io._opts.connectionStateRecovery?.maxDisconnectionDuration
+    const maxDisconnectionMs = io._opts.connectionStateRecovery?.maxDisconnectionDuration
     this.log = new Log(
       bus,
-      { channel, batchMs, awayMs: awayMs ?? 0 },
+      { channel, batchMs, maxDisconnectionMs: maxDisconnectionMs ?? 0 },
       {
-        batch: (batch, entries, isLive) => this.peers.read(batch, entries, isLive),
-        keep: (batch, entries) => this.history?.add(batch, entries),
-        caughtUp: () => {
+        onBatch: (batch, entries, isLive) => this.peers.handleBatch(batch, entries, isLive),
+        retain: (batch, entries) => this.history?.add(batch, entries),
+        onCaughtUp: () => {
           for (const adapter of this.adapters.values()) adapter.refreshOffsets()
         },
-        entry: (entry, offset) => this.#receive(entry, offset),
-        gap: () => this.history?.clear(),
-        lost: () => {
-          this.sessions?.spoilAll()
-          for (const adapter of this.adapters.values()) adapter.releaseAll()
+        onEntry: (entry, offset) => this.#receive(entry, offset),
+        onGap: () => this.history?.clear(),
+        onLoss: () => {
+          this.sessions?.invalidateAll()
+          for (const adapter of this.adapters.values()) adapter.closeAllConnections()
         },
-        error: onError,
+        onError,
       },
     )
 
     this.peers = new Peers(this.log)
     this.writer = new PacketWriter(io)
-    this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
-    this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
+    this.history = maxDisconnectionMs === undefined ? undefined : new RecoveryHistory(maxDisconnectionMs)
+    this.sessions = maxDisconnectionMs === undefined ? undefined : new Sessions(this.log, maxDisconnectionMs, onError)
 
     // Watch for nodes that leave the cluster only with the mesh backend, in which the embedded node has a peer address.
     // With JetStream, a NATS outage makes all other nodes seem to leave. Their Socket.IO servers would be considered
     // dead, and their clients would be recovered without the latest `socket.data`.
-    if (bus.address) bus.on?.('peerLeft', this.#peerLeft)
-    bus.on?.('peerJoined', this.peers.beat)
+    if (bus.address) bus.on?.('peerLeft', this.#onPeerLeft)
+    bus.on?.('peerJoined', this.peers.sendHeartbeat)
   }
 
   /**
    * Unregisters the adapter of a closed namespace. If it was the last one, also shuts down the server's shared state.
    */
-  async closed(adapter: CarillonAdapter): Promise<void> {
+  async onAdapterClosed(adapter: CarillonAdapter): Promise<void> {
     if (this.adapters.get(adapter.nsp.name) === adapter) this.adapters.delete(adapter.nsp.name)
     this.#draining.add(adapter)
     this.log.afterPending(() => this.#draining.delete(adapter))
@@ -108,7 +108,7 @@ class SocketIoServer implements Shared {
    * Forgets another Socket.IO server as soon as its embedded node has left the cluster. Otherwise requests such as
    * `fetchSockets` would wait for that server until its heartbeats time out.
    */
-  readonly #peerLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
+  readonly #onPeerLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
   /**
    * Handles an entry of another server. A reply goes to the request that waits for it, and any other entry goes to the
@@ -116,7 +116,7 @@ class SocketIoServer implements Shared {
    */
   #receive(entry: AdapterEntry, offset: string): void {
     if (entry.type === 'reply') {
-      this.peers.takeReply(entry)
+      this.peers.handleReply(entry)
       return
     }
 
@@ -146,29 +146,29 @@ class SocketIoServer implements Shared {
   #handOver(key: string): boolean {
     const wasOwner = this.sessions?.handOver(key)
     if (wasOwner) return true
-    const holders = this.history?.findTrail(key)?.holders ?? []
-    return holders.includes(this.log.uid)
+    const owners = this.history?.findSessionIndex(key)?.owners ?? []
+    return owners.includes(this.log.uid)
   }
 
   /**
-   * Saves the sessions, announces the shutdown to the other servers, and closes the log. Waits at most `closeMs` for
-   * these last entries to be stored.
+   * Saves the sessions, announces the shutdown to the other servers, and closes the log. Waits at most `closeTimeoutMs`
+   * for these last entries to be stored.
    */
   async #close(): Promise<void> {
     const store = async (): Promise<void> => {
       // Flush this server's pending log entries before announcing its shutdown, because the application's `disconnect`
       // listeners may still emit events, query other servers, or change `socket.data`.
-      await this.log.drain()
+      await this.log.flush()
       this.sessions?.handOverAll()
       this.peers.close()
-      await this.log.drain()
+      await this.log.flush()
     }
-    await Promise.race([store(), sleep(closeMs, undefined, { ref: false })])
+    await Promise.race([store(), sleep(closeTimeoutMs, undefined, { ref: false })])
     // Wait one turn of the event loop so that Engine.IO can flush, because it discards unwritten packets when it
     // closes.
     await nextTurn()
-    this.bus.off?.('peerLeft', this.#peerLeft)
-    this.bus.off?.('peerJoined', this.peers.beat)
+    this.bus.off?.('peerLeft', this.#onPeerLeft)
+    this.bus.off?.('peerJoined', this.peers.sendHeartbeat)
     await this.log.close()
   }
 }

@@ -5,7 +5,7 @@
 import { randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Bus, BusEvent, Subscription } from '../client/public.js'
-import { type AdapterEntry, decode, type EntryContent, encode, randomId } from './entry.js'
+import { type AdapterEntry, createRandomId, decode, type EntryContent, encode } from './entry.js'
 
 /**
  * One message on the channel: a batch of one server's entries, or a part of a batch that is too large for one message.
@@ -40,7 +40,7 @@ export interface EntryBatch extends Pick<BatchPart, 'uid' | 'node' | 'at'> {
  * A callback for an entry that this server wrote. It is called with the entry when the entry is read back from the log,
  * or without arguments if the entry may have been lost.
  */
-export type Returned = (entry?: AdapterEntry, offset?: string) => void
+export type ReadBackCallback = (entry?: AdapterEntry, offset?: string) => void
 
 interface AdapterLogOptions {
   readonly channel: string
@@ -53,33 +53,33 @@ interface AdapterLogOptions {
    * How long a client may be disconnected and still recover. This determines how much of the log a server reads at
    * start-up.
    */
-  readonly awayMs: number
+  readonly maxDisconnectionMs: number
 }
 
 export interface LogListener {
   /**
-   * Called with each batch of the log, before its entries are passed one by one to `entry`. `isLive` is false for a
+   * Called with each batch of the log, before its entries are passed one by one to `onEntry`. `isLive` is false for a
    * batch that was published before this server started. Once a live batch has been passed, older batches are no longer
    * passed.
    */
-  batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
+  onBatch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
   /** Receives every batch in log order, so that the listener can retain it for connection state recovery. */
-  keep(batch: EntryBatch, entries: readonly AdapterEntry[]): void
+  retain(batch: EntryBatch, entries: readonly AdapterEntry[]): void
   /**
    * Called when a slow start-up has finished reading the log's history. Until then, live entries were delivered without
    * recovery offsets; from now on they have offsets.
    */
-  caughtUp(): void
+  onCaughtUp(): void
   /** Receives each entry that another server has written since this server started. */
-  entry(entry: AdapterEntry, offset: string): void
+  onEntry(entry: AdapterEntry, offset: string): void
   /** Called when the subscription reports a gap, which means that some batches are missing at this point of the log. */
-  gap(): void
+  onGap(): void
   /**
    * Called when clients have missed events: after a gap in the log, or when this server could not publish its own
    * entries.
    */
-  lost(): void
-  error(error: unknown): void
+  onLoss(): void
+  onError(error: unknown): void
 }
 
 export const logLimits = {
@@ -125,21 +125,21 @@ const maxTags = 2 ** 48 - 1
  * 1. This server publishes one batch at a time. Entries that are appended meanwhile form the next batch.
  * 2. Reading starts a few minutes in the past. Entries from before this server's first batch are retained for
  *    recoveries, but not sent to clients.
- * 3. If reading that history is slow, a second subscription, called the shortcut, delivers the live entries meanwhile.
- *    These entries have no offsets, because an offset depends on the preceding batches. If the shortcut may have missed
- *    anything, it is closed, and the main subscription delivers the remaining entries.
+ * 3. If reading that history is slow, a temporary live subscription delivers the live entries meanwhile.
+ *    These entries have no offsets, because an offset depends on the preceding batches. If the live subscription may
+ *    have missed anything, it is closed, and the main subscription delivers the remaining entries.
  * 4. A refused publish or subscription is retried. The log stops only when it is closed, or when its Carillon client or
  *    node is closed.
  */
 export class Log {
-  readonly uid = randomId()
+  readonly uid = createRandomId()
   #subscription: Subscription<unknown> | undefined
-  #shortcut: Subscription<unknown> | undefined
+  #liveSubscription: Subscription<unknown> | undefined
   /**
-   * The identifiers (tags) of the batches that the temporary live subscription (`#shortcut`) has already delivered. The
-   * main subscription is still reading history, and must not deliver these batches again.
+   * The identifiers (tags) of the batches that the temporary live subscription (`#liveSubscription`) has already
+   * delivered. The main subscription is still reading history, and must not deliver these batches again.
    */
-  readonly #passedByShortcut = new Set<number>()
+  readonly #deliveredLive = new Set<number>()
   #resolveCaughtUp = (): void => {}
   readonly #caughtUp = new Promise<boolean>((resolve) => {
     this.#resolveCaughtUp = () => resolve(true)
@@ -148,7 +148,7 @@ export class Log {
    * The callbacks for the entries that this server has written to the shared log and has not yet received back from it,
    * by sequence number.
    */
-  readonly #pending = new Map<number, Returned>()
+  readonly #pending = new Map<number, ReadBackCallback>()
   /** For each server, the parts received so far of a batch that was split over several messages. */
   readonly #parts = new Map<string, BatchPart[]>()
   /** The random identifier (tag) and the time of each Socket.IO server's latest batch, by server id. */
@@ -165,7 +165,7 @@ export class Log {
     private readonly listener: LogListener,
   ) {
     void this.#read()
-      .catch(listener.error)
+      .catch(listener.onError)
       .finally(() => {
         this.#hasEnded = true
         this.#reportLoss()
@@ -173,10 +173,10 @@ export class Log {
   }
 
   /** Queues an entry for the next batch, and returns its JSON. Throws if it cannot be encoded. */
-  append(nsp: string, fields: EntryContent, returned: Returned = () => {}): string {
+  append(nsp: string, fields: EntryContent, onReadBack: ReadBackCallback = () => {}): string {
     const text = encode({ uid: this.uid, nsp, ...fields })
     this.#unsent.push(text)
-    this.#pending.set(this.#written, returned)
+    this.#pending.set(this.#written, onReadBack)
     this.#written++
     if (!this.#isSending) setImmediate(() => void this.#send())
     this.#isSending = true
@@ -204,7 +204,7 @@ export class Log {
    * Resolves once every entry that this server has appended so far has come back through its subscription to the shared
    * log, or is considered lost.
    */
-  drain(): Promise<void> {
+  flush(): Promise<void> {
     return new Promise((resolve) => this.afterPending(resolve))
   }
 
@@ -215,7 +215,7 @@ export class Log {
 
   async close(): Promise<void> {
     this.#hasEnded = true
-    await Promise.all([this.#subscription?.close(), this.#shortcut?.close()])
+    await Promise.all([this.#subscription?.close(), this.#liveSubscription?.close()])
   }
 
   /** Reads the channel until the log is closed. After an error, subscribes again from the last cursor. */
@@ -223,11 +223,11 @@ export class Log {
     // Start reading the log two minutes before the oldest time from which a client may recover. One extra minute is
     // needed because an idle session is written to the log only once a minute. The other is needed because a batch's
     // position key is computed from the batches of the preceding minute.
-    const historySeconds = Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)
+    const historySeconds = Math.ceil((this.options.maxDisconnectionMs + 2 * logLimits.activeMs) / 1000)
     let from = `last:${historySeconds}s`
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
-      const terms = { from, onError: this.listener.error }
+      const terms = { from, onError: this.listener.onError }
       const subscription = this.bus.subscribe<BatchPart>(this.options.channel, (event) => this.#receive(event), terms)
       this.#subscription = subscription
       try {
@@ -274,7 +274,7 @@ export class Log {
         await this.#publish(first, text)
         return true
       } catch (error) {
-        this.listener.error(error)
+        this.listener.onError(error)
         if (!isTemporaryRefusal(error) || performance.now() > endMs) break
       }
       await sleep(logLimits.retryMs)
@@ -290,40 +290,40 @@ export class Log {
     const publish = async (_: unknown, index: number): Promise<void> => {
       const part = { ...head, index, text: text.slice(index * partSize, (index + 1) * partSize) }
       const { id } = await this.bus.publish(this.options.channel, part)
-      if (first === 0) await this.#openShortcut(part, id)
+      if (first === 0) await this.#openLiveSubscription(part, id)
     }
     return Promise.all(Array.from({ length: count }, publish))
   }
 
   /**
-   * Opens a temporary second subscription (`#shortcut`) for the live entries, starting after this server's first batch.
-   * Does nothing if the main subscription reads that batch back within `historyMs`.
+   * Opens a temporary second subscription (`#liveSubscription`) for the live entries, starting after this server's
+   * first batch. Does nothing if the main subscription reads that batch back within `historyMs`.
    */
-  async #openShortcut(firstPart: BatchPart, from: string): Promise<void> {
+  async #openLiveSubscription(firstPart: BatchPart, from: string): Promise<void> {
     await this.awaitHistory(logLimits.historyMs)
     if (this.#isLive || this.#hasEnded) return
     const parts = new Map<string, BatchPart[]>()
     const receive = ({ message: part }: { readonly message?: BatchPart | undefined }): void => {
-      // An event without a message is a gap, so the shortcut may have missed entries.
+      // An event without a message is a gap, so the live subscription may have missed entries.
       if (!part) {
-        void this.#shortcut?.close()
+        void this.#liveSubscription?.close()
         return
       }
       const text = assemble(parts, part)
       if (text === undefined) {
-        // If a batch is still incomplete after its last part, the shortcut has missed an earlier part.
+        // If a batch is still incomplete after its last part, the live subscription has missed an earlier part.
         const isLastPart = part.index === part.count - 1
-        if (isLastPart) void this.#shortcut?.close()
+        if (isLastPart) void this.#liveSubscription?.close()
         return
       }
       const batch = { ...part, key: '', text }
-      this.#passedByShortcut.add(part.tag)
-      this.#passBatch(batch, decodeEntries(batch), part.first)
+      this.#deliveredLive.add(part.tag)
+      this.#deliverBatch(batch, decodeEntries(batch), part.first)
     }
 
-    this.#shortcut = this.bus.subscribe<BatchPart>(this.options.channel, receive, {
+    this.#liveSubscription = this.bus.subscribe<BatchPart>(this.options.channel, receive, {
       from,
-      onError: this.listener.error,
+      onError: this.listener.onError,
     })
     receive({ message: firstPart })
   }
@@ -332,20 +332,20 @@ export class Log {
   #reportLoss(): void {
     const pending = [...this.#pending.values()]
     this.#pending.clear()
-    void this.#shortcut?.close()
-    this.listener.lost()
-    for (const returned of pending) returned()
+    void this.#liveSubscription?.close()
+    this.listener.onLoss()
+    for (const onReadBack of pending) onReadBack()
   }
 
   /**
    * Handles an event of the main subscription: a gap, or a part of a batch. Each complete batch is retained for
    * recoveries. Its entries are also passed on, unless the batch precedes this server's first batch or the temporary
-   * live subscription (`#shortcut`) has already passed them.
+   * live subscription (`#liveSubscription`) has already passed them.
    */
   #receive({ message: part }: BusEvent<BatchPart>): void {
     if (!part) {
       this.#parts.clear()
-      this.listener.gap()
+      this.listener.onGap()
       // Treat the gap as a loss of events, except at start-up. A gap at start-up only means that old history is gone,
       // and no client of this server has missed anything.
       if (this.#isLive) this.#reportLoss()
@@ -366,39 +366,40 @@ export class Log {
       this.#isLive = true
     }
 
-    this.listener.keep(batch, entries)
+    this.listener.retain(batch, entries)
     if (!this.#isLive) {
-      if (!this.#shortcut) this.listener.batch(batch, entries, false)
+      if (!this.#liveSubscription) this.listener.onBatch(batch, entries, false)
       return
     }
 
-    // The main subscription has caught up once no batch is left that only the shortcut has delivered.
-    const wasPassedByShortcut = this.#passedByShortcut.delete(part.tag)
-    if (!wasPassedByShortcut || this.#passedByShortcut.size === 0) this.#catchUp()
-    if (!wasPassedByShortcut) this.#passBatch(batch, entries, first)
+    // The main subscription has caught up once no batch is left that only the live subscription has delivered.
+    const wasDeliveredLive = this.#deliveredLive.delete(part.tag)
+    if (!wasDeliveredLive || this.#deliveredLive.size === 0) this.#catchUp()
+    if (!wasDeliveredLive) this.#deliverBatch(batch, entries, first)
   }
 
   /**
    * Completes this server's start-up once the main subscription has caught up, and closes the temporary live
-   * subscription (`#shortcut`) if it was opened.
+   * subscription (`#liveSubscription`) if it was opened.
    */
   #catchUp(): void {
     this.#resolveCaughtUp()
-    if (!this.#shortcut) return
-    void this.#shortcut.close()
-    this.#shortcut = undefined
-    this.listener.caughtUp()
+    if (!this.#liveSubscription) return
+    void this.#liveSubscription.close()
+    this.#liveSubscription = undefined
+    this.listener.onCaughtUp()
   }
 
   /**
    * Passes a live batch to the listener, and then each of its entries. `first` is the sequence number of the first
-   * entry. A batch from the temporary live subscription (`#shortcut`) has no key, so its entries get no offsets.
+   * entry. A batch from the temporary live subscription (`#liveSubscription`) has no key, so its entries get no
+   * offsets.
    */
-  #passBatch(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
-    this.listener.batch(batch, entries, true)
+  #deliverBatch(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
+    this.listener.onBatch(batch, entries, true)
     for (const [index, entry] of entries.entries()) {
       const offset = batch.key ? formatOffset(batch, index) : noOffset
-      this.#passEntry(entry, offset, first + index)
+      this.#deliverEntry(entry, offset, first + index)
     }
   }
 
@@ -406,14 +407,14 @@ export class Log {
    * Passes one entry to its callback (if this server wrote it) or to the listener. Application code runs inside this
    * call, so exceptions are caught to keep later entries flowing.
    */
-  #passEntry(entry: AdapterEntry, offset: string, number: number): void {
-    const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
-    if (returned) this.#pending.delete(number)
+  #deliverEntry(entry: AdapterEntry, offset: string, number: number): void {
+    const onReadBack = entry.uid === this.uid ? this.#pending.get(number) : undefined
+    if (onReadBack) this.#pending.delete(number)
     try {
-      if (returned) returned(entry, offset)
-      else this.listener.entry(entry, offset)
+      if (onReadBack) onReadBack(entry, offset)
+      else this.listener.onEntry(entry, offset)
     } catch (error) {
-      this.listener.error(error)
+      this.listener.onError(error)
     }
   }
 

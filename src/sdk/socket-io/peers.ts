@@ -5,7 +5,7 @@
 // own request back from that log. By then it has read all earlier heartbeats, so even its very first request finds
 // every server. Every server replies, even if it lacks the namespace. A request stops waiting for a server that shuts
 // down or crashes.
-import { type AdapterEntry, randomId } from './entry.js'
+import { type AdapterEntry, createRandomId } from './entry.js'
 import type { EntryBatch, Log } from './log.js'
 
 export const peerLimits = {
@@ -47,8 +47,8 @@ interface Request {
    * The ids of the servers that must reply to this request. They are determined when the request comes back to this
    * server from the shared log.
    */
-  asked?: readonly string[]
-  /** The ids of the servers in `asked` that have not replied yet. */
+  recipients?: readonly string[]
+  /** The ids of the servers in `recipients` that have not replied yet. */
   missing?: Set<string>
   readonly values: unknown[]
   readonly onAck: ((ack: readonly unknown[]) => void) | undefined
@@ -60,15 +60,18 @@ export class Peers {
   readonly #requests = new Map<string, Request>()
   readonly #timers: readonly NodeJS.Timeout[]
   /** The wall-clock time at which this server last read one of its own batches back from the log. */
-  #returnedAt = 0
+  #readBackAt = 0
   #isClosed = false
 
   /** Sends the first heartbeat, and starts the timers that send further heartbeats and remove silent servers. */
   constructor(private readonly log: Log) {
     const removeSilent = (): void => this.remove(({ deadAt }) => deadAt < Date.now() && !this.#isStalled)
-    this.#timers = [setInterval(this.beat, peerLimits.heartbeatMs), setInterval(removeSilent, peerLimits.checkMs)]
+    this.#timers = [
+      setInterval(this.sendHeartbeat, peerLimits.heartbeatMs),
+      setInterval(removeSilent, peerLimits.checkMs),
+    ]
     for (const timer of this.#timers) timer.unref()
-    this.beat()
+    this.sendHeartbeat()
   }
 
   /**
@@ -76,10 +79,10 @@ export class Peers {
    * does not mean that they are dead.
    */
   get #isStalled(): boolean {
-    return Date.now() - this.#returnedAt > peerLimits.heartbeatMs + peerLimits.greetingMs
+    return Date.now() - this.#readBackAt > peerLimits.heartbeatMs + peerLimits.greetingMs
   }
 
-  readonly beat = (): void => {
+  readonly sendHeartbeat = (): void => {
     if (!this.#isClosed) this.log.append('', { type: 'heartbeat' })
   }
 
@@ -93,7 +96,7 @@ export class Peers {
    * given, it receives the acknowledgements of clients until `timeoutMs` has passed.
    */
   open(timeoutMs: number, onAck?: Request['onAck']) {
-    const id = randomId()
+    const id = createRandomId()
     const values = [] as unknown[]
     const outcome = new Promise<ServerReplies>((resolve) => {
       const finish = (error?: Error): void => {
@@ -114,17 +117,17 @@ export class Peers {
     const expect = (uids: readonly string[] = [...this.#peers.keys()]): void => {
       const request = this.#requests.get(id)
       if (!request) return
-      request.asked = uids.filter((uid) => this.#peers.has(uid))
-      request.missing = new Set(request.asked)
+      request.recipients = uids.filter((uid) => this.#peers.has(uid))
+      request.missing = new Set(request.recipients)
       if (request.missing.size === 0) request.finish()
     }
     return { id, expect, outcome }
   }
 
   /** Updates the list of servers from a batch of the log. Any batch from a known server counts as a heartbeat. */
-  read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
+  handleBatch({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
     if (uid === this.log.uid) {
-      this.#noteOwnBatch()
+      this.#recordOwnBatch()
       return
     }
     if (this.#isClosed) return
@@ -134,33 +137,33 @@ export class Peers {
     // may arrive after it was removed, and must not add it again.
     if (isNew && !entries.some(({ type }) => type === 'heartbeat')) return
     // Greet a new server with a heartbeat, so that it learns of this server immediately.
-    if (isNew && isLive) this.beat()
+    if (isNew && isLive) this.sendHeartbeat()
 
     const lastSeenAt = isLive ? Date.now() : at
     const deadAt = lastSeenAt + peerLimits.silenceMs
     if (deadAt > Date.now()) this.#peers.set(uid, { node, deadAt })
     // Remove a server that announces its shutdown (`goodbye`) only after the rest of its batch has been processed,
     // because the batch may still contain replies.
-    const saysGoodbye = entries.some(({ type }) => type === 'goodbye')
-    if (saysGoodbye) queueMicrotask(() => this.remove((_, other) => other === uid))
+    const isShuttingDown = entries.some(({ type }) => type === 'goodbye')
+    if (isShuttingDown) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
   /**
    * Adds another server's reply to the request that it answers, if that server was asked. A reply with `ack` carries
    * one client's acknowledgement. Any other reply is the server's own, so the request stops waiting for that server.
    */
-  takeReply({ uid, to, values, ack }: AdapterEntry<'reply'>): void {
+  handleReply({ uid, to, values, ack }: AdapterEntry<'reply'>): void {
     const request = this.#requests.get(to)
-    if (!request?.asked?.includes(uid)) return
+    if (!request?.recipients?.includes(uid)) return
     for (const value of values ?? []) request.values.push(value)
     if (ack) request.onAck?.(ack)
     else this.#stopWaitingFor(request, uid)
   }
 
-  /** Forgets the servers for which `isGone` returns true. Open requests stop waiting for their replies. */
-  remove(isGone: (peer: Peer, uid: string) => boolean): void {
+  /** Forgets the servers for which `shouldRemove` returns true. Open requests stop waiting for their replies. */
+  remove(shouldRemove: (peer: Peer, uid: string) => boolean): void {
     for (const [uid, peer] of this.#peers) {
-      if (!isGone(peer, uid)) continue
+      if (!shouldRemove(peer, uid)) continue
       this.#peers.delete(uid)
       for (const request of this.#requests.values()) this.#stopWaitingFor(request, uid)
     }
@@ -183,16 +186,16 @@ export class Peers {
    * because live servers respond promptly to this server's first heartbeat. After an outage of the bus they are
    * extended, so that the other servers' heartbeats have time to arrive.
    */
-  #noteOwnBatch(): void {
+  #recordOwnBatch(): void {
     if (this.#isStalled) {
-      const isStartUp = this.#returnedAt === 0
+      const isStartUp = this.#readBackAt === 0
       const greetingEndsAt = Date.now() + peerLimits.greetingMs
       for (const peer of this.#peers.values()) {
         if (isStartUp) peer.deadAt = Math.min(peer.deadAt, greetingEndsAt)
         else peer.deadAt = Math.max(peer.deadAt, greetingEndsAt)
       }
     }
-    this.#returnedAt = Date.now()
+    this.#readBackAt = Date.now()
   }
 
   /** Stops waiting for the reply of one server, and finishes the request if no other reply is outstanding. */

@@ -7,7 +7,7 @@
 // the session.
 import type { Room } from 'socket.io-adapter'
 import { encode, type SessionFields, sessionKey } from './entry.js'
-import type { Log, Returned } from './log.js'
+import type { Log, ReadBackCallback } from './log.js'
 
 export const sessionLimits = {
   /** How often `socket.data` is checked for changes. After a crash, a recovered socket's data is at most this old. */
@@ -15,7 +15,7 @@ export const sessionLimits = {
 }
 
 /** A session for which this server is responsible. */
-export interface HeldSession extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
+export interface OwnedSession extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'> {
   readonly nsp: string
   /**
    * The object from which `socket.data` is read. It is the socket until the disconnect, and then an object with only
@@ -27,17 +27,17 @@ export interface HeldSession extends Pick<SessionFields, 'sid' | 'pid' | 'epoch'
   /** The wall-clock time, in milliseconds, after which the disconnected client can no longer recover. */
   expiresAt?: number
   /** True if the session cannot be recovered, because its client may have missed an event that is not in the log. */
-  isSpoilt?: true
+  isInvalidated?: true
   timer?: NodeJS.Timeout
 }
 
 export class Sessions {
-  readonly #all = new Map<string, HeldSession>()
+  readonly #all = new Map<string, OwnedSession>()
 
-  /** `awayMs` is how long a client may be disconnected and still recover. */
+  /** `maxDisconnectionMs` is how long a client may be disconnected and still recover. */
   constructor(
     private readonly log: Log,
-    private readonly awayMs: number,
+    private readonly maxDisconnectionMs: number,
     private readonly onError: (error: unknown) => void,
   ) {}
 
@@ -45,35 +45,40 @@ export class Sessions {
    * Starts checking a session's data for changes periodically. Each session gets its own timer, so that the checks of
    * many sessions are spread over time.
    */
-  hold(held: HeldSession): void {
-    this.#drop(this.#all.get(sessionKey(held)))
-    this.#all.set(sessionKey(held), held)
-    held.timer = setInterval(() => this.#check(held), sessionLimits.checkMs).unref()
+  add(session: OwnedSession): void {
+    this.#drop(this.#all.get(sessionKey(session)))
+    this.#all.set(sessionKey(session), session)
+    session.timer = setInterval(() => this.#check(session), sessionLimits.checkMs).unref()
   }
 
   /**
    * Writes a session to the log. If the session's data cannot be encoded, the session is marked as ended, so that a
    * client cannot recover it with outdated data.
    */
-  write(held: HeldSession, state: SessionFields['state'], rooms?: readonly Room[], returned?: Returned): void {
-    const { nsp, sid, pid, epoch, source, isSpoilt } = held
+  write(
+    session: OwnedSession,
+    state: SessionFields['state'],
+    rooms?: readonly Room[],
+    onReadBack?: ReadBackCallback,
+  ): void {
+    const { nsp, sid, pid, epoch, source, isInvalidated } = session
     const head = { type: 'session', sid, pid, epoch } as const
-    held.snapshot = takeSnapshot(held)
+    session.snapshot = createSnapshot(session)
     try {
-      this.log.append(nsp, { ...head, state: isSpoilt ? 'ended' : state, rooms, data: source.data }, returned)
+      this.log.append(nsp, { ...head, state: isInvalidated ? 'ended' : state, rooms, data: source.data }, onReadBack)
     } catch (cause) {
       const text = 'socket.data or a room cannot be written as JSON, so the client cannot recover'
       this.onError(new TypeError(text, { cause }))
-      this.log.append(nsp, { ...head, state: 'ended' }, returned)
+      this.log.append(nsp, { ...head, state: 'ended' }, onReadBack)
     }
 
-    if (state === 'ended') this.#drop(held)
+    if (state === 'ended') this.#drop(session)
     if (state !== 'closed') return
-    held.expiresAt = Date.now() + this.awayMs
+    session.expiresAt = Date.now() + this.maxDisconnectionMs
     // Replace the reference to the socket with just its data, so that the socket can be freed. Do so only after the
     // application's `disconnect` listeners have run, because they may still replace `socket.data`.
     queueMicrotask(() => {
-      held.source = { data: source.data }
+      session.source = { data: source.data }
     })
   }
 
@@ -82,10 +87,10 @@ export class Sessions {
    * did not own the session.
    */
   handOver(key: string): boolean {
-    const held = this.#all.get(key)
-    if (held) this.#check(held)
-    this.#drop(held)
-    return held !== undefined
+    const session = this.#all.get(key)
+    if (session) this.#check(session)
+    this.#drop(session)
+    return session !== undefined
   }
 
   handOverAll(): void {
@@ -93,26 +98,26 @@ export class Sessions {
   }
 
   /** Makes all sessions of this server unrecoverable, because their clients may have missed events. */
-  spoilAll(): void {
-    for (const held of this.#all.values()) held.isSpoilt = true
+  invalidateAll(): void {
+    for (const session of this.#all.values()) session.isInvalidated = true
   }
 
   /** Writes a session to the log if its data has changed, and forgets the session if it has expired. */
-  #check(held: HeldSession): void {
-    if (takeSnapshot(held) !== held.snapshot) this.write(held, 'changed')
-    if (held.expiresAt && held.expiresAt < Date.now()) this.#drop(held)
+  #check(session: OwnedSession): void {
+    if (createSnapshot(session) !== session.snapshot) this.write(session, 'changed')
+    if (session.expiresAt && session.expiresAt < Date.now()) this.#drop(session)
   }
 
-  #drop(held: HeldSession | undefined): void {
-    clearInterval(held?.timer)
-    if (held) this.#all.delete(sessionKey(held))
+  #drop(session: OwnedSession | undefined): void {
+    clearInterval(session?.timer)
+    if (session) this.#all.delete(sessionKey(session))
   }
 }
 
 /** Returns a text that changes whenever the session must be written to the log again. */
-const takeSnapshot = ({ source: { data }, isSpoilt }: HeldSession): string => {
+const createSnapshot = ({ source: { data }, isInvalidated }: OwnedSession): string => {
   try {
-    return encode({ data, isSpoilt }, () => 'bytes:')
+    return encode({ data, isInvalidated }, () => 'bytes:')
   } catch {
     return 'no JSON'
   }

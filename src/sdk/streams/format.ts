@@ -2,7 +2,7 @@
 // messages on one channel, so nodes know nothing about streams. docs/reference/stream-format.md specifies them.
 import type { BusEvent, History } from '../client/public.js'
 
-/** A piece of a stream: text, or a JSON object. Adjacent strings may be joined or split on their way. */
+/** One element of a stream: text, or a JSON object. Adjacent strings may be joined or split on their way. */
 export type Chunk = string | object
 
 /** A part of the JSON text of an object that is too large, or too deeply nested, for one message. */
@@ -68,7 +68,7 @@ const isFromWriter = (message: StreamMessage): message is StreamMessage & { writ
   return typeof writer === 'string' && Number.isSafeInteger(seq) && seq >= 0
 }
 
-const outcomeOf = (end: unknown): 'done' | StreamErrorCode => {
+const toOutcome = (end: unknown): 'done' | StreamErrorCode => {
   if (end === 'done') return 'done'
   return end === 'too_large' ? 'stream_too_large' : 'stream_aborted'
 }
@@ -134,7 +134,7 @@ export class Sequence {
   }
 
   /** Returns the chunks of the stream's next message, and undefined for any other message. */
-  take(message: StreamMessage): readonly Chunk[] | undefined {
+  handleMessage(message: StreamMessage): readonly Chunk[] | undefined {
     if (message.cancel === true) {
       this.#finish('stream_cancelled')
       return undefined
@@ -157,7 +157,7 @@ export class Sequence {
     this.#gapReason = undefined
     const complete = Array.isArray(chunks) ? this.#assemble(chunks) : []
     if (end === 'done' && this.#json !== undefined) this.#finish('stream_malformed')
-    if (end !== undefined) this.#finish(outcomeOf(end))
+    if (end !== undefined) this.#finish(toOutcome(end))
     return complete
   }
 
@@ -197,7 +197,7 @@ export class Sequence {
   }
 
   /** Notes a gap. Once the stream has begun, the next message's `seq` shows whether anything was lost. */
-  takeGap(reason: string): void {
+  handleGap(reason: string): void {
     if (!isRemoval(this.#gapReason)) this.#gapReason = reason
     // If the channel's first messages are gone, the next message may come from a writer that was not the first.
     if (!this.hasBegun && isRemoval(reason)) this.#finish('stream_incomplete')

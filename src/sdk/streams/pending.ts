@@ -1,7 +1,7 @@
 // Gathers the chunks that a writer has not sent yet, and cuts them into the contents of messages.
 import type { Chunk, Fragment } from './format.js'
 
-interface Piece {
+interface PendingChunk {
   /** A string chunk, or the JSON text of an object. */
   text: string
   /** An `object` is sent as it is. `fragments` is an object whose JSON text is sent in one or more strings. */
@@ -26,8 +26,8 @@ const isLeadSurrogate = (code: number): boolean => code >= 0xd800 && code < 0xdc
 /** Returns the length of the longest prefix of `text` that fits into `room`, and does not split a surrogate pair. */
 const findSplit = (text: string, room: number): number => (isLeadSurrogate(text.charCodeAt(room - 1)) ? room - 1 : room)
 
-/** Returns the JSON of the element of `chunks` that carries `text`, which is all of a piece or a part of it. */
-const encode = (kind: Piece['kind'], text: string, isLastPart: boolean): string => {
+/** Returns the JSON of the element of `chunks` that carries `text`, which is a whole pending chunk or a part of it. */
+const encode = (kind: PendingChunk['kind'], text: string, isLastPart: boolean): string => {
   if (kind === 'object') return text
   if (kind === 'text') return JSON.stringify(text)
   const fragment: Fragment = [isLastPart ? 'last' : 'more', text]
@@ -37,7 +37,7 @@ const encode = (kind: Piece['kind'], text: string, isLastPart: boolean): string 
 export class PendingChunks {
   /** The total length of the chunks, in UTF-16 code units. */
   size = 0
-  readonly #pieces: Piece[] = []
+  readonly #chunks: PendingChunk[] = []
 
   /** Serializes an object immediately, because its owner may change it later. Throws TypeError for other values. */
   add(chunk: Chunk): void {
@@ -48,9 +48,9 @@ export class PendingChunks {
   /** Appends text, and joins it with any text just before it. */
   #addText(text: string): void {
     if (text === '') return
-    const last = this.#pieces.at(-1)
+    const last = this.#chunks.at(-1)
     if (last?.kind === 'text') last.text += text
-    else this.#pieces.push({ text, kind: 'text' })
+    else this.#chunks.push({ text, kind: 'text' })
     this.size += text.length
   }
 
@@ -60,7 +60,7 @@ export class PendingChunks {
     const isBinary = ArrayBuffer.isView(object) || object instanceof ArrayBuffer
     if (isBinary || !text?.startsWith('{'))
       throw new TypeError('a chunk must be a string or a JSON object: pipe bytes through a TextDecoderStream')
-    this.#pieces.push({ text, kind: mayBeTooDeep(text) ? 'fragments' : 'object' })
+    this.#chunks.push({ text, kind: mayBeTooDeep(text) ? 'fragments' : 'object' })
     this.size += text.length
   }
 
@@ -68,23 +68,23 @@ export class PendingChunks {
    * Removes the oldest chunks up to a total length of `maxSize`, and returns them as the elements of a JSON array. A
    * chunk that is longer than `maxSize` is split between characters.
    */
-  take(maxSize: number): string {
-    const taken: string[] = []
+  dequeue(maxSize: number): string {
+    const elements: string[] = []
     let room = maxSize
-    for (const piece of [...this.#pieces]) {
-      const { text } = piece
-      const fits = text.length <= room
-      if (!fits && taken.length > 0) break
-      if (!fits && piece.kind === 'object') piece.kind = 'fragments'
+    for (const pending of [...this.#chunks]) {
+      const { text } = pending
+      const hasRoom = text.length <= room
+      if (!hasRoom && elements.length > 0) break
+      if (!hasRoom && pending.kind === 'object') pending.kind = 'fragments'
 
-      const length = fits ? text.length : findSplit(text, room)
-      taken.push(encode(piece.kind, text.slice(0, length), fits))
+      const length = hasRoom ? text.length : findSplit(text, room)
+      elements.push(encode(pending.kind, text.slice(0, length), hasRoom))
       room -= length
       this.size -= length
-      piece.text = text.slice(length)
-      if (!fits) break
-      this.#pieces.shift()
+      pending.text = text.slice(length)
+      if (!hasRoom) break
+      this.#chunks.shift()
     }
-    return taken.join()
+    return elements.join()
   }
 }

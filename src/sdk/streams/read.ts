@@ -23,7 +23,7 @@ export const readerLimits = {
   /** If no live message follows the replay for this long, a reader asks a node whether the replayed ones are old. */
   quietMs: 500,
   /** How long a reader waits before it asks that again. A living writer sends a heartbeat meanwhile. */
-  askAgainMs: 6000,
+  ageCheckIntervalMs: 6000,
 }
 
 type StreamEvent = BusEvent<StreamMessage>
@@ -40,13 +40,13 @@ class Source<Item extends Chunk> {
   #events: AsyncIterator<StreamEvent> | undefined
   #timer: ReturnType<typeof setInterval> | undefined
   /** Since when the application has been waiting without a message of the writer. Infinity while it is not waiting. */
-  #heardMs = Number.POSITIVE_INFINITY
+  #waitingSinceMs = Number.POSITIVE_INFINITY
   /** When the grace period ends, or Infinity while the reader is offline. */
   #graceEndMs = 0
   #isProbing = false
   #isCaughtUp = false
   /** When the reader may next ask whether the replayed messages are old. Infinity once a live message has arrived. */
-  #askAgeMs = 0
+  #nextAgeCheckMs = 0
 
   constructor(
     private readonly bus: Bus,
@@ -66,14 +66,14 @@ class Source<Item extends Chunk> {
     this.#events ??= this.#subscribe()
 
     let chunks: readonly Chunk[] = []
-    this.#heardMs = performance.now()
+    this.#waitingSinceMs = performance.now()
     while (chunks.length === 0 && !sequence.outcome) {
       const { done, value: event } = await this.#events.next()
       signal.throwIfAborted()
       if (done) throw Object.assign(new Error('the client is closed'), { code: 'closed' })
-      chunks = this.#take(event)
+      chunks = this.#handleEvent(event)
     }
-    this.#heardMs = Number.POSITIVE_INFINITY
+    this.#waitingSinceMs = Number.POSITIVE_INFINITY
     for (const chunk of chunks) controller.enqueue(chunk as Item)
 
     if (sequence.outcome === 'done') {
@@ -87,15 +87,15 @@ class Source<Item extends Chunk> {
   }
 
   /** Returns the chunks of an event. Each message of the writer, even a heartbeat, ends the current silence. */
-  #take(event: StreamEvent): readonly Chunk[] {
+  #handleEvent(event: StreamEvent): readonly Chunk[] {
     if (event.type === 'gap') {
-      this.#sequence.takeGap(event.reason)
+      this.#sequence.handleGap(event.reason)
       return []
     }
-    const chunks = this.#sequence.take(event.message)
+    const chunks = this.#sequence.handleMessage(event.message)
     if (!chunks) return []
-    this.#heardMs = performance.now()
-    if (this.#isCaughtUp) this.#askAgeMs = Number.POSITIVE_INFINITY
+    this.#waitingSinceMs = performance.now()
+    if (this.#isCaughtUp) this.#nextAgeCheckMs = Number.POSITIVE_INFINITY
     return chunks
   }
 
@@ -109,7 +109,7 @@ class Source<Item extends Chunk> {
       from: 'earliest',
       signal: this.#stopped.signal,
       connectTimeoutMs: Math.max(this.startTimeoutMs, readerLimits.silenceMs),
-      onStatus: (status) => this.#changed(status),
+      onStatus: (status) => this.#onStatus(status),
       onCaughtUp: () => {
         this.#isCaughtUp = true
       },
@@ -120,7 +120,7 @@ class Source<Item extends Chunk> {
   }
 
   /** Suspends the check for silence while the subscription is offline, and for a grace period after it reconnects. */
-  #changed({ type }: SubscriptionStatus): void {
+  #onStatus({ type }: SubscriptionStatus): void {
     if (type === 'ended') clearInterval(this.#timer)
     else if (type === 'waiting') this.#graceEndMs = Number.POSITIVE_INFINITY
     else this.#graceEndMs = Math.min(this.#graceEndMs, performance.now() + readerLimits.graceMs)
@@ -128,16 +128,18 @@ class Source<Item extends Chunk> {
 
   /** Returns true if the application has waited this long for a message, and no grace period is running. */
   #hasWaited(durationMs: number): boolean {
-    return performance.now() >= Math.max(this.#heardMs + durationMs, this.#graceEndMs)
+    return performance.now() >= Math.max(this.#waitingSinceMs + durationMs, this.#graceEndMs)
   }
 
-  /** Fails the stream if its writer has been silent for too long, either while this reader waited or before it began. */
+  /**
+   * Fails the stream if its writer has been silent for too long, either while this reader waited or before it began.
+   */
   async #check(): Promise<void> {
     if (this.#isProbing) return
     const { hasBegun } = this.#sequence
     const { silenceMs, quietMs } = readerLimits
     const limitMs = hasBegun ? silenceMs : this.startTimeoutMs
-    const mayBeOld = hasBegun && performance.now() >= this.#askAgeMs && this.#hasWaited(quietMs)
+    const mayBeOld = hasBegun && performance.now() >= this.#nextAgeCheckMs && this.#hasWaited(quietMs)
 
     this.#isProbing = true
     if (this.#hasWaited(limitMs)) await this.#confirmSilence(limitMs)
@@ -145,9 +147,12 @@ class Source<Item extends Chunk> {
     this.#isProbing = false
   }
 
-  /** Asks a node whether the writer's last message is too old. The node's clock decides, because the reader's may be wrong. */
+  /**
+   * Asks a node whether the writer's last message is too old. The node's clock decides, because the reader's may be
+   * wrong.
+   */
   async #lacksRecentMessages(): Promise<boolean> {
-    this.#askAgeMs = performance.now() + readerLimits.askAgainMs
+    this.#nextAgeCheckMs = performance.now() + readerLimits.ageCheckIntervalMs
     const recent = await this.#lookUp(`last:${Math.ceil(readerLimits.silenceMs / 1000)}s`)
     return recent?.messages.length === 0
   }

@@ -112,8 +112,8 @@ class Sink implements Writer {
     this.#send('done')
     // Wait for the node's response to the subscription for cancellations. Otherwise a missing permission would go
     // unnoticed in short streams, and fail only long streams.
-    await this.group.tried
-    await this.#until(() => this.#unconfirmed === 0 && this.#lookup === 'ended')
+    await this.group.firstStatus
+    await this.#waitUntil(() => this.#unconfirmed === 0 && this.#lookup === 'ended')
     this.group.remove(this)
     this.#isStored = true
   }
@@ -121,7 +121,7 @@ class Sink implements Writer {
   /** Resolves when every message is stored or has failed, so that a serverless function may end. */
   async abort(reason: unknown): Promise<void> {
     this.fail(reason)
-    while (this.#unconfirmed > 0) await this.#changed()
+    while (this.#unconfirmed > 0) await this.#waitForChange()
   }
 
   tick(nowMs: number): void {
@@ -144,20 +144,20 @@ class Sink implements Writer {
 
   async #sendFullMessages(): Promise<void> {
     while (this.#pending.size >= writerLimits.messageSize) {
-      await this.#until(() => this.#maySend)
+      await this.#waitUntil(() => this.#maySend)
       this.#send()
     }
   }
 
   /** Resolves when the condition holds. Rejects when the stream fails. */
-  async #until(holds: () => boolean): Promise<void> {
+  async #waitUntil(condition: () => boolean): Promise<void> {
     const { signal } = this.aborter
-    while (!signal.aborted && !holds()) await this.#changed()
+    while (!signal.aborted && !condition()) await this.#waitForChange()
     signal.throwIfAborted()
   }
 
   /** Resolves when a message is confirmed, the lookup ends, or the stream fails. */
-  #changed(): Promise<void> {
+  #waitForChange(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve
     })
@@ -167,7 +167,7 @@ class Sink implements Writer {
   #send(end?: StreamMessage['end']): void {
     if (this.#hasEnded) return
     const seq = this.#seq++
-    const chunks = this.#pending.take(writerLimits.messageSize)
+    const chunks = this.#pending.dequeue(writerLimits.messageSize)
     let fields = `"writer":"${this.#id}","seq":${seq}`
     if (chunks !== '') {
       fields += `,"chunks":[${chunks}]`
@@ -180,7 +180,9 @@ class Sink implements Writer {
 
     this.#sentMs = performance.now()
     this.#unconfirmed++
-    this.bus.publishText(this.channel, `{${fields}}`).then(this.#settled, (error) => this.#publishFailed(seq, error))
+    this.bus
+      .publishText(this.channel, `{${fields}}`)
+      .then(this.#onPublishSettled, (error) => this.#onPublishFailed(seq, error))
   }
 
   /**
@@ -191,9 +193,9 @@ class Sink implements Writer {
   async #checkChannel(): Promise<void> {
     this.#lookup = 'running'
     const timeout = new AbortController()
-    const giveUp = (): void => timeout.abort()
-    const timer = setTimeout(giveUp, writerLimits.lookupMs)
-    this.aborter.signal.addEventListener('abort', giveUp)
+    const abortLookup = (): void => timeout.abort()
+    const timer = setTimeout(abortLookup, writerLimits.lookupMs)
+    this.aborter.signal.addEventListener('abort', abortLookup)
     const history = await this.bus
       .history<StreamMessage>(this.channel, { signal: timeout.signal })
       .catch(() => undefined)
@@ -206,7 +208,7 @@ class Sink implements Writer {
   }
 
   /** Fails the stream, because the message with the number `seq` could not be published. */
-  #publishFailed(seq: number, error: Error): void {
+  #onPublishFailed(seq: number, error: Error): void {
     // Make `fail` send its abort with the `seq` of the refused message. Readers then report `stream_aborted`, instead
     // of a missing message.
     if (error.name === 'RefusedError' && !this.aborter.signal.aborted) {
@@ -215,10 +217,10 @@ class Sink implements Writer {
       this.#hasEnded = false
     }
     this.fail(error)
-    this.#settled()
+    this.#onPublishSettled()
   }
 
-  readonly #settled = (): void => {
+  readonly #onPublishSettled = (): void => {
     this.#unconfirmed--
     if (this.#lookup === 'due' && !this.aborter.signal.aborted) void this.#checkChannel()
     this.#wake()
@@ -246,7 +248,7 @@ export const writeStream = <Item extends Chunk = Chunk>(
   const isMergeInRange = mergeMs >= 1 && mergeMs <= writerLimits.maxMergeMs
   if (!isMergeInRange) throw new TypeError(`mergeMs must be from 1 to ${writerLimits.maxMergeMs}`)
 
-  const group = WriterGroup.of(bus, mergeMs, cancellable)
+  const group = WriterGroup.getOrCreate(bus, mergeMs, cancellable)
   const sink = new Sink(bus, channel, group)
   return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail: sink.fail.bind(sink) })
 }

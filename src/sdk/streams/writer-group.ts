@@ -18,13 +18,13 @@ const groupsByClient = new WeakMap<Bus, Map<string, WriterGroup>>()
 /** The open streams of one client that have the same options. */
 export class WriterGroup {
   /** Resolves once a node has accepted or refused the subscription, or the first attempt has failed. */
-  readonly tried: Promise<void> | undefined
+  readonly firstStatus: Promise<void> | undefined
   readonly #writers = new Set<Writer>()
   readonly #cancelled = new Set<string>()
   readonly #closed = new AbortController()
 
   /** Returns the client's group with these options. The caller must `add` a writer to it. */
-  static of(bus: Bus, mergeMs: number, isCancellable: boolean): WriterGroup {
+  static getOrCreate(bus: Bus, mergeMs: number, isCancellable: boolean): WriterGroup {
     const groups = groupsByClient.get(bus) ?? new Map<string, WriterGroup>()
     groupsByClient.set(bus, groups)
 
@@ -38,7 +38,7 @@ export class WriterGroup {
   }
 
   private constructor(bus: Bus, mergeMs: number, isCancellable: boolean) {
-    if (isCancellable) this.tried = this.#watchCancellations(bus)
+    if (isCancellable) this.firstStatus = this.#watchCancellations(bus)
     const timer = setInterval(() => {
       const nowMs = performance.now()
       for (const writer of this.#writers) writer.tick(nowMs)
@@ -61,18 +61,18 @@ export class WriterGroup {
    * each stream would not scale, because a connection has at most 1,000 subscriptions.
    */
   #watchCancellations(bus: Bus): Promise<void> {
-    const take = ({ channel, message }: BusEvent): void => {
+    const onEvent = ({ channel, message }: BusEvent): void => {
       if (message?.cancel !== true) return
       const streamChannel = channel?.slice(cancelPrefix.length) ?? ''
       this.#cancel(streamChannel)
     }
     let resolve = (): void => {}
     const onStatus = (status: SubscriptionStatus): void => {
-      if (status.type === 'ended' && status.error) this.#refuse(status.error)
+      if (status.type === 'ended' && status.error) this.#failAll(status.error)
       resolve()
     }
     const options = { from: 'earliest', signal: this.#closed.signal, onStatus, onError: () => {} }
-    bus.subscribe({ patterns: `${cancelPrefix}*` }, take, options)
+    bus.subscribe({ patterns: `${cancelPrefix}*` }, onEvent, options)
     return new Promise((tried) => {
       resolve = tried
     })
@@ -91,7 +91,7 @@ export class WriterGroup {
   }
 
   /** Fails all streams, because the subscription for cancellations has ended with an error. */
-  #refuse(error: CarillonError): void {
+  #failAll(error: CarillonError): void {
     const advice = `allow "patterns" and subscribing to ${cancelPrefix}*, or pass { cancellable: false }`
     if (error.code === 'forbidden') error.message = `a stream's writer needs a permission: ${advice} (${error.message})`
     // The next stream starts a new group, and so tries again.

@@ -1,7 +1,7 @@
 // Helpers for the commands that connect to running nodes: they create a client, and convert its errors to messages and
 // exit codes.
 
-import { askAnyNode, type NodeAnswer } from '../../sdk/client/ask-node.js'
+import { type NodeResponse, requestAnyNode } from '../../sdk/client/ask-node.js'
 import {
   CarillonError,
   type Client,
@@ -12,33 +12,33 @@ import {
   type SubscriptionStatus,
   UnreachableError,
 } from '../../sdk/client/index.js'
-import { CommandError, say } from './terminal.js'
+import { CommandError, printMessage } from './terminal.js'
 
 /**
  * Returns the token or API key in CARILLON_TOKEN. There is no flag for it, because every user can read a process's
  * arguments.
  */
-export const tokenOfUser = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
+export const readUserToken = (): string | undefined => process.env['CARILLON_TOKEN'] || undefined
 
 /** Creates the client for a command. */
-export const clientFor = (options: ConnectOptions): Client => connect({ ...options, token: tokenOfUser() })
+export const createClient = (options: ConnectOptions): Client => connect({ ...options, token: readUserToken() })
 
 /** Requests `/cluster` from each server in turn, and returns the first response. */
-export const askCluster = (servers: readonly string[], timeoutMs: number): Promise<NodeAnswer> => {
-  const isAnswer = (json: unknown): boolean =>
+export const requestCluster = (servers: readonly string[], timeoutMs: number): Promise<NodeResponse> => {
+  const isValidResponse = (json: unknown): boolean =>
     Array.isArray((json as { readonly members?: unknown } | undefined)?.members)
-  return askAnyNode(servers, { path: '/cluster', token: tokenOfUser(), timeoutMs, isAnswer })
+  return requestAnyNode(servers, { path: '/cluster', token: readUserToken(), timeoutMs, isValidResponse })
 }
 
 /** Returns extra advice to append to an error's message, such as which line of the input failed. */
-type Where = (error: CarillonError) => string | undefined
+type GetAdvice = (error: CarillonError) => string | undefined
 
 /**
  * Awaits a call of the client library, and converts its error into a `CommandError`, which ends the command with a
  * message.
  */
-export const awaitOutcome = <T>(asked: Promise<T>, where?: Where): Promise<T> =>
-  asked.catch((error) => Promise.reject(failureFor(error, where)))
+export const awaitOutcome = <T>(call: Promise<T>, getAdvice?: GetAdvice): Promise<T> =>
+  call.catch((error) => Promise.reject(toCommandError(error, getAdvice)))
 
 const tokenHint = '\nSet CARILLON_TOKEN to a token or an API key. To sign a token, run `carillon token`.'
 
@@ -46,12 +46,12 @@ const startHint = '\nStart a local cluster with `carillon cluster`, or connect t
 
 /**
  * Converts an error of the client library to a `CommandError` with advice for the user. The exit code is 3 if no node
- * was reachable, and otherwise 1. `where` may supply a note to append. Other errors are returned unchanged.
+ * was reachable, and otherwise 1. `getAdvice` may supply a note to append. Other errors are returned unchanged.
  */
-export const failureFor = (error: unknown, where?: Where): unknown => {
+export const toCommandError = (error: unknown, getAdvice?: GetAdvice): unknown => {
   if (!(error instanceof CarillonError)) return error
-  const location = where?.(error)
-  const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
+  const location = getAdvice?.(error)
+  const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && readUserToken() === undefined
   const message = needsToken ? `${error.server} refused: authentication is required` : error.message
   const hint = needsToken ? tokenHint : ''
   const suffix = location === undefined ? hint : ` (${location})`
@@ -65,19 +65,19 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
  * Returns a status listener that prints which server the subscription uses. It reports an outage only if the first
  * attempt to reconnect has failed, too.
  */
-export const statusReporter = (channels: readonly string[]): ((status: SubscriptionStatus) => void) => {
+export const createStatusReporter = (channels: readonly string[]): ((status: SubscriptionStatus) => void) => {
   let connectedServer = ''
   let waitCount = 0
   return (status) => {
     if (status.type === 'ended') return
     if (status.type === 'waiting') {
       waitCount++
-      if (waitCount === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
+      if (waitCount === 2) printMessage(`carillon: reconnecting: ${status.server}: ${status.reason}`)
       return
     }
     const { server } = status
-    if (connectedServer === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
-    else if (connectedServer !== server || waitCount > 1) say(`carillon: reconnected to ${server}`)
+    if (connectedServer === '') printMessage(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
+    else if (connectedServer !== server || waitCount > 1) printMessage(`carillon: reconnected to ${server}`)
     connectedServer = server
     waitCount = 0
   }

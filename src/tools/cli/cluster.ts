@@ -11,10 +11,10 @@ import { clusterOptions, givenOptions, kebab, toVariableName } from '../../serve
 import type { LocalCluster } from '../../server/node/local-cluster.js'
 import { readText } from '../../server/runtime/text-file.js'
 import { DemoBackend } from './demo-backend.js'
-import { addNodeFlags, configOption, createCommand, localServers, numberFrom } from './flags.js'
-import { fetchView, host, type Layout, placementsFor, plansFor, runNodes } from './local-nodes.js'
-import { majorityOf } from './status.js'
-import { ignoreClosedOutput, print, say } from './terminal.js'
+import { addNodeFlags, configOption, createCommand, localServers, numberParser } from './flags.js'
+import { choosePlacements, fetchView, host, type Layout, planNodes, runNodes } from './local-nodes.js'
+import { computeMajority } from './status.js'
+import { ignoreClosedOutput, print, printMessage } from './terminal.js'
 
 interface ClusterFlags extends Layout {
   readonly config?: string
@@ -36,7 +36,7 @@ const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'cari
  * Returns the text that tells the user what to try next: a page to open, commands to subscribe and publish, and
  * `joining`, the command that adds a node.
  */
-const hints = (
+const formatHints = (
   urls: readonly string[],
   { auth, apiKey: key, example }: Partial<Options>,
   joinCommand: string,
@@ -103,12 +103,12 @@ const watchViews = async (urls: readonly string[], hint: string, signal: AbortSi
 }
 
 /** Resolves with the exit status when a signal arrives. A second signal kills the nodes immediately. */
-const askedToEnd = (nodes: LocalCluster): Promise<number> =>
+const waitForStopSignal = (nodes: LocalCluster): Promise<number> =>
   new Promise((resolve) => {
-    let asked = false
+    let isStopping = false
     const end = (code: number): void => {
-      if (asked) nodes.kill()
-      asked = true
+      if (isStopping) nodes.kill()
+      isStopping = true
       resolve(code)
     }
     process.on('SIGINT', () => end(130))
@@ -138,17 +138,19 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
  */
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
-  const given = givenOptions(flags, process.env)
+  const explicitOptions = givenOptions(flags, process.env)
   // Like a production cluster, three or more nodes have a quorum. On JetStream, the majority is that of NATS.
-  const hasQuorum = flags.nodes >= 3 && !given.jetstream
+  const hasQuorum = flags.nodes >= 3 && !explicitOptions.jetstream
   const shared = withKey({
     logLevel: 'warn',
-    ...(hasQuorum && { quorum: majorityOf(flags.nodes) }),
-    ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
-    corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
+    ...(hasQuorum && { quorum: computeMajority(flags.nodes) }),
+    ...Object.fromEntries(
+      Object.entries(explicitOptions).filter(([name]) => !clusterOptions.includes(name as OptionName)),
+    ),
+    corsOrigin: [...new Set([...localPages, ...(explicitOptions.corsOrigin ?? [])])],
   })
-  const placements = await placementsFor(flags)
-  const plans = plansFor(placements, shared)
+  const placements = await choosePlacements(flags)
+  const plans = planNodes(placements, shared)
 
   // Choose the addresses for the "add a node" command that is printed for the user. Port 0 picks a free port, so that
   // the user can run that command several times.
@@ -170,16 +172,16 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
 
   // Start the nodes with `--trial`, which lets their example page stop nodes and request responses.
   const trialPlans = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
-  const { cluster: nodes, failed } = runNodes(trialPlans, (request) => demo.take(request as TrialRequest))
+  const { cluster: nodes, failed } = runNodes(trialPlans, (request) => demo.handle(request as TrialRequest))
   const demo: DemoBackend = new DemoBackend(nodes)
-  const ended = askedToEnd(nodes)
+  const ended = waitForStopSignal(nodes)
   for (const { name, url } of plans) await print(`${name}  ${url}`)
 
   const watching = new AbortController()
-  void watchViews(nodes.urls, hints(nodes.urls, shared, joinCommand), watching.signal)
+  void watchViews(nodes.urls, formatHints(nodes.urls, shared, joinCommand), watching.signal)
   try {
     const exitCode = await Promise.race([ended, failed])
-    say('carillon: stopping the nodes')
+    printMessage('carillon: stopping the nodes')
     process.exitCode = exitCode
   } finally {
     watching.abort()
@@ -188,7 +190,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   }
 }
 
-const parsePort = numberFrom(0, 65_535, true)
+const parsePort = numberParser(0, 65_535, true)
 
 export const command = (): Command =>
   addNodeFlags(
@@ -197,7 +199,7 @@ export const command = (): Command =>
       .option(
         '--nodes <number>',
         'number of nodes; from 3, --quorum defaults to their majority',
-        numberFrom(1, 15, true),
+        numberParser(1, 15, true),
         3,
       )
       .option('--port <number>', 'client port of the first node; 0 picks free ports', parsePort, 7400)

@@ -28,10 +28,10 @@ import { didYouMean, resolveOptions } from '../../server/config/validate.js'
 import { isLoopback, parseAddress } from '../../server/runtime/address.js'
 import { readTextSync } from '../../server/runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../../server/runtime/tls.js'
-import { addNodeFlags, choosePlaceholder, configOption, createCommand, shownValue } from './flags.js'
-import { asFailure } from './start.js'
-import { majorityOf } from './status.js'
-import { CommandError, print, say } from './terminal.js'
+import { addNodeFlags, choosePlaceholder, configOption, createCommand, formatValue } from './flags.js'
+import { toCommandError } from './start.js'
+import { computeMajority } from './status.js'
+import { CommandError, print, printMessage } from './terminal.js'
 
 const formatLine = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
 
@@ -40,13 +40,13 @@ const describeLimits = (name: OptionName): string => {
   const { kind, min, max, choices } = specOf(name)
   if (choices) return choices.join(', ')
   if (max === undefined || !['count', 'bytes', 'seconds'].includes(kind)) return ''
-  return `${shownValue(name, min ?? 0)} to ${shownValue(name, max)}`
+  return `${formatValue(name, min ?? 0)} to ${formatValue(name, max)}`
 }
 
 const formatHelp = (name: OptionName): string => `${specOf(name).help}${specOf(name).reload ? ' Reloadable.' : ''}`
 
 /** Returns a configuration file with all defaults as comments. */
-export const defaultConfig = (): string =>
+export const formatDefaultConfig = (): string =>
   optionGroups
     .map(({ title, names }) => {
       const options = names
@@ -62,14 +62,14 @@ export const defaultConfig = (): string =>
 type Sources = ReadonlyMap<OptionName, string>
 
 /** Returns the effective options with their sources, without secrets. */
-export const effectiveConfig = (options: Options, sources: Sources): string =>
+export const formatEffectiveConfig = (options: Options, sources: Sources): string =>
   optionGroups
     .map(({ title, names }) => {
       const lines = names.map((name) => {
         const from = sources.get(name)
-        const note = from === undefined ? '' : ` # ${from}`
-        if (!isPrivate(name)) return `${formatLine(name, options[name])}${note}`
-        return from === undefined ? `# ${kebab(name)}: not set` : `# ${kebab(name)}: set${note.replace(' #', ',')}`
+        const comment = from === undefined ? '' : ` # ${from}`
+        if (!isPrivate(name)) return `${formatLine(name, options[name])}${comment}`
+        return from === undefined ? `# ${kebab(name)}: not set` : `# ${kebab(name)}: set${comment.replace(' #', ',')}`
       })
       return `# ${title}\n${lines.join('\n')}\n`
     })
@@ -81,7 +81,7 @@ const escapeCell = (text: string): string => text.replaceAll('|', '\\|').replace
 const formatRow = (name: OptionName): string => {
   const { secret, default: value } = specOf(name)
   const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${kebab(name)}\``
-  const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : shownValue(name, value as string | number)
+  const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : formatValue(name, value as string | number)
   const unit = choosePlaceholder(name) === 'seconds' ? ' s' : ''
   const defaultCell = shown === '' ? '' : `${escapeCell(shown)}${unit}`
   return `| ${flag} | ${defaultCell} | ${escapeCell(describeLimits(name))} | ${escapeCell(formatHelp(name))} |`
@@ -113,7 +113,7 @@ const formatOptionTable = (title: string, names: readonly OptionName[]): string 
 /**
  * Returns the tables of docs/reference/configuration.md: the common options first, then the remaining options by group.
  */
-export const optionTable = (): string => {
+export const formatOptionReference = (): string => {
   const isRare = (name: OptionName): boolean => !common.includes(name)
   const others = optionGroups.map(({ title, names }) => formatOptionTable(title, names.filter(isRare)))
   return ['## Common options\n', formatOptionTable('Option', common), '## More options\n', ...others].join('\n')
@@ -159,9 +159,9 @@ function* findQuorumProblems(options: Options): Generator<string> {
   if (!isClusterMember || joinsOnePeer(options)) return
 
   const nodes = Math.max(3, new Set(join).size)
-  if (quorum >= majorityOf(nodes)) return
+  if (quorum >= computeMajority(nodes)) return
   const problem = quorum === 1 ? 'the cluster has no quorum' : 'the quorum is not a majority'
-  yield `${problem}, so a network partition can lose messages silently: set --quorum ${majorityOf(nodes)} for ${nodes} nodes`
+  yield `${problem}, so a network partition can lose messages silently: set --quorum ${computeMajority(nodes)} for ${nodes} nodes`
 }
 
 /** Checks the options for production use, and yields one text per problem, each with its remedy. */
@@ -205,7 +205,7 @@ function* findProblems(options: Options): Generator<string> {
   yield* certificateWarnings(certificateEnds({ cert, peerCa }), Date.now())
 }
 
-export const missingForProduction = (options: Options): readonly string[] => [...findProblems(options)]
+export const listProductionProblems = (options: Options): readonly string[] => [...findProblems(options)]
 
 /** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
 const otherVariables = ['CARILLON_SERVER', 'CARILLON_TENANT', 'CARILLON_CONFIG', 'CARILLON_TOKEN', limitsVariable]
@@ -218,18 +218,18 @@ const warnOfVariables = (environment: Environment): void => {
   const knownNames = [...optionNames.map(toVariableName), ...otherVariables]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('CARILLON_') || knownNames.includes(name)) continue
-    say(`carillon: unknown environment variable ${name}${didYouMean(name, knownNames)}`)
+    printMessage(`carillon: unknown environment variable ${name}${didYouMean(name, knownNames)}`)
   }
 }
 
 /** Returns a node's effective options. Ends the command if an option or a secret file is invalid. */
-const checkedOptions = async (flags: GivenFlags): Promise<Options> => {
+const loadOptions = async (flags: GivenFlags): Promise<Options> => {
   try {
     const options = resolveOptions(givenOptions(flags, process.env))
     await readSecrets(options)
     return options
   } catch (error) {
-    throw asFailure(error)
+    throw toCommandError(error)
   }
 }
 
@@ -240,7 +240,7 @@ interface ConfigFlags extends GivenFlags {
 
 /** Prints each setting that is unsafe in production, and ends the command with status 1 if there is any. */
 const checkForProduction = async (options: Options): Promise<void> => {
-  const missing = missingForProduction(options)
+  const missing = listProductionProblems(options)
   if (missing.length === 0) return
   await print(missing.map((each) => `- ${each}`).join('\n'))
   throw new CommandError(1, 'the configuration is not ready for production')
@@ -252,15 +252,15 @@ const checkForProduction = async (options: Options): Promise<void> => {
  */
 const config = async (action: string, flags: ConfigFlags): Promise<void> => {
   if (action === 'default') {
-    const text = flags.markdown ? optionTable() : defaultConfig()
+    const text = flags.markdown ? formatOptionReference() : formatDefaultConfig()
     return print(text.trimEnd())
   }
 
-  const options = await checkedOptions(flags)
+  const options = await loadOptions(flags)
   warnOfVariables(process.env)
-  if (action === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
+  if (action === 'show') return print(formatEffectiveConfig(options, listSources(flags, process.env)).trimEnd())
   if (flags.production) await checkForProduction(options)
-  say('carillon: the configuration is valid')
+  printMessage('carillon: the configuration is valid')
 }
 
 export const command = (): Command =>

@@ -5,8 +5,8 @@ import type { Client } from '../../sdk/client/index.js'
 import { writeStream } from '../../sdk/streams/index.js'
 import type { TrialRequest } from '../../server/admin/routes.js'
 import type { LocalCluster } from '../../server/node/local-cluster.js'
-import { clientFor } from './client.js'
-import { say } from './terminal.js'
+import { createClient } from './client.js'
+import { printMessage } from './terminal.js'
 
 export const demoLimits = {
   /** How long a stopped node stays down, so that the user can watch the other nodes continue. */
@@ -32,7 +32,7 @@ export class DemoBackend {
 
   constructor(private readonly nodes: Pick<LocalCluster, 'members' | 'urls'>) {}
 
-  take({ action, name }: TrialRequest): void {
+  handle({ action, name }: TrialRequest): void {
     if (action === 'stop') void this.#stop(name)
     if (action === 'respond') void this.#respond(name)
   }
@@ -47,7 +47,7 @@ export class DemoBackend {
     const node = this.nodes.members.find((each) => each.name === name)
     if (!node || this.#isNodeDown) return
     this.#isNodeDown = true
-    say(`carillon: ${name} was stopped from the demo page; restarting it in ${demoLimits.stoppedMs / 1000} s`)
+    printMessage(`carillon: ${name} was stopped from the demo page; restarting it in ${demoLimits.stoppedMs / 1000} s`)
     await node.kill()
     await sleep(demoLimits.stoppedMs, undefined, { ref: false })
     await node.start()
@@ -64,7 +64,7 @@ export class DemoBackend {
     const response = new AbortController()
     this.#responses.add(response)
 
-    this.#bus ??= clientFor({ servers: this.nodes.urls })
+    this.#bus ??= createClient({ servers: this.nodes.urls })
     const words = demoResponse.match(/\S+\s*/g) ?? []
     const model = new ReadableStream<string>({
       async pull(controller) {
@@ -77,7 +77,8 @@ export class DemoBackend {
       const stream = writeStream(this.#bus, `response:demo:${id}`, { cancellable: false })
       await model.pipeTo(stream, { signal: response.signal })
     } catch (error) {
-      if (!response.signal.aborted) say(`carillon: the demo's response has failed: ${(error as Error).message}`)
+      if (!response.signal.aborted)
+        printMessage(`carillon: the demo's response has failed: ${(error as Error).message}`)
     }
     this.#responses.delete(response)
   }

@@ -3,15 +3,15 @@
 // reports of nodes that it cannot reach itself. It also opens an SSE connection, to test any proxy in between. Each
 // finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
 import type { Command } from 'commander'
-import { askNode, headersFor } from '../../sdk/client/ask-node.js'
+import { createAuthHeaders, requestNode } from '../../sdk/client/ask-node.js'
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
 import { examineTryton, NoAnswerError } from '../../server/protocols/tryton/index.js'
 import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
 import { parseJson } from '../../shared/parse-json.js'
-import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
+import { awaitOutcome, readUserToken, requestCluster } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { clockLines, countMembers, hintAtLostQuorum, majorityLines, majorityOf } from './status.js'
+import { computeMajority, countMembers, formatClockWarning, formatMajorityWarning, hintAtLostQuorum } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
@@ -46,7 +46,7 @@ const explainRefusal = (events: string): string => {
 
 /** Opens an SSE connection, to detect a proxy that buffers responses until they are complete. */
 const checkEvents = async (url: string, tenant: string, timeoutMs: number): Promise<DoctorFinding | undefined> => {
-  const headers = { Accept: 'text/event-stream', ...headersFor(tokenOfUser()) }
+  const headers = { Accept: 'text/event-stream', ...createAuthHeaders(readUserToken()) }
   const signal = AbortSignal.timeout(Math.min(timeoutMs, bufferedMs))
   try {
     const path = `/${encodeURIComponent(tenant)}/bus/events?channel=carillon-doctor`
@@ -72,7 +72,7 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
 
 type ReportedNode = Pick<NodeStatus['members'][number], 'id' | 'name' | 'url' | 'address' | 'state' | 'ready'>
 
-type ClusterAnswer = DoctorReport | CarillonError
+type ClusterResponse = DoctorReport | CarillonError
 
 /** Stands in for the response of a node that was not asked, because the token would have been sent without TLS. */
 const skippedWithoutTls = new CarillonError(
@@ -85,11 +85,11 @@ const skippedWithoutTls = new CarillonError(
  * listed this node. If `namedBy` is HTTPS but the node's URL is plain HTTP, no request is sent, because the token would
  * travel unencrypted.
  */
-const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
+const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterResponse> => {
   const losesTls = namedBy.startsWith('https:') && !url.startsWith('https:')
-  if (tokenOfUser() && losesTls) return skippedWithoutTls
+  if (readUserToken() && losesTls) return skippedWithoutTls
   try {
-    return JSON.parse((await askCluster([url], timeoutMs)).text)
+    return JSON.parse((await requestCluster([url], timeoutMs)).text)
   } catch (error) {
     return error instanceof CarillonError ? error : new CarillonError('bad_response', String(error))
   }
@@ -97,7 +97,7 @@ const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Pro
 
 /** Returns the reports that the node at this URL collects from its cluster, or none if that fails. */
 const fetchRelayed = (url: string, timeoutMs: number): Promise<readonly DoctorReport[]> =>
-  askNode(url, { path: '/cluster/nodes', token: tokenOfUser(), timeoutMs })
+  requestNode(url, { path: '/cluster/nodes', token: readUserToken(), timeoutMs })
     .then(({ text }) => JSON.parse(text).nodes ?? [])
     .catch(() => [])
 
@@ -105,13 +105,13 @@ const fetchRelayed = (url: string, timeoutMs: number): Promise<readonly DoctorRe
  * True if the node responds, but shows its state only to admins. It then either refuses the request, or sends a reduced
  * report, which has no `counters`.
  */
-const isHidden = (answer: ClusterAnswer): boolean =>
-  answer instanceof CarillonError
-    ? answer.code === 'unauthorized' || answer.code === 'forbidden'
-    : answer.counters === undefined
+const isHidden = (response: ClusterResponse): boolean =>
+  response instanceof CarillonError
+    ? response.code === 'unauthorized' || response.code === 'forbidden'
+    : response.counters === undefined
 
-const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
-  !(answer instanceof CarillonError) && !isHidden(answer)
+const isReport = (response: ClusterResponse): response is DoctorReport =>
+  !(response instanceof CarillonError) && !isHidden(response)
 
 const isTimeout = (why: string): boolean => /no (answer|response) within/.test(why)
 
@@ -132,15 +132,15 @@ const describeUnreached = ({ name }: ReportedNode, error: CarillonError): Doctor
 }
 
 /**
- * Returns the findings about one node. `member` is what the cluster reports about the node, and `answer` is the node's
- * own response, or undefined if it has no client URL. Without a full report from the node itself, the findings rest on
- * `member.state` alone.
+ * Returns the findings about one node. `member` is what the cluster reports about the node, and `response` is the
+ * node's own response, or undefined if it has no client URL. Without a full report from the node itself, the findings
+ * rest on `member.state` alone.
  */
-const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
+const checkMember = (member: ReportedNode, response: ClusterResponse | undefined): readonly DoctorFinding[] => {
   const { name, state } = member
   const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
-  if (answer && isHidden(answer) && state === 'down') return [cutOff]
-  if (!answer || !isReport(answer)) {
+  if (response && isHidden(response) && state === 'down') return [cutOff]
+  if (!response || !isReport(response)) {
     const remedy = `To remove it permanently, run: carillon remove ${name}`
     if (state === 'down') return [failure(`${name} is down. Check its log and restart it. ${remedy}`)]
     if (state === 'suspect')
@@ -150,14 +150,14 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
     return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
   }
 
-  const { refusals = [], warnings = [], unready } = answer
+  const { refusals = [], warnings = [], unready } = response
   const found = [
     ...refusals.map(({ address, reason }) => failure(`${name} cannot connect to the peer at ${address}: ${reason}.`)),
     ...warnings.map((text) => failure(`${name}: ${text}.`)),
   ]
-  if (found.length === 0 && state === 'down' && !answer.observer) found.push(cutOff)
+  if (found.length === 0 && state === 'down' && !response.observer) found.push(cutOff)
   if (unready && refusals.length === 0) found.push(failure(`${name} is not ready: ${unready}`))
-  found.push(...clockLines(answer).map(failure))
+  found.push(...formatClockWarning(response).map(failure))
   return found
 }
 
@@ -165,7 +165,7 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
  * Returns the nodes listed in a `/cluster` report that `carillon doctor` should check. It omits nodes that have left or
  * restarted, and nodes whose peer connection was refused, which get a separate finding.
  */
-const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
+const listReportedNodes = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
   const isExplained = ({ url, address }: ReportedNode): boolean =>
     refusals.some((refusal) => refusal.address === address) ||
     members.some((other) => other.state !== 'down' && other.url === url)
@@ -204,7 +204,7 @@ const checkQuorumIsSet = (report: DoctorReport): readonly DoctorFinding[] => {
   const isMeshMember = !observer && log?.kind !== 'jetstream'
   if (!isMeshMember || quorum !== 1 || known < 3) return []
   const risk = `The cluster has ${known} nodes but no quorum, so a network partition can lose messages silently.`
-  return [warning(`${risk} Set --quorum ${majorityOf(known)} on every node.`)]
+  return [warning(`${risk} Set --quorum ${computeMajority(known)} on every node.`)]
 }
 
 /** Warns about each host that runs so many members that the others could not serve without it. */
@@ -221,9 +221,9 @@ const checkMachines = (reports: readonly DoctorReport[]): readonly DoctorFinding
 
 /** Checks the links between nodes, as reported by the responding node. */
 const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
-  const nameOf = (id: string): string => members.find((member) => member.id === id)?.name ?? id
+  const findName = (id: string): string => members.find((member) => member.id === id)?.name ?? id
   return members.flatMap(({ name, unheard }) =>
-    unheard.map((id) => failure(`${name} receives no heartbeats from ${nameOf(id)}. Check the network.`)),
+    unheard.map((id) => failure(`${name} receives no heartbeats from ${findName(id)}. Check the network.`)),
   )
 }
 
@@ -301,7 +301,7 @@ const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =
   })
 
 /** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */
-type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
+type ClusterResponses = Map<string, readonly ClusterResponse[]>
 
 /** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
@@ -309,37 +309,38 @@ const probes = 8
 const requestsPerListedNode = 1
 
 /** Requests `/cluster` from every given URL, and from every node that a response lists. */
-const collectAnswers = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
-  const answers: ClusterAnswers = new Map(given.map((url) => [url, []]))
+const collectResponses = async (configuredUrls: readonly string[], timeoutMs: number): Promise<ClusterResponses> => {
+  const responses: ClusterResponses = new Map(configuredUrls.map((url) => [url, []]))
   const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
-    answers.set(url, [])
-    const urlAnswers = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
-    if (given.includes(url) && urlAnswers.some(isReport)) urlAnswers.push(...(await fetchRelayed(url, timeoutMs)))
-    answers.set(url, urlAnswers)
+    responses.set(url, [])
+    const urlResponses = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
+    if (configuredUrls.includes(url) && urlResponses.some(isReport))
+      urlResponses.push(...(await fetchRelayed(url, timeoutMs)))
+    responses.set(url, urlResponses)
 
     const visits: Promise<void>[] = []
-    for (const node of urlAnswers.filter(isReport).flatMap(nodesNamedBy)) {
-      const isNew = node.url !== '' && !answers.has(node.url)
+    for (const node of urlResponses.filter(isReport).flatMap(listReportedNodes)) {
+      const isNew = node.url !== '' && !responses.has(node.url)
       if (isNew) visits.push(visit(node.url, url, requestsPerListedNode))
     }
     await Promise.all(visits)
   }
-  await Promise.all(given.map((url) => visit(url, url, probes)))
-  return answers
+  await Promise.all(configuredUrls.map((url) => visit(url, url, probes)))
+  return responses
 }
 
 /**
  * Reports ready nodes whose views have no member in common. Such nodes form separate clusters, and do not see each
  * other's messages. Views that overlap belong to one cluster, before and after a view change.
  */
-const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
+const checkClusters = (responses: ClusterResponses): readonly DoctorFinding[] => {
   const clusters = new Set<{ url: string; ids: readonly string[]; names: readonly string[] }>()
-  for (const [url, urlAnswers] of answers)
-    for (const answer of urlAnswers) {
-      if (answer instanceof CarillonError || !answer.ready || !answer.view_ids?.length) continue
+  for (const [url, urlResponses] of responses)
+    for (const response of urlResponses) {
+      if (response instanceof CarillonError || !response.ready || !response.view_ids?.length) continue
       // Compare ids, because separate clusters may use the same node names.
-      const ids = [...answer.view_ids]
-      const names = [...(answer.view?.members ?? [])]
+      const ids = [...response.view_ids]
+      const names = [...(response.view?.members ?? [])]
       // Merge this view with every cluster found so far that has a member in common with it.
       for (const other of clusters) {
         if (!other.ids.some((id) => ids.includes(id))) continue
@@ -358,20 +359,20 @@ const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
 }
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
-const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): readonly DoctorFinding[] => {
+const checkNodes = (reports: readonly DoctorReport[], responses: ClusterResponses): readonly DoctorFinding[] => {
   // Merge the node lists of all `/cluster` reports, keeping the first entry for each node. Two entries are the same
   // node if they have the same name and URL, or the same id. The id is needed because a dead node's URL is not always
   // known.
-  const all = reports.flatMap(nodesNamedBy)
+  const all = reports.flatMap(listReportedNodes)
   const isSameNode = (a: ReportedNode, b: ReportedNode): boolean =>
     a.id === b.id || (a.name === b.name && a.url === b.url)
   const nodes = all.filter((node) => node === all.find((other) => isSameNode(other, node)))
 
   return nodes.flatMap((node) => {
-    const answer = answers.get(node.url)?.[0]
+    const response = responses.get(node.url)?.[0]
     const ownReport = reports.find(({ id }) => id === node.id)
-    const isUnreached = node.state === 'alive' && answer instanceof CarillonError && !isHidden(answer)
-    return [...checkMember(node, ownReport ?? answer), ...(isUnreached ? [describeUnreached(node, answer)] : [])]
+    const isUnreached = node.state === 'alive' && response instanceof CarillonError && !isHidden(response)
+    return [...checkMember(node, ownReport ?? response), ...(isUnreached ? [describeUnreached(node, response)] : [])]
   })
 }
 
@@ -379,34 +380,34 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
  * Reports each failed request among the answers from one URL. If all requests were unreachable, the advice is to start
  * the node or fix the URL. Otherwise the URL is correct, and a node behind it is suspected.
  */
-const checkRequests = (urlAnswers: readonly ClusterAnswer[]): readonly DoctorFinding[] =>
-  urlAnswers.flatMap((error) => {
+const checkRequests = (urlResponses: readonly ClusterResponse[]): readonly DoctorFinding[] =>
+  urlResponses.flatMap((error) => {
     if (!(error instanceof CarillonError) || isHidden(error)) return []
     if (!(error instanceof UnreachableError)) return failure(error.message)
     const { reason } = error
-    if (urlAnswers.every((each) => each instanceof UnreachableError))
+    if (urlResponses.every((each) => each instanceof UnreachableError))
       return failure(`Cannot reach ${reason}. Start the node, or fix --server.${hintAtOverload(reason)}`)
     const advice = 'Others got a response, so a node behind this address may be hung, down or overloaded.'
     return failure(`A request ${isTimeout(reason) ? 'timed out' : 'failed'} through ${reason}. ${advice}`)
   })
 
 /** Reports failed requests to the given URLs that belong to no known node, and lists what could not be checked. */
-const checkReach = (
-  given: readonly string[],
+const checkReachability = (
+  configuredUrls: readonly string[],
   reports: readonly DoctorReport[],
-  answers: ClusterAnswers,
+  responses: ClusterResponses,
 ): readonly DoctorFinding[] => {
   const memberUrls = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
-  const all = [...answers.values()].flat()
+  const all = [...responses.values()].flat()
   const isReported = (node: ReportedNode): boolean => reports.some(({ id }) => id === node.id)
-  const reportedUrls = reports.flatMap(nodesNamedBy).flatMap((node) => (isReported(node) ? node.url : []))
-  const unreported = [...answers].flatMap(([url, urlAnswers]) => (reportedUrls.includes(url) ? [] : urlAnswers))
+  const reportedUrls = reports.flatMap(listReportedNodes).flatMap((node) => (isReported(node) ? node.url : []))
+  const unreported = [...responses].flatMap(([url, urlResponses]) => (reportedUrls.includes(url) ? [] : urlResponses))
   const hidden = 'Some nodes were not checked, because they show their status only to admins.'
   const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
   return [
-    ...given.flatMap((url) => (memberUrls.has(url) ? [] : checkRequests(answers.get(url) ?? []))),
+    ...configuredUrls.flatMap((url) => (memberUrls.has(url) ? [] : checkRequests(responses.get(url) ?? []))),
     ...(all.includes(skippedWithoutTls) ? [warning(skippedWithoutTls.message)] : []),
-    ...(unreported.some((answer) => answer !== skippedWithoutTls && isHidden(answer))
+    ...(unreported.some((response) => response !== skippedWithoutTls && isHidden(response))
       ? [warning(`${hidden} ${advice}`)]
       : []),
   ]
@@ -418,24 +419,24 @@ const checkReach = (
  */
 export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
   const timeoutMs = timeout * 1000
-  const answers = await collectAnswers(server, timeoutMs)
-  const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
+  const responses = await collectResponses(server, timeoutMs)
+  const responding = server.filter((url) => responses.get(url)?.some((each) => !(each instanceof CarillonError)))
   // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
   // commands.
-  if (answering.length === 0)
-    await awaitOutcome(askCluster(server, timeoutMs), (error) => hintAtLostQuorum(error, server))
-  const all = [...answers.values()].flat()
+  if (responding.length === 0)
+    await awaitOutcome(requestCluster(server, timeoutMs), (error) => hintAtLostQuorum(error, server))
+  const all = [...responses.values()].flat()
 
   const reportsById = new Map(all.filter(isReport).map((report) => [report.id, report]))
   const reports = [...reportsById.values()]
-  const separate = checkClusters(answers)
+  const separate = checkClusters(responses)
   const found = [
     ...separate,
     ...checkQuorum(reports),
-    ...checkNodes(reports, answers),
+    ...checkNodes(reports, responses),
     ...reports.flatMap(checkLinks),
     ...reports.flatMap(checkQuorumIsSet),
-    ...reports.flatMap(majorityLines).map(warning),
+    ...reports.flatMap(formatMajorityWarning).map(warning),
     ...checkMachines(reports),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),
@@ -446,14 +447,14 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...reports.flatMap(({ skew }) => (skew ? warning(skew) : [])).slice(0, 1),
     // Report unreachable URLs only if the user gave them. The default URLs are just a guess, and a small cluster does
     // not use all of them.
-    ...checkReach(server === localServers ? [] : server, reports, answers),
+    ...checkReachability(server === localServers ? [] : server, reports, responses),
   ]
 
-  const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
+  const count = new Set(reports.flatMap(listReportedNodes).map(({ id }) => id)).size
   const isHealthy = count > 0 && found.every(({ state }) => state !== 'error')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
   const summary = count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`
-  const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
+  const events = await Promise.all(responding.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
     ...(isHealthy ? [ok(summary)] : []),
     ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),

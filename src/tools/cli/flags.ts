@@ -30,17 +30,17 @@ export const choosePlaceholder = (name: OptionName): string => {
 }
 
 /** Formats an option's value for `--help` and the documents, for example 67108864 as `64MiB`. */
-export const shownValue = (name: OptionName, value: string | number): string => {
+export const formatValue = (name: OptionName, value: string | number): string => {
   if (typeof value === 'string') return value
   return specOf(name).kind === 'bytes' ? formatSize(value) : String(value)
 }
 
 /** Returns the suffix ` (default: …)` for an option's help, or '' unless the default is a number or non-empty text. */
-const shownDefault = (name: OptionName): string => {
+const formatDefault = (name: OptionName): string => {
   const { default: value } = specOf(name)
   const isShown = typeof value === 'number' || (typeof value === 'string' && value !== '')
   if (!isShown) return ''
-  return ` (default: ${shownValue(name, value)})`
+  return ` (default: ${formatValue(name, value)})`
 }
 
 /** Examples that are appended to the error for an invalid value, to show which units the flag accepts. */
@@ -54,7 +54,7 @@ const createFlag = (name: OptionName): Option => {
   const spec = specOf(name)
   const placeholder = choosePlaceholder(name)
   const flags = placeholder === '' ? `--${kebab(name)}` : `--${kebab(name)} <${placeholder}>`
-  const option = new Option(flags, `${spec.help}${shownDefault(name)}`)
+  const option = new Option(flags, `${spec.help}${formatDefault(name)}`)
   if (spec.kind === 'flag') return option
   return option.argParser((text, earlier) => {
     const value = parseOption(name, text)
@@ -129,7 +129,13 @@ export const parseServers = (text: string): readonly string[] =>
   })
 
 /** Returns a flag parser that refuses values outside a range. `expected` describes the range in the error. */
-const inRange = (parse: (text: string) => number, min: number, max: number, whole: boolean, expected: string) => {
+const createRangeParser = (
+  parse: (text: string) => number,
+  min: number,
+  max: number,
+  whole: boolean,
+  expected: string,
+) => {
   return (text: string): number => {
     const value = parse(text)
     const isInRange = value >= min && value <= max
@@ -138,25 +144,25 @@ const inRange = (parse: (text: string) => number, min: number, max: number, whol
   }
 }
 
-export const numberFrom = (min: number, max: number, whole: boolean) =>
-  inRange(parseNumber, min, max, whole, `a ${whole ? 'whole ' : ''}number from ${min} to ${max}`)
+export const numberParser = (min: number, max: number, whole: boolean) =>
+  createRangeParser(parseNumber, min, max, whole, `a ${whole ? 'whole ' : ''}number from ${min} to ${max}`)
 
 /** Returns a parser that converts a duration such as `90`, `500ms` or `5m` to seconds, and checks its range. */
-export const secondsFrom = (min: number, max: number) =>
-  inRange(parseSeconds, min, max, false, `a duration from ${min} to ${max} seconds${samples['seconds']}`)
+export const secondsParser = (min: number, max: number) =>
+  createRangeParser(parseSeconds, min, max, false, `a duration from ${min} to ${max} seconds${samples['seconds']}`)
 
 /** Returns a parser that converts a size such as `200` or `4KiB` to bytes, and checks its range. */
-export const bytesFrom = (min: number, max: number) =>
-  inRange(parseBytes, min, max, true, `a whole number from ${min} to ${max} bytes, such as 200 or 4KiB`)
+export const bytesParser = (min: number, max: number) =>
+  createRangeParser(parseBytes, min, max, true, `a whole number from ${min} to ${max} bytes, such as 200 or 4KiB`)
 
 /** Returns a parser for a comma-separated list of integers within a range. */
-export const numbersFrom =
+export const numberListParser =
   (min: number, max: number) =>
   (text: string): readonly number[] =>
-    text.split(',').map(numberFrom(min, max, true))
+    text.split(',').map(numberParser(min, max, true))
 
 /** Reads the text file whose path was given in a flag. Ends the command with an error if the file cannot be read. */
-export const readGivenFile = (file: string): Promise<string> =>
+export const readFlagFile = (file: string): Promise<string> =>
   readText(file).catch(({ code }: NodeJS.ErrnoException) => {
     throw new CommandError(1, `cannot read ${file} (${code})`)
   })
@@ -169,7 +175,7 @@ export const isObject = (json: string): boolean => {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-export const objectFrom = (json: string): object => {
+export const parseObjectFlag = (json: string): object => {
   if (isObject(json)) return JSON.parse(json)
   throw new InvalidArgumentError(`It must be a JSON object in single quotes, such as '{"name":"Ann"}'.`)
 }
@@ -183,7 +189,7 @@ export const createServerOption = (help: string): Option =>
 export const addServerFlags = (command: Command, timeoutSeconds = 10): Command =>
   command
     .addOption(createServerOption('URLs of the nodes').default(localServers, 'local ports 7400 to 7402'))
-    .option('--timeout <seconds>', 'give up after this time', secondsFrom(0.1, 3600), timeoutSeconds)
+    .option('--timeout <seconds>', 'give up after this time', secondsParser(0.1, 3600), timeoutSeconds)
 
 export const tenantOption = new Option('--tenant <name>', 'tenant to use').env('CARILLON_TENANT').default('main')
 

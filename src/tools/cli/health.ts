@@ -3,11 +3,11 @@ import { readFileSync } from 'node:fs'
 import { get as getPlain } from 'node:http'
 import { get as getSecure } from 'node:https'
 import { Command } from 'commander'
-import { wordsFor } from '../../sdk/client/node-errors.js'
+import { describeConnectionError } from '../../sdk/client/node-errors.js'
 import { defaults } from '../../server/config/options.js'
 import { givenOptions } from '../../server/config/sources.js'
 import { formatAddress, isLoopback, parseAddress } from '../../server/runtime/address.js'
-import { addNodeFlags, configOption, createCommand, createServerOption, secondsFrom } from './flags.js'
+import { addNodeFlags, configOption, createCommand, createServerOption, secondsParser } from './flags.js'
 import { CommandError } from './terminal.js'
 
 interface HealthFlags {
@@ -18,7 +18,7 @@ interface HealthFlags {
 }
 
 /** Returns the flags with which the container's node was started, read from the command line of process 1. */
-const flagsOfContainer = (): readonly string[] => {
+const readContainerFlags = (): readonly string[] => {
   try {
     const words = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1)
     const at = words.findIndex((word, i) => word === 'start' && words[i - 1]?.includes('carillon'))
@@ -32,9 +32,9 @@ const flagsOfContainer = (): readonly string[] => {
  * Returns the URL of the node on this machine, derived from the same flags, variables and file that configure that
  * node. The health and admin ports are preferred, because a flood of clients cannot fill their accept queues.
  */
-const ownUrl = (): string => {
+const findOwnUrl = (): string => {
   const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
-  const flags = start.parse(flagsOfContainer(), { from: 'user' }).opts()
+  const flags = start.parse(readContainerFlags(), { from: 'user' }).opts()
   const { listen, adminListen, healthListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
   const { host = '', port = 0 } = parseAddress(healthListen || adminListen || listen) ?? {}
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
@@ -59,7 +59,7 @@ const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promi
       const { statusCode } = response.resume()
       const wanted = live ? 'live' : 'ready'
       resolve(statusCode === 200 ? undefined : `${url} is not ${wanted} (${statusCode})`)
-    }).on('error', (error) => resolve(`${url} is unreachable: ${wordsFor(url, error)}`))
+    }).on('error', (error) => resolve(`${url} is unreachable: ${describeConnectionError(url, error)}`))
   })
 
 /**
@@ -67,7 +67,7 @@ const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promi
  * used.
  */
 const health = async (flags: HealthFlags): Promise<void> => {
-  const urls = flags.server ?? [ownUrl()]
+  const urls = flags.server ?? [findOwnUrl()]
   const problems = await Promise.all(urls.map((url) => findProblem(url, flags)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')
   if (words !== '') throw new CommandError(1, words)
@@ -78,5 +78,5 @@ export const command = (): Command =>
     .description('Check that a node is ready. For container health checks: exits with 0 if ready, and 1 if not.')
     .addOption(createServerOption('URLs of nodes that must all be ready (default: the local node)'))
     .option('--live', 'check liveness instead of readiness')
-    .option('--timeout <seconds>', 'give up after this time', secondsFrom(0.1, 3600), 3)
+    .option('--timeout <seconds>', 'give up after this time', secondsParser(0.1, 3600), 3)
     .action(health)

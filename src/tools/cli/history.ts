@@ -4,7 +4,7 @@ import { formatCount, visible } from '../../server/admin/page/format.js'
 import type { HistoryPage } from '../../shared/inspection.js'
 import { createClientCommand } from './flags.js'
 import { type InspectFlags, inspect } from './inspect.js'
-import { print, say } from './terminal.js'
+import { print, printMessage } from './terminal.js'
 
 /**
  * Formats a message as one line of text or JSON, with its time and sender. The payload is inserted as it was published,
@@ -33,7 +33,7 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
     from = isPastEnd ? undefined : next
   }
   const hint = count === 0 && channel.includes('*') ? ' (history takes one channel, not a pattern)' : ''
-  say(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}${hint}`)
+  printMessage(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}${hint}`)
 }
 
 export const command = (): Command =>

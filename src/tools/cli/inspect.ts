@@ -1,9 +1,9 @@
 // Helpers for `carillon clients`, `top` and `history`: they request an admin route, and print the response.
 import { type Command, Option } from 'commander'
-import { askAnyNode } from '../../sdk/client/ask-node.js'
+import { requestAnyNode } from '../../sdk/client/ask-node.js'
 import { describeMissing, type PageTable } from '../../server/admin/page/tables.js'
 import type { Coverage } from '../../shared/inspection.js'
-import { awaitOutcome, tokenOfUser } from './client.js'
+import { awaitOutcome, readUserToken } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable, joinBlocks } from './terminal.js'
 
@@ -26,11 +26,16 @@ export interface InspectFlags extends Omit<ServerFlags, 'tenant'> {
  */
 export const inspect = async <T>(route: string, flags: InspectFlags, more: object): Promise<T> => {
   const { server, timeout, tenant, channel, limit } = flags
-  const given = Object.entries({ tenant, channel, limit, ...more }).filter(([, value]) => value !== undefined)
-  const path = `${route}?${new URLSearchParams(given as [string, string][])}`
-  const isAnswer = (json: unknown): boolean => json instanceof Object && ('answered' in json || 'node' in json)
-  const answer = askAnyNode(server, { path, token: tokenOfUser(), timeoutMs: timeout * 1000, isAnswer })
-  return JSON.parse((await awaitOutcome(answer)).text)
+  const parameters = Object.entries({ tenant, channel, limit, ...more }).filter(([, value]) => value !== undefined)
+  const path = `${route}?${new URLSearchParams(parameters as [string, string][])}`
+  const isValidResponse = (json: unknown): boolean => json instanceof Object && ('answered' in json || 'node' in json)
+  const response = requestAnyNode(server, {
+    path,
+    token: readUserToken(),
+    timeoutMs: timeout * 1000,
+    isValidResponse,
+  })
+  return JSON.parse((await awaitOutcome(response)).text)
 }
 
 /** Formats tables as lines of text, and skips empty tables. */

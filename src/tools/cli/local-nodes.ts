@@ -10,8 +10,8 @@ import { freePort } from '../../server/runtime/listening.js'
 import { resolveInDist } from '../../server/runtime/package-files.js'
 import { execArgvOfNode } from '../../server/runtime/supervised-process.js'
 import { missing } from '../../shared/missing.js'
-import { askCluster } from './client.js'
-import { CommandError, say } from './terminal.js'
+import { requestCluster } from './client.js'
+import { CommandError, printMessage } from './terminal.js'
 
 export const host = '127.0.0.1'
 
@@ -35,14 +35,14 @@ interface LocalPlacement {
 }
 
 /** Returns `port` if it is free, or any free port if `port` is 0. Otherwise ends the command with advice. */
-const checkedPort = (port: number): Promise<number> =>
+const findFreePort = (port: number): Promise<number> =>
   freePort(port).catch(({ code }: NodeJS.ErrnoException) => {
     const problem = code === 'EADDRINUSE' ? 'is in use' : `cannot be used (${code})`
     throw new CommandError(1, `${host}:${port} ${problem}. Choose other ports: --port 7410 --peer-port 7510`)
   })
 
 /** Chooses the name and ports of each member, and then of each observer. Fails if one of the ports is in use. */
-export const placementsFor = async ({
+export const choosePlacements = async ({
   nodes,
   observers = 0,
   port = 0,
@@ -56,7 +56,7 @@ export const placementsFor = async ({
   if (fixed.some((each) => each > 65_535))
     throw new CommandError(2, 'ports must not exceed 65535: lower --port or --peer-port')
 
-  const free = await Promise.all(ports.map(checkedPort))
+  const free = await Promise.all(ports.map(findFreePort))
   return Array.from({ length: count }, (_, i) => ({
     name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
     port: free[i] ?? missing(),
@@ -69,11 +69,11 @@ export const placementsFor = async ({
  * Returns the environment variables for the nodes, including a new cluster secret and all options that are secret.
  * Secrets are not passed as flags, because every user of the machine can read a process's arguments.
  */
-const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
+const createEnvironment = (nodeOptions: Partial<Options>, inherited: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
   const env: NodeJS.ProcessEnv = { ...inherited }
   for (const name of clusterOptions) delete env[toVariableName(name)]
   delete env.CARILLON_CONFIG
-  return { ...env, [toVariableName('secret')]: randomBytes(32).toString('base64url'), ...asVariables(given) }
+  return { ...env, [toVariableName('secret')]: randomBytes(32).toString('base64url'), ...asVariables(nodeOptions) }
 }
 
 const startProgram = [...execArgvOfNode, resolveInDist('bin/carillon.js'), 'start']
@@ -87,36 +87,40 @@ interface PlanOptions {
    * Returns the port of a proxy through which other members must reach the named member, so that `verify` can cut
    * links.
    */
-  readonly proxyPortOf?: ((name: string) => number) | undefined
+  readonly getProxyPort?: ((name: string) => number) | undefined
 }
 
 /**
  * Returns the command lines that start a local cluster: members that join each other, and observers that follow them.
  * The nodes exit when this process does.
  */
-export const plansFor = (
+export const planNodes = (
   placements: readonly LocalPlacement[],
-  given: Partial<Options>,
-  { env: inherited = process.env, program = startProgram, proxyPortOf }: PlanOptions = {},
+  nodeOptions: Partial<Options>,
+  { env: inherited = process.env, program = startProgram, getProxyPort }: PlanOptions = {},
 ): readonly NodePlan[] => {
-  const env = { ...environmentFor(given, inherited), [localNodesVariable]: `${placements.length}` }
+  const env = { ...createEnvironment(nodeOptions, inherited), [localNodesVariable]: `${placements.length}` }
   const members = placements.filter(({ observes }) => !observes)
   const directAddress = ({ peerPort }: LocalPlacement): string => `${host}:${peerPort}`
   const address = (placement: LocalPlacement): string =>
-    proxyPortOf ? `${host}:${proxyPortOf(placement.name)}` : directAddress(placement)
-  const peersOf = (placement: LocalPlacement): Partial<Options> => {
+    getProxyPort ? `${host}:${getProxyPort(placement.name)}` : directAddress(placement)
+  const listPeers = (placement: LocalPlacement): Partial<Options> => {
     const peerListen = directAddress(placement)
     if (placement.observes) return { peerListen, observe: members.map(directAddress) }
-    if (given.jetstream) return {}
+    if (nodeOptions.jetstream) return {}
     const join = members.filter((other) => other !== placement).map(address)
-    return { peerListen, join, ...(proxyPortOf && { advertise: address(placement) }) }
+    return { peerListen, join, ...(getProxyPort && { advertise: address(placement) }) }
   }
 
   return placements.map((placement) => {
     const { name, observes } = placement
     const listen = `${host}:${placement.port}`
-    const own = { name, listen, ...(given.stateFile && { stateFile: observes ? '' : `${given.stateFile}.${name}` }) }
-    const options = { drainTimeout: 3, logFormat: 'text', ...given, ...own, ...peersOf(placement) } as const
+    const own = {
+      name,
+      listen,
+      ...(nodeOptions.stateFile && { stateFile: observes ? '' : `${nodeOptions.stateFile}.${name}` }),
+    }
+    const options = { drainTimeout: 3, logFormat: 'text', ...nodeOptions, ...own, ...listPeers(placement) } as const
     const args = [...program, '--tethered', ...asArguments(options)]
     return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
   })
@@ -131,11 +135,11 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
   // Avoid an unhandled rejection, because the caller may be awaiting something else when a node fails.
   failed.catch(() => {})
   const cluster = new LocalCluster(plans, ({ name }) => ({
-    onLine: (line) => say(`${name} | ${line}`),
+    onLine: (line) => printMessage(`${name} | ${line}`),
     onMessage,
     onCrash: (how, restartMs) => {
       if (restartMs === undefined) fail(new CommandError(1, `${name} exited ${how} before it was ready`))
-      else say(`carillon: ${name} exited ${how}; restarting it in ${restartMs / 1000} s`)
+      else printMessage(`carillon: ${name} exited ${how}; restarting it in ${restartMs / 1000} s`)
     },
   }))
   cluster.start()
@@ -148,20 +152,20 @@ export const runNodes = (plans: readonly NodePlan[], onMessage: (message: unknow
  */
 export const fetchView = async (url: string): Promise<readonly string[]> => {
   try {
-    const { ready, view }: Status = JSON.parse((await askCluster([url], 1000)).text)
+    const { ready, view }: Status = JSON.parse((await requestCluster([url], 1000)).text)
     return ready ? view.members.toSorted() : []
   } catch {
     return []
   }
 }
 
-const formMs = 60_000
+const formationTimeoutMs = 60_000
 const checkMs = 100
 
 /** Starts nodes on free ports, and resolves when they have formed one cluster. */
 export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
-  const { cluster, failed } = runNodes(plansFor(await placementsFor(layout), { logLevel: 'warn', ...options }))
-  const deadline = performance.now() + formMs
+  const { cluster, failed } = runNodes(planNodes(await choosePlacements(layout), { logLevel: 'warn', ...options }))
+  const deadline = performance.now() + formationTimeoutMs
   const isFormed = async (): Promise<boolean> => {
     const views = await Promise.all(cluster.urls.map(fetchView))
     return views.every(({ length }) => length === layout.nodes)

@@ -1,7 +1,7 @@
 // `carillon occupancy`: shows how many subscribers channels have, and whether users are online.
 import type { Command } from 'commander'
 import { visible } from '../../server/admin/page/format.js'
-import { awaitOutcome, clientFor } from './client.js'
+import { awaitOutcome, createClient } from './client.js'
 import { createClientCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable, joinBlocks, print } from './terminal.js'
 
@@ -15,13 +15,13 @@ interface OccupancyFlags extends ServerFlags {
 const occupancy = async (flags: OccupancyFlags): Promise<void> => {
   const { server: servers, tenant, channel: channels, user: users, timeout, json } = flags
   if (!channels && !users) throw new CommandError(2, 'specify --channel or --user')
-  const client = clientFor({ servers, tenant })
+  const client = createClient({ servers, tenant })
   const call = client.occupancy({ channels, users }, { timeoutMs: timeout * 1000 })
   const result = await awaitOutcome(call).finally(() => client.close())
-  const rowsOf = (values: object) => Object.entries(values).map(([name, value]) => [visible(name), `${value}`])
+  const toRows = (values: object) => Object.entries(values).map(([name, value]) => [visible(name), `${value}`])
   const tables = joinBlocks(
-    formatTable(['channel', 'subscribers'], rowsOf(result.channels)),
-    formatTable(['user', 'status'], rowsOf(result.users)),
+    formatTable(['channel', 'subscribers'], toRows(result.channels)),
+    formatTable(['user', 'status'], toRows(result.users)),
   )
   await print(json ? JSON.stringify(result) : tables.join('\n'))
 }

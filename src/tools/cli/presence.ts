@@ -1,8 +1,8 @@
 // `carillon presence`: shows who is in a room, and can join the room as a member.
 import type { Command } from 'commander'
 import type { Member, PresenceOptions, Room } from '../../sdk/client/index.js'
-import { awaitOutcome, clientFor, statusReporter } from './client.js'
-import { createClientCommand, objectFrom, type ServerFlags } from './flags.js'
+import { awaitOutcome, createClient, createStatusReporter } from './client.js'
+import { createClientCommand, parseObjectFlag, type ServerFlags } from './flags.js'
 import { CommandError, onInterrupt, print } from './terminal.js'
 
 interface PresenceFlags extends ServerFlags {
@@ -16,7 +16,7 @@ interface PresenceFlags extends ServerFlags {
  * Returns presence listeners that print each member list as one line of JSON, together with who has joined and left
  * since the previous line.
  */
-const printers = (): PresenceOptions<object> => {
+const createPrinters = (): PresenceOptions<object> => {
   const joined: string[] = []
   const left: string[] = []
   return {
@@ -36,8 +36,8 @@ const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   if ((info ?? state) && member === undefined) throw new CommandError(2, `--${info ? 'info' : 'state'} needs --member`)
   const keepsRunning = flags.watch || member !== undefined
   // Silence the client's `onError`, because the command itself prints the error that ends it.
-  const client = clientFor({ servers, tenant, discover: keepsRunning, onError: () => {} })
-  const listeners = keepsRunning ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
+  const client = createClient({ servers, tenant, discover: keepsRunning, onError: () => {} })
+  const listeners = keepsRunning ? { ...createPrinters(), onStatus: createStatusReporter([`presence:${room}`]) } : {}
   // On Ctrl-C, close the client before exiting, so that this member leaves the room immediately.
   const removeSignalHandlers = onInterrupt(() => client.close())
   try {
@@ -61,6 +61,6 @@ export const command = (): Command =>
     .argument('<room>')
     .option('--watch', 'keep running, and print a line after each change', false)
     .option('--member <id>', 'join the room with this member ID; implies --watch')
-    .option('--info <json>', 'profile that other members see, such as a name', objectFrom)
-    .option('--state <json>', 'state that other members see, such as a status', objectFrom)
+    .option('--info <json>', 'profile that other members see, such as a name', parseObjectFlag)
+    .option('--state <json>', 'state that other members see, such as a status', parseObjectFlag)
     .action(presence)

@@ -3,7 +3,7 @@ import { type Command, CommanderError, type OutputConfiguration } from 'commande
 import { version } from '../../server/runtime/version.js'
 import { NodeError } from '../../shared/errors.js'
 import { createCommand, helpLayout } from './flags.js'
-import { CommandError, exitOnClosedOutput, print, say } from './terminal.js'
+import { CommandError, exitOnClosedOutput, print, printMessage } from './terminal.js'
 
 /** For each command's name, a function that imports the command's module. */
 type Commands = { readonly [name: string]: () => Promise<{ command(): Command }> }
@@ -47,7 +47,7 @@ const aliases: { readonly [alias: string]: string } = { pub: 'publish', sub: 'su
  * Selects the commands whose modules must be loaded: normally only the command that is about to run, so that `publish`
  * does not load the server's code. Help and shell completion need all commands.
  */
-const neededFor = (word: string, all: Commands): Commands => {
+const selectCommands = (word: string, all: Commands): Commands => {
   const entry = Object.entries(all).find(([name]) => name === (aliases[word] ?? word))
   return entry && word !== 'completion' ? Object.fromEntries([entry]) : all
 }
@@ -56,7 +56,7 @@ const neededFor = (word: string, all: Commands): Commands => {
  * Builds the Commander program. On wrong usage, parsing prints an error to `output` and throws CommanderError instead
  * of exiting. Errors of the commands themselves are thrown, too.
  */
-export const program = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
+export const createProgram = async (wanted = commands, output: OutputConfiguration = {}): Promise<Command> => {
   const root = createCommand('carillon', ['carillon cluster', 'carillon subscribe hello', 'carillon publish hello hi'])
     .description('Carillon is a self-hosted real-time pub/sub server.')
     .version(version, '-V, --version', 'print the version')
@@ -78,7 +78,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
 }
 
 /** Returns exit status and message for an error of a command. */
-export const exitFor = (error: unknown): { readonly exitCode: number; readonly message: string } => {
+export const describeExit = (error: unknown): { readonly exitCode: number; readonly message: string } => {
   // Commander also throws after it has printed help or the version, but then with exit code 0.
   if (error instanceof CommanderError) return { exitCode: error.exitCode === 0 ? 0 : 2, message: '' }
   if (error instanceof NodeError && error.code === 'bad_option')
@@ -91,11 +91,11 @@ export const exitFor = (error: unknown): { readonly exitCode: number; readonly m
 export const main = async (all: Commands): Promise<void> => {
   exitOnClosedOutput()
   try {
-    const root = await program(neededFor(process.argv[2] ?? '', all))
+    const root = await createProgram(selectCommands(process.argv[2] ?? '', all))
     await root.parseAsync()
   } catch (error) {
-    const { exitCode, message } = exitFor(error)
-    if (message !== '') say(message)
+    const { exitCode, message } = describeExit(error)
+    if (message !== '') printMessage(message)
     process.exitCode = exitCode
     // Exit explicitly once the output is flushed, because an open IPC channel to the parent would keep this process
     // alive.

@@ -7,9 +7,9 @@ import { type Command, Option } from 'commander'
 import { type Published, UnknownOutcomeError } from '../../sdk/client/index.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import { decoderFor } from '../../server/runtime/text-file.js'
-import { awaitOutcome, clientFor, failureFor } from './client.js'
-import { collect, createClientCommand, isObject, numberFrom, type ServerFlags, secondsFrom } from './flags.js'
-import { CommandError, ignoreClosedOutput, print, say } from './terminal.js'
+import { awaitOutcome, createClient, toCommandError } from './client.js'
+import { collect, createClientCommand, isObject, numberParser, type ServerFlags, secondsParser } from './flags.js'
+import { CommandError, ignoreClosedOutput, print, printMessage } from './terminal.js'
 
 interface PublishFlags extends ServerFlags {
   readonly also?: readonly string[]
@@ -23,8 +23,8 @@ interface PublishFlags extends ServerFlags {
 /**
  * The number of input lines that are published before the command waits for their ids. The client library batches them.
  */
-const maxBatch = 1000
-const maxLine = 64 * 2 ** 20
+const maxBatchLines = 1000
+const maxLineLength = 64 * 2 ** 20
 
 /** Yields the lines of the input as they arrive: typed lines one by one, and the lines of a file in large batches. */
 async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
@@ -34,7 +34,7 @@ async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly
     decoder ??= decoderFor(chunk, { fatal: true })
     const lines = (rest + decoder.decode(chunk, { stream: true })).split('\n')
     rest = lines.pop() ?? ''
-    if (rest.length > maxLine) throw new CommandError(1, `a line is longer than ${maxLine} characters`)
+    if (rest.length > maxLineLength) throw new CommandError(1, `a line is longer than ${maxLineLength} characters`)
     yield lines
   }
   const last = rest + (decoder?.decode() ?? '')
@@ -104,8 +104,8 @@ class LinePublisher {
   }
 
   /**
-   * Publishes each non-empty input line. Waits for the results after `maxBatch` lines, and after each chunk of input.
-   * Throws at the first line that is not a JSON object.
+   * Publishes each non-empty input line. Waits for the results after `maxBatchLines` lines, and after each chunk of
+   * input. Throws at the first line that is not a JSON object.
    */
   async #publishAll(): Promise<void> {
     for await (const lines of readLines(process.stdin)) {
@@ -122,7 +122,7 @@ class LinePublisher {
         const result = this.send(text, this.#stop.signal).catch((error: Error) => error)
         this.#pending.push({ line, after: this.#lastSent, result })
         this.#lastSent = line
-        if (this.#pending.length === maxBatch) await this.#flush()
+        if (this.#pending.length === maxBatchLines) await this.#flush()
       }
       await this.#flush()
     }
@@ -138,7 +138,7 @@ class LinePublisher {
     for (const { line, after, result } of this.#pending.splice(0)) {
       const outcome = await result
       if (outcome instanceof UnknownOutcomeError) this.#unknown.push(`${line} (key ${outcome.key})`)
-      if (outcome instanceof Error) failure ??= failureFor(outcome, () => `line ${line}`)
+      if (outcome instanceof Error) failure ??= toCommandError(outcome, () => `line ${line}`)
       else {
         this.#published.add(line, after)
         ids.push(outcome.id)
@@ -150,8 +150,8 @@ class LinePublisher {
 }
 
 /** Returns advice that names the idempotency key with which a publish of unknown outcome can be repeated safely. */
-const describeKey = (error: Error, given: string | undefined): string | undefined => {
-  const key = error instanceof UnknownOutcomeError ? (error.key ?? given) : given
+const describeKey = (error: Error, flagKey: string | undefined): string | undefined => {
+  const key = error instanceof UnknownOutcomeError ? (error.key ?? flagKey) : flagKey
   return key === undefined ? undefined : `idempotency key: ${key}`
 }
 
@@ -166,13 +166,13 @@ On Windows (cmd), use double quotes: carillon publish hello "{\\"text\\":\\"hi\\
  * Converts the argument to a message. Plain text becomes `{"text": …}`, but text that looks like broken JSON is an
  * error.
  */
-const toMessageJson = (given: string): string => {
-  const text = given.trim()
+const toMessageJson = (argument: string): string => {
+  const text = argument.trim()
   if (isObject(text)) return text
   // Refuse text that starts like JSON but is not a JSON object. A leading single quote counts, too, because Windows'
   // cmd passes single quotes on to the program.
   if (/^'?[[{]/.test(text)) throw new CommandError(2, `${text} is not a JSON object. ${quotesHint}`)
-  return JSON.stringify({ text: given })
+  return JSON.stringify({ text: argument })
 }
 
 /**
@@ -181,17 +181,17 @@ const toMessageJson = (given: string): string => {
  */
 const publish = async (channel: string, words: readonly string[], flags: PublishFlags): Promise<void> => {
   ignoreClosedOutput()
-  const [given] = words
+  const [argument] = words
   if (words.length > 1)
     throw new CommandError(2, `expected one message, but got ${words.length} arguments. ${quotesHint}`)
   const { server: servers, tenant, key, timeout, ack, minReplicas, also, ttl } = flags
   const channels = also ? [channel, ...also] : channel
-  if (given === undefined && key !== undefined) throw new CommandError(2, '--key cannot be used with standard input')
-  const json = given === undefined ? undefined : toMessageJson(given)
+  if (argument === undefined && key !== undefined) throw new CommandError(2, '--key cannot be used with standard input')
+  const json = argument === undefined ? undefined : toMessageJson(argument)
 
-  const onPublishRetry = (reason: string): void => say(`carillon: retrying for up to ${timeout} s: ${reason}`)
+  const onPublishRetry = (reason: string): void => printMessage(`carillon: retrying for up to ${timeout} s: ${reason}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
-  const client = clientFor({ servers, tenant, discover: json === undefined, onPublishRetry })
+  const client = createClient({ servers, tenant, discover: json === undefined, onPublishRetry })
   const publishOptions = {
     ack,
     minReplicas,
@@ -204,12 +204,12 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
     client.publishText(channels, text, { ...publishOptions, signal })
   try {
     if (json === undefined) {
-      if (process.stdin.isTTY) say('carillon: enter one JSON object per line; press Ctrl-D to finish')
+      if (process.stdin.isTTY) printMessage('carillon: enter one JSON object per line; press Ctrl-D to finish')
       await new LinePublisher(send).run()
       return
     }
     const { id, replicas } = await awaitOutcome(send(json), (error) => describeKey(error, key))
-    if (process.stderr.isTTY) say(`carillon: published to ${channels} (replicas: ${replicas})`)
+    if (process.stderr.isTTY) printMessage(`carillon: published to ${channels} (replicas: ${replicas})`)
     await print(id)
   } finally {
     await client.close()
@@ -228,12 +228,12 @@ export const command = (): Command =>
     .argument('<channel>', 'channel to publish to')
     .argument('[message...]', 'a JSON object; other text becomes {"text": …}')
     .option('--also <channel>', 'also publish to this channel; delivered once per subscriber (repeatable)', collect)
-    .option('--ttl <seconds>', 'expire the message after this time', secondsFrom(0.001, 31_536_000))
+    .option('--ttl <seconds>', 'expire the message after this time', secondsParser(0.001, 31_536_000))
     .option('--key <text>', 'idempotency key; retries with the same key are deduplicated')
     .addOption(
       new Option('--ack <when>', 'all: wait for replication to every node; local: do not wait')
         .choices(['all', 'local'])
         .default('all'),
     )
-    .option('--min-replicas <number>', 'fail if fewer replicas are available', numberFrom(1, 256, true), 1)
+    .option('--min-replicas <number>', 'fail if fewer replicas are available', numberParser(1, 256, true), 1)
     .action(publish)

@@ -1,6 +1,6 @@
 // `carillon purge`: removes the retained messages and last values of channels from all nodes.
 import { type Command, Option } from 'commander'
-import { awaitOutcome, clientFor, requireConfirmation } from './client.js'
+import { awaitOutcome, createClient, requireConfirmation } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
 import { type InspectFlags, surveySeconds } from './inspect.js'
 import { CommandError, print } from './terminal.js'
@@ -16,7 +16,7 @@ const purge = async (flags: PurgeFlags): Promise<void> => {
   const { server: servers, channel: channels = [], pattern: patterns = [], tenant, json, timeout } = flags
   const names = [...channels, ...patterns].join(', ')
   if (names === '') throw new CommandError(2, 'specify --channel or --pattern')
-  const client = clientFor({ servers, tenant })
+  const client = createClient({ servers, tenant })
   const call = client.purge({ channels, patterns }, { timeoutMs: timeout * 1000 })
   const result = await awaitOutcome(call).finally(() => client.close())
   const answered = result.answered.join(', ')

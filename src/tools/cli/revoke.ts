@@ -4,10 +4,10 @@ import { allTenants } from '../../core/channels/revocations.js'
 import { formatCount, visible } from '../../server/admin/page/format.js'
 import { parseSeconds } from '../../server/config/validate.js'
 import type { RevocationList } from '../../shared/inspection.js'
-import { awaitOutcome, clientFor, requireConfirmation } from './client.js'
+import { awaitOutcome, createClient, requireConfirmation } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
 import { type InspectFlags, inspect, surveySeconds } from './inspect.js'
-import { CommandError, formatTable, joinBlocks, print, say } from './terminal.js'
+import { CommandError, formatTable, joinBlocks, print, printMessage } from './terminal.js'
 
 interface RevokeFlags extends InspectFlags {
   readonly ban?: Date | 'forever'
@@ -28,15 +28,15 @@ const parseBan = (text: string): Date | 'forever' => {
 
 /** Runs `carillon revoke --list`: prints the revocations and bans of one user, or of all users. */
 const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
-  const answer = await inspect<RevocationList>('/revocations', flags, { user })
-  const { node, total, revocations } = answer
+  const response = await inspect<RevocationList>('/revocations', flags, { user })
+  const { node, total, revocations } = response
   const rows = revocations.map(({ user, tenant, kind, time, until = 'never' }) =>
     [user, tenant, kind === 'ban' ? 'all tokens (banned)' : `tokens issued before ${time}`, until].map(visible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
   const table = formatTable(['user', 'tenant', 'revoked', 'expires'], rows)
   const summary = `${node} has ${formatCount(total, 'revocation')}${shown}.`
-  await print(flags.json ? JSON.stringify(answer) : joinBlocks(table, [summary]).join('\n'))
+  await print(flags.json ? JSON.stringify(response) : joinBlocks(table, [summary]).join('\n'))
 }
 
 /** Returns the sentence that tells what the command has done: lifted a ban, revoked tokens, or banned the user. */
@@ -54,7 +54,7 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   if (flags.list) return list(user, flags)
   if (user === undefined) throw new CommandError(2, 'specify a user, or use --list')
   const { server: servers, tenant = allTenants, ban, lift, json, timeout } = flags
-  const client = clientFor({ servers, tenant })
+  const client = createClient({ servers, tenant })
   const timeoutMs = timeout * 1000
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
@@ -63,7 +63,9 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const answered = result.answered.join(', ')
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (ban && !result.saved)
-    say('carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage')
+    printMessage(
+      'carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage',
+    )
   requireConfirmation(result, 'change')
 }
 

@@ -14,7 +14,7 @@ import type { Workers } from '../../server/node/workers.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import { addNodeFlags, configOption, createCommand } from './flags.js'
-import { CommandError, ignoreClosedOutput, say } from './terminal.js'
+import { CommandError, ignoreClosedOutput, printMessage } from './terminal.js'
 
 type StartFlags = GivenFlags & {
   /** If true, the node exits when its parent process does. */
@@ -38,13 +38,13 @@ const listenErrorAdvice: { readonly [code: string]: string } = {
  * Converts an error that the user can correct, such as a port in use, to a plain message. Other errors keep their stack
  * trace.
  */
-export const asFailure = (error: unknown): unknown => {
+export const toCommandError = (error: unknown): unknown => {
   if (error instanceof NodeError) return new CommandError(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
   const words = listenErrorAdvice[code ?? '']
   if (syscall === 'listen' && words) return new CommandError(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
-  if (syscall === 'open' && path && code) return asFailure(unreadableFile(path, code))
+  if (syscall === 'open' && path && code) return toCommandError(unreadableFile(path, code))
   return error
 }
 
@@ -53,7 +53,7 @@ export const asFailure = (error: unknown): unknown => {
  */
 const responseMs = 50
 
-type StartFunction = (given: Partial<Options>) => Promise<NodeRuntime>
+type StartFunction = (explicitOptions: Partial<Options>) => Promise<NodeRuntime>
 
 interface RunningNode {
   readonly node: NodeRuntime
@@ -82,20 +82,20 @@ const create = async (flags: StartFlags, startSingleNode: StartFunction): Promis
   if (containerLimit() !== undefined) setFlagsFromString(growthFlag)
   try {
     if (flags.asWorker) return await startWorker()
-    const given = givenOptions(flags, process.env)
-    if (!given.workers) return { node: await startSingleNode(given) }
+    const explicitOptions = givenOptions(flags, process.env)
+    if (!explicitOptions.workers) return { node: await startSingleNode(explicitOptions) }
     const { Workers, workerCount } = await import('../../server/node/workers.js')
-    const count = workerCount(given.workers)
-    if (count === 0) return { node: await startNode(given) }
-    const workers = await Workers.start(given, count)
+    const count = workerCount(explicitOptions.workers)
+    if (count === 0) return { node: await startNode(explicitOptions) }
+    const workers = await Workers.start(explicitOptions, count)
     return { node: workers.node, workers, started: workers.started }
   } catch (error) {
-    throw asFailure(error)
+    throw toCommandError(error)
   }
 }
 
 /** Resolves with the exit status when a signal asks the node to stop. A second Ctrl-C exits immediately. */
-const askedToEnd = (tethered: boolean): Promise<number> =>
+const waitForStopSignal = (tethered: boolean): Promise<number> =>
   new Promise((resolve) => {
     process.on('SIGTERM', () => resolve(0))
     process.once('SIGINT', () => {
@@ -116,7 +116,7 @@ const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> =
   try {
     await node.reload(resolveOptions(givenOptions(flags, process.env)))
   } catch (error) {
-    const why = asFailure(error)
+    const why = toCommandError(error)
     node.report({ event: 'reload_failed', detail: { reason: messageOf(why) } })
   }
 }
@@ -133,7 +133,7 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
   if (tethered && !process.connected)
     throw new CommandError(2, '--tethered requires an IPC channel to the parent process')
 
-  const ended = askedToEnd(tethered)
+  const ended = waitForStopSignal(tethered)
   const starting = create(flags, startSingleNode)
   // Install the SIGHUP handler before start-up has finished, because an unhandled SIGHUP would kill the process. The
   // reload itself waits until the node is running. The handler ignores a start-up failure, which the `await` below
@@ -146,10 +146,10 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
 
   // Forward the example page's requests to the parent process, which manages the nodes. Wait briefly first: the node to
   // be stopped may be this one, and it must still send its HTTP response.
-  const askParent = (request: object): void => {
+  const sendToParent = (request: object): void => {
     setTimeout(() => process.send?.(request), responseMs)
   }
-  if (tethered && flags.trial) node.http.admin.askTrial = askParent
+  if (tethered && flags.trial) node.http.admin.askTrial = sendToParent
   void Promise.resolve(started).then(() => {
     if (process.connected) process.send?.('up')
     // A worker, or a node of `carillon cluster`, inherits the variables of its parent's unit.
@@ -157,7 +157,7 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
   })
 
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {
-    say(`carillon: ${why}`)
+    printMessage(`carillon: ${why}`)
     return 1
   })
   const exitCode = await Promise.race([ended, failed])

@@ -6,8 +6,8 @@ import type { NodeInfo } from '../../core/peer-messages.js'
 import type { CarillonError } from '../../sdk/client/index.js'
 import { duration, formatCount, whole } from '../../server/admin/page/format.js'
 import type { NodeStatus } from '../../server/node/node.js'
-import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
-import { addServerFlags, createCommand, localServers, type ServerFlags, secondsFrom } from './flags.js'
+import { awaitOutcome, readUserToken, requestCluster } from './client.js'
+import { addServerFlags, createCommand, localServers, type ServerFlags, secondsParser } from './flags.js'
 import {
   bold,
   type Cells,
@@ -16,7 +16,7 @@ import {
   joinBlocks,
   onInterrupt,
   print,
-  say,
+  printMessage,
   showScreen,
 } from './terminal.js'
 
@@ -50,7 +50,7 @@ const formatFigures = (node: Figures): Cells => {
 }
 
 /** Returns the table of the cluster's members. An asterisk marks the responding node. */
-const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
+const formatMembers = ({ members, observer }: NodeStatus): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
     describeState(member, observer !== undefined),
@@ -60,7 +60,7 @@ const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
 }
 
 /** Returns the table of the cluster's observers, without the responding node. */
-const observersTable = ({ observers = [], name: self }: NodeStatus): readonly string[] =>
+const formatObservers = ({ observers = [], name: self }: NodeStatus): readonly string[] =>
   formatTable(
     ['OBSERVER', 'STATE', ...figureTitles],
     observers
@@ -69,7 +69,7 @@ const observersTable = ({ observers = [], name: self }: NodeStatus): readonly st
   )
 
 /** Returns the table of the worker processes that serve this node's clients. */
-const workersTable = ({ workers = [] }: NodeStatus): readonly string[] =>
+const formatWorkers = ({ workers = [] }: NodeStatus): readonly string[] =>
   formatTable(
     ['WORKER', 'STATE', 'PID', 'CONNECTIONS', 'DELIVERED'],
     workers.map(({ name, ready, pid, connections, delivered }) => {
@@ -78,7 +78,7 @@ const workersTable = ({ workers = [] }: NodeStatus): readonly string[] =>
   )
 
 /** Returns the table of the Tryton databases whose notifications this node receives. */
-const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
+const formatFeeds = ({ feeds = [] }: NodeStatus): readonly string[] => {
   const rows = feeds.map(({ database, state, heard, waiting, dropped, losses, last_loss }) => {
     return [database, state, heard, waiting, dropped, `${losses}${last_loss === undefined ? '' : ` (${last_loss})`}`]
   })
@@ -86,7 +86,7 @@ const feedsTable = ({ feeds = [] }: NodeStatus): readonly string[] => {
 }
 
 /** Returns the table of the JetStream streams that this node reads. */
-const streamsTable = ({ log }: NodeStatus): readonly string[] => {
+const formatStreams = ({ log }: NodeStatus): readonly string[] => {
   if (log?.kind !== 'jetstream') return []
   const columns = ['tenant', 'stream', 'state', 'committed', 'lag', 'messages', 'replicas'] as const
   const rows = log.streams.map((stream) => columns.map((name) => stream[name]))
@@ -95,22 +95,22 @@ const streamsTable = ({ log }: NodeStatus): readonly string[] => {
 }
 
 /** Warns if the node's clock differs from the clocks of most other nodes. */
-export const clockLines = ({ name, clock_ahead_seconds: ahead }: NodeStatus): readonly string[] => {
+export const formatClockWarning = ({ name, clock_ahead_seconds: ahead }: NodeStatus): readonly string[] => {
   if (!ahead) return []
   const direction = ahead > 0 ? 'ahead' : 'behind'
   return [`The clock of ${name} is ${Math.abs(ahead)} s ${direction}. Sync it with NTP.`]
 }
 
-export const majorityOf = (nodes: number): number => Math.floor(nodes / 2) + 1
+export const computeMajority = (nodes: number): number => Math.floor(nodes / 2) + 1
 
 /** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
-export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
+export const formatMajorityWarning = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
   quorum > 1 && 2 * quorum <= members.length
     ? [`--quorum ${quorum} is not a majority of ${members.length} nodes. Raise it to prevent split brain.`]
     : []
 
 /** Returns one line for each other node that is still catching up, which says how far behind that node is. */
-const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
+const formatCatchUp = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
   [...members.filter(({ state }) => state === 'alive' || state === 'partitioned'), ...observers].flatMap(
     ({ id, name, ready, catch_up }) => (catch_up && !ready && id !== self ? `${name} is ${catch_up}` : []),
   )
@@ -132,20 +132,20 @@ const describeRole = (status: NodeStatus): string => {
 }
 
 /** Returns the state of a cluster as lines of text. `server` is the URL of the node that has responded. */
-export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
+export const formatStatus = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
   const readiness = unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`
   const summary = [
     `${bold(name)} at ${server} is ${readiness}`,
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `Cannot connect to the peer at ${address}: ${reason}`),
-    ...catchUpLines(status),
-    ...clockLines(status),
-    ...majorityLines(status),
+    ...formatCatchUp(status),
+    ...formatClockWarning(status),
+    ...formatMajorityWarning(status),
     ...(status.warnings ?? []),
     ...(status.secret_fingerprint ? [`Cluster secret fingerprint: ${status.secret_fingerprint}`] : []),
   ]
-  const tables = [membersTable, observersTable, workersTable, streamsTable, feedsTable]
+  const tables = [formatMembers, formatObservers, formatWorkers, formatStreams, formatFeeds]
   return joinBlocks(summary, ...tables.map((table) => table(status)))
 }
 
@@ -170,15 +170,15 @@ export const hintAtLostQuorum = ({ code }: CarillonError, servers: readonly stri
 
 /** Returns the first response to `/cluster`, both as text and parsed, and the server that sent it. */
 const fetchStatus = async (flags: ServerFlags) => {
-  const asked = askCluster(flags.server, flags.timeout * 1000)
-  const { server, text } = await awaitOutcome(asked, (error) =>
+  const request = requestCluster(flags.server, flags.timeout * 1000)
+  const { server, text } = await awaitOutcome(request, (error) =>
     error.code === 'unauthorized' ? adminAdvice : hintAtLostQuorum(error, flags.server),
   )
   const status: NodeStatus = JSON.parse(text)
   // A response without `counters` means that the client lacks the admin permission. A node sends such a client only a
   // list of node URLs.
   if (status.counters !== undefined) return { server, text, status }
-  const advice = tokenOfUser()
+  const advice = readUserToken()
     ? 'CARILLON_TOKEN lacks the admin permission. Use an API key or a token that has it'
     : `${adminAdvice}. Without --auth, connect from the same machine without a proxy`
   throw new CommandError(1, `${server} shows its status only to admins: ${advice}`)
@@ -190,14 +190,14 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   for (;;) {
     try {
       const response = await fetchStatus(flags)
-      lines = statusLines(response.status, response.server)
+      lines = formatStatus(response.status, response.server)
       if (flags.json) await print(response.text.trim())
       else await showScreen(lines)
     } catch (error) {
       // With `--watch`, show the failure and keep trying, so that the user sees the cluster come back.
       if (!(error instanceof CommandError)) throw error
       if (process.stdout.isTTY && !flags.json) await showScreen([`carillon: ${error.message}`, '', ...lines])
-      else say(`carillon: ${error.message}`)
+      else printMessage(`carillon: ${error.message}`)
     }
     await sleep(everyMs)
   }
@@ -213,7 +213,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
     const watchSeconds = flags.watch === true ? 1 : flags.watch
     if (watchSeconds !== undefined) await watch(flags, watchSeconds * 1000)
     const response = await fetchStatus(flags)
-    await print(flags.json ? response.text.trim() : statusLines(response.status, response.server).join('\n'))
+    await print(flags.json ? response.text.trim() : formatStatus(response.status, response.server).join('\n'))
     if (!response.status.ready) throw new CommandError(3, `${response.status.name} is not ready`)
     if (response.status.members.some(hasFailed)) throw new CommandError(1, 'a node has failed: run `carillon doctor`')
   } finally {
@@ -230,5 +230,5 @@ export const command = (): Command =>
       'Show the health and load of each node. Exits with 1 if a node has failed, and with 3 if the responding node is not ready.',
     )
     .option('--json', 'print JSON', false)
-    .option('--watch [seconds]', 'refresh every second, or every N seconds', secondsFrom(0.1, 3600))
+    .option('--watch [seconds]', 'refresh every second, or every N seconds', secondsParser(0.1, 3600))
     .action(status)

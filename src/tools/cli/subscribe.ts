@@ -1,9 +1,9 @@
 // `carillon subscribe`: prints the messages of channels as lines of JSON, and the cursor with which to resume.
 import { type Command, Option } from 'commander'
 import type { ConnectOptions, Gap, Message, Subscription } from '../../sdk/client/index.js'
-import { awaitOutcome, clientFor, statusReporter } from './client.js'
-import { collect, createClientCommand, numberFrom, type ServerFlags } from './flags.js'
-import { CommandError, onInterrupt, print, say } from './terminal.js'
+import { awaitOutcome, createClient, createStatusReporter } from './client.js'
+import { collect, createClientCommand, numberParser, type ServerFlags } from './flags.js'
+import { CommandError, onInterrupt, print, printMessage } from './terminal.js'
 
 interface SubscribeFlags extends ServerFlags {
   readonly pattern?: readonly string[]
@@ -19,7 +19,7 @@ interface SubscribeFlags extends ServerFlags {
  */
 const pingIntervalMs = 3000
 
-const gapWords: { readonly [reason: string]: string } = {
+const gapDescriptions: { readonly [reason: string]: string } = {
   evicted: 'they were evicted',
   purged: 'they were purged',
   data_lost: 'the nodes that held them were lost',
@@ -28,8 +28,8 @@ const gapWords: { readonly [reason: string]: string } = {
 
 /** Tells the user on standard error that messages were missed, even with `--quiet`. */
 const reportGap = ({ reason, oldest }: Gap): void => {
-  const kept = oldest === undefined ? '' : `; the oldest retained message is ${oldest}`
-  say(`carillon: gap: messages were missed: ${gapWords[reason] ?? reason}${kept}`)
+  const oldestText = oldest === undefined ? '' : `; the oldest retained message is ${oldest}`
+  printMessage(`carillon: gap: messages were missed: ${gapDescriptions[reason] ?? reason}${oldestText}`)
 }
 
 /**
@@ -63,19 +63,19 @@ const printMessages = async (subscription: Subscription, count: number): Promise
  * Runs `carillon subscribe`: prints the messages of the given channels and patterns. When interrupted, it prints the
  * cursor with which the user can resume.
  */
-const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
+const subscribe = async (channelArguments: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, tenant, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
-  const channels = [...new Set(given)]
+  const channels = [...new Set(channelArguments)]
   if (channels.length + patterns.length === 0) throw new CommandError(2, 'specify a channel, or use --pattern')
   for (const name of channels.filter((each) => each.includes('*')))
-    say(`carillon: * is not a wildcard in a channel name. To match several channels, use --pattern '${name}'`)
+    printMessage(`carillon: * is not a wildcard in a channel name. To match several channels, use --pattern '${name}'`)
 
-  const client = clientFor({ servers, tenant, transport, pingIntervalMs })
-  const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
+  const client = createClient({ servers, tenant, transport, pingIntervalMs })
+  const reporting = quiet ? {} : { onStatus: createStatusReporter([...channels, ...patterns]) }
   const options = { from, text: true, connectTimeoutMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe({ channels, patterns: flags.pattern }, options)
   const removeSignalHandlers = onInterrupt(() => {
-    if (!quiet) say(`carillon: resume with --from ${subscription.cursor}`)
+    if (!quiet) printMessage(`carillon: resume with --from ${subscription.cursor}`)
   })
   try {
     await awaitOutcome(printMessages(subscription, count))
@@ -97,7 +97,7 @@ export const command = (): Command =>
     .argument('[channel...]')
     .option('--pattern <pattern>', 'subscribe to all matching channels; * is a wildcard (repeatable)', collect)
     .option('--from <position>', 'now, earliest, last or last:N (per channel), or a cursor', 'now')
-    .option('--count <number>', 'exit after this many messages; 0 means no limit', numberFrom(0, 1e9, true), 0)
+    .option('--count <number>', 'exit after this many messages; 0 means no limit', numberParser(0, 1e9, true), 0)
     .addOption(
       new Option('--transport <name>', 'WebSocket, SSE or long polling; auto uses the first that works')
         .choices(['auto', 'ws', 'sse', 'poll'])

@@ -22,7 +22,7 @@ export class CommandError extends Error {
 }
 
 /** Prints a message for people on standard error. */
-export const say = (text: string): void => {
+export const printMessage = (text: string): void => {
   process.stderr.write(`${text}\n`)
 }
 
@@ -37,7 +37,7 @@ const ignore = (): void => {}
 /** Makes the command exit silently when its standard output is closed, as happens with `| head -1`. */
 export const exitOnClosedOutput = (): void => {
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    if (code !== 'EPIPE') say(`carillon: cannot write to standard output: ${message}`)
+    if (code !== 'EPIPE') printMessage(`carillon: cannot write to standard output: ${message}`)
     process.exit(code === 'EPIPE' ? 0 : 1)
   })
   process.stderr.on('error', ignore)
@@ -68,18 +68,18 @@ export const onInterrupt = (beforeExit: () => unknown): (() => void) => {
  * Wraps text in the ANSI style codes `on` and `off` (such as 1 and 22 for bold), if standard output is a terminal and
  * colours are not disabled.
  */
-const styled = (text: string, on: number, off: number): string => {
+const applyStyle = (text: string, on: number, off: number): string => {
   const { NO_COLOR, TERM } = process.env
   const usesColor = process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb'
   return usesColor ? `\u001b[${on}m${text}\u001b[${off}m` : text
 }
 
-export const bold = (text: string): string => styled(text, 1, 22)
+export const bold = (text: string): string => applyStyle(text, 1, 22)
 
-export const red = (text: string): string => styled(text, 31, 39)
+export const red = (text: string): string => applyStyle(text, 31, 39)
 
 /** Truncates a line to the width of the terminal, because a line that wraps cannot be redrawn in place. */
-export const fitted = (line: string, columns: number): string => {
+export const truncateLine = (line: string, columns: number): string => {
   const text = stripVTControlCharacters(line)
   return text.length <= columns ? line : `${text.slice(0, columns - 1)}…`
 }
@@ -88,26 +88,26 @@ export const fitted = (line: string, columns: number): string => {
  * Returns terminal output that overwrites the previous text line by line, because clearing the screen first would
  * flicker.
  */
-export const redrawn = (lines: readonly string[], rows: number, columns: number): string => {
+export const formatRedraw = (lines: readonly string[], rows: number, columns: number): string => {
   const cursorHome = '\u001b[H'
   const eraseRestOfLine = '\u001b[K'
   const eraseRestOfScreen = '\u001b[J'
-  const shown = lines.slice(0, rows - 1).map((line) => `${fitted(line, columns)}${eraseRestOfLine}\n`)
+  const shown = lines.slice(0, rows - 1).map((line) => `${truncateLine(line, columns)}${eraseRestOfLine}\n`)
   return cursorHome + shown.join('') + eraseRestOfScreen
 }
 
 /** Prints one screen. On a terminal it replaces the previous output; in a pipe or file it is appended. */
 export const showScreen = async (lines: readonly string[]): Promise<void> => {
   const { isTTY, rows = 24, columns = 80 } = process.stdout
-  await print(isTTY ? redrawn(lines, rows, columns) : [...lines, ''].join('\n'))
+  await print(isTTY ? formatRedraw(lines, rows, columns) : [...lines, ''].join('\n'))
 }
 
 /** Wraps a long line between words so that it fits 80 columns, and indents the continuation lines. */
-export const wrapped = (line: string): string => {
+export const wrapLine = (line: string): string => {
   const end = line.lastIndexOf(' ', 80)
   const indent = ' '.repeat(Math.max(2, line.search(/\S/)))
   if (line.length <= 80 || end < indent.length) return line
-  return `${line.slice(0, end)}\n${wrapped(indent + line.slice(end).trimStart())}`
+  return `${line.slice(0, end)}\n${wrapLine(indent + line.slice(end).trimStart())}`
 }
 
 export type Cells = readonly (string | number)[]
@@ -138,7 +138,7 @@ const width = 16
 const plainProgressIntervalMs = 5000
 
 /** Draws a progress bar for a fraction from 0 to 1. */
-export const bar = (share: number): string => {
+export const formatBar = (share: number): string => {
   const full = Math.round(Math.min(1, share) * width)
   return '#'.repeat(full) + '.'.repeat(width - full)
 }
@@ -150,7 +150,7 @@ export class ProgressLine {
 
   /** Replaces the progress line with this text. Prints nothing if standard error is not a terminal. */
   show(text: string): void {
-    if (this.#isTerminal) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
+    if (this.#isTerminal) process.stderr.write(`\r\u001b[K${truncateLine(text, (process.stderr.columns || 80) - 1)}`)
   }
 
   /** Updates the progress line. If standard error is not a terminal, prints a new line at most every five seconds. */
@@ -158,13 +158,13 @@ export class ProgressLine {
     if (this.#isTerminal) this.show(text)
     else if (performance.now() >= this.#printedAtMs + plainProgressIntervalMs) {
       this.#printedAtMs = performance.now()
-      say(text)
+      printMessage(text)
     }
   }
 
   /** Removes the progress line, and prints `text` instead unless `text` is empty. */
   end(text = ''): void {
     if (this.#isTerminal) process.stderr.write('\r\u001b[K')
-    if (text !== '') say(text)
+    if (text !== '') printMessage(text)
   }
 }

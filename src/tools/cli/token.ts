@@ -3,8 +3,8 @@ import type { KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken, type TokenClaims } from '../../server/auth/sign-token.js'
 import { privateKeyIn } from '../../server/runtime/tls.js'
-import { createCommand, objectFrom, readGivenFile, secondsFrom } from './flags.js'
-import { CommandError, print, say } from './terminal.js'
+import { createCommand, parseObjectFlag, readFlagFile, secondsParser } from './flags.js'
+import { CommandError, print, printMessage } from './terminal.js'
 
 interface TokenFlags
   extends Pick<TokenClaims, 'admin' | 'revoke' | 'purge' | 'occupancy' | 'patterns' | 'sender' | 'info'> {
@@ -23,11 +23,11 @@ interface TokenFlags
 }
 
 /** Reads the secret or the private key that signs the token. */
-const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
+const readSigningKey = async ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
   const hasOneSource = Boolean(secretFile) !== Boolean(keyFile)
   if (!hasOneSource) throw new CommandError(2, 'specify either --secret-file or --key-file')
   const file = secretFile || keyFile || ''
-  const text = await readGivenFile(file)
+  const text = await readFlagFile(file)
   const key = secretFile ? text.trim() && text : privateKeyIn(text)
   if (!key) throw new CommandError(1, `${file} contains no ${secretFile ? 'secret' : 'private key in PEM format'}`)
   return key
@@ -35,14 +35,15 @@ const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | Key
 
 /** Prints a signed token for testing. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
-  const key = await keyFor(flags)
+  const key = await readSigningKey(flags)
   const { publish, subscribe, admin, revoke, purge, occupancy, patterns, info, sender, expires, keyId } = flags
   const tenants = flags.tenants?.flatMap((list) => list.split(','))
   const granted = { publish, subscribe, tenants, admin, revoke, purge, occupancy, patterns, info, sender }
   // The claims of flags that were not given are undefined, so the JSON of the token omits them.
   const claims = { ...granted, sub: flags.user, jti: flags.id, iss: flags.issuer, aud: flags.audience } as TokenClaims
   const hasPermissions = publish.length + subscribe.length > 0 || admin || revoke || occupancy
-  if (!hasPermissions) say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
+  if (!hasPermissions)
+    printMessage('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 
@@ -66,9 +67,9 @@ export const command = (): Command =>
     .option('--admin', 'grant the admin permission')
     .option('--user <text>', 'user ID (sub)')
     .option('--sender', 'show the user ID to subscribers as the sender')
-    .option('--info <json>', 'profile that other members of a room see', objectFrom)
+    .option('--info <json>', 'profile that other members of a room see', parseObjectFlag)
     .option('--id <text>', 'token ID, for revocation (jti)')
     .option('--issuer <text>', 'issuer (iss)')
     .option('--audience <text>', 'audience (aud)')
-    .option('--expires <seconds>', 'lifetime of the token', secondsFrom(1, 31_536_000), 3600)
+    .option('--expires <seconds>', 'lifetime of the token', secondsParser(1, 31_536_000), 3600)
     .action(token)

@@ -1,21 +1,30 @@
 // `carillon verify`: starts a cluster or uses a given one, runs load and faults against it, and prints whether the
-// recorded history keeps Carillon's guarantees. The run and the checker are in `src/tools/verify`; this file holds the flags
-// and the output.
+// recorded history keeps Carillon's guarantees. The run and the checker are in `src/tools/verify`; this file holds the
+// flags and the output.
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { RefusedError } from '../../sdk/client/index.js'
 import { whole } from '../../server/admin/page/format.js'
 import { splitList } from '../../server/config/validate.js'
 import { readHistory } from '../verify/checker/history.js'
-import { judge, type Verdict } from '../verify/checker/verdict.js'
+import { checkHistory, type Verdict } from '../verify/checker/verdict.js'
 import { meanings } from '../verify/checker/violation.js'
 import { UnavailableError } from '../verify/context.js'
 import { ProxyNetwork } from '../verify/fault-network.js'
 import { type FaultKind, faultKinds } from '../verify/faults.js'
 import { probe, type RunProgress, type VerifyOptions, verify as verifyNodes } from '../verify/run.js'
-import { tokenOfUser } from './client.js'
-import { createCommand, numberFrom, parseServers, readGivenFile, secondsFrom, tenantOption } from './flags.js'
-import { placementsFor, plansFor } from './local-nodes.js'
-import { bar, CommandError, formatTable, joinBlocks, ProgressLine, print, say, wrapped } from './terminal.js'
+import { readUserToken } from './client.js'
+import { createCommand, numberParser, parseServers, readFlagFile, secondsParser, tenantOption } from './flags.js'
+import { choosePlacements, planNodes } from './local-nodes.js'
+import {
+  CommandError,
+  formatBar,
+  formatTable,
+  joinBlocks,
+  ProgressLine,
+  print,
+  printMessage,
+  wrapLine,
+} from './terminal.js'
 
 /**
  * The options of the nodes under test. Retention is so generous that nothing is evicted, so every missing message is a
@@ -33,7 +42,7 @@ const nodeOptions = {
  * JetStream streams of a real cluster. Nodes retain only 20 messages per channel in memory, so that a subscriber that
  * has fallen behind must be served from JetStream.
  */
-const optionsOn = (jetstream: string) => {
+const createJetStreamOptions = (jetstream: string) => {
   const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
   return { jetstream, jetstreamReplicas, jetstreamPrefix: 'carillon-verify', retentionCount: 20 }
 }
@@ -54,18 +63,23 @@ interface NodeCounts {
 /**
  * Plans the nodes under test on free ports. If links are to be cut, the members connect to each other through proxies.
  */
-export const ownNodes = async (
+export const planOwnNodes = async (
   { members, observers, areCut, quorum = 1, jetstream }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const placements = await placementsFor({ nodes: members, observers })
-  const options = { ...nodeOptions, trackChannels: ['verify-*:*'], quorum, ...(jetstream && optionsOn(jetstream)) }
+  const placements = await choosePlacements({ nodes: members, observers })
+  const options = {
+    ...nodeOptions,
+    trackChannels: ['verify-*:*'],
+    quorum,
+    ...(jetstream && createJetStreamOptions(jetstream)),
+  }
   // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   const network = areCut ? new ProxyNetwork(placements.slice(0, members)) : undefined
   await network?.open()
-  const proxyPortOf = network && ((name: string) => network.portOf(name))
-  return { plans: plansFor(placements, options, { env, program, proxyPortOf }), network }
+  const proxyPortOf = network && ((name: string) => network.getPort(name))
+  return { plans: planNodes(placements, options, { env, program, getProxyPort: proxyPortOf }), network }
 }
 
 const formatCounts = (counts: { readonly [name: string]: number }): string =>
@@ -74,8 +88,8 @@ const formatCounts = (counts: { readonly [name: string]: number }): string =>
     .join(', ')
 
 /** Formats the progress line. */
-const progressText = ({ phase, share, published, delivered, faults }: RunProgress): string =>
-  `${phase} [${bar(share)}] ${whole(published)} published, ${whole(delivered)} delivered, ${faults} faults`
+const formatProgress = ({ phase, share, published, delivered, faults }: RunProgress): string =>
+  `${phase} [${formatBar(share)}] ${whole(published)} published, ${whole(delivered)} delivered, ${faults} faults`
 
 /** Returns the summary lines that say how many publishes, deliveries and presence updates the run has checked. */
 const describeLoad = ({ counts }: Verdict): readonly string[] => {
@@ -104,7 +118,7 @@ const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): rea
 }
 
 /** Formats the final result of `carillon verify`, including the recorded events that prove each violated guarantee. */
-export const verdictLines = (verdict: Verdict): readonly string[] => {
+export const formatVerdict = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, excusedShares, complete } = verdict
   const split = Math.ceil(excusedShares.split * 100)
   const disturbed = Math.ceil(excusedShares.disturbed * 100)
@@ -118,7 +132,7 @@ export const verdictLines = (verdict: Verdict): readonly string[] => {
   const checks = verdict.rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]])
   const waits = verdict.waits.map(({ during, count, median, most }) => [during, ...[count, median, most].map(whole)])
   return joinBlocks(
-    head.map(wrapped),
+    head.map(wrapLine),
     formatTable(['check', 'found', 'meaning'], checks),
     formatTable(['delivery latency during', 'samples', 'median ms', 'max ms'], waits),
     ...verdict.rows.map(formatEvidence),
@@ -126,7 +140,7 @@ export const verdictLines = (verdict: Verdict): readonly string[] => {
 }
 
 /** Summarizes the violations in one line, with a count for each kind. */
-const summary = ({ rows }: Verdict): string =>
+const summarizeViolations = ({ rows }: Verdict): string =>
   rows
     .filter(({ found }) => found > 0)
     .map(({ kind, found }) => `${found} × ${kind}`)
@@ -150,9 +164,9 @@ export interface VerifyFlags
 }
 
 /** Checks a history file that an earlier run has saved. Ends the command with status 2 if the file is malformed. */
-const judgeFile = async (path: string): Promise<Verdict> => {
+const checkHistoryFile = async (path: string): Promise<Verdict> => {
   try {
-    return judge(readHistory(await readGivenFile(path)))
+    return checkHistory(readHistory(await readFlagFile(path)))
   } catch (error) {
     if (error instanceof SyntaxError)
       throw new CommandError(2, `${path} is not a valid history file: ${error.message}`, { cause: error })
@@ -164,7 +178,7 @@ const judgeFile = async (path: string): Promise<Verdict> => {
  * Returns the nodes to test: the running nodes of `--server`, or else plans for new local nodes. Ends the command if
  * the flags contradict each other.
  */
-const nodesFor = async (
+const chooseNodes = async (
   flags: VerifyFlags,
   token: string | undefined,
   program?: Program,
@@ -176,13 +190,13 @@ const nodesFor = async (
   const needsMesh = areCut || observers > 0 || quorum > 1
   if (jetstream && needsMesh)
     throw new CommandError(2, '--jetstream cannot be used with --observers, --quorum or --faults cut')
-  if (!server) return ownNodes({ members: nodes, observers, quorum, areCut, jetstream }, program)
+  if (!server) return planOwnNodes({ members: nodes, observers, quorum, areCut, jetstream }, program)
   if (faults.length > 0) throw new CommandError(2, '--faults cannot be used with --server')
   return { targets: await probe(server, tenant, token) }
 }
 
 /** Converts an error that the user can correct to a `CommandError`, which is printed without a stack trace. */
-const asFailure = (error: unknown): unknown => {
+const toCommandError = (error: unknown): unknown => {
   if (error instanceof UnavailableError) return new CommandError(3, error.message, { cause: error })
   if (error instanceof RefusedError) return new CommandError(1, error.message, { cause: error })
   if (error instanceof Error && 'syscall' in error && error.syscall === 'open')
@@ -193,15 +207,15 @@ const asFailure = (error: unknown): unknown => {
 /** Runs load and faults against the nodes while showing a progress line, and returns the checker's verdict. */
 const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): Promise<Verdict> => {
   const { seed = String(Math.floor(Math.random() * 1e9)) } = flags
-  const token = tokenOfUser()
+  const token = readUserToken()
   const line = new ProgressLine()
   try {
-    const nodes = await nodesFor(flags, token, program)
-    say(`carillon: verifying with seed ${seed}`)
-    const onProgress = (progress: RunProgress): void => line.update(progressText(progress))
+    const nodes = await chooseNodes(flags, token, program)
+    printMessage(`carillon: verifying with seed ${seed}`)
+    const onProgress = (progress: RunProgress): void => line.update(formatProgress(progress))
     return await verifyNodes({ ...flags, nodes, token, seed, signal, durationMs: flags.duration * 1000, onProgress })
   } catch (error) {
-    throw asFailure(error)
+    throw toCommandError(error)
   } finally {
     line.end()
   }
@@ -227,16 +241,16 @@ const abortOnSignal = (): AbortController => {
 export const verify = async (flags: VerifyFlags, program?: Program): Promise<void> => {
   const { check, history, json } = flags
   const { signal } = abortOnSignal()
-  const verdict = check === undefined ? await run(flags, signal, program) : await judgeFile(check)
-  await print(json ? JSON.stringify(verdict) : verdictLines(verdict).join('\n'))
-  if (history !== undefined) say(`carillon: history saved to ${history}; use --check to check it again`)
-  if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `violations found: ${summary(verdict)}`)
-  say(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
+  const verdict = check === undefined ? await run(flags, signal, program) : await checkHistoryFile(check)
+  await print(json ? JSON.stringify(verdict) : formatVerdict(verdict).join('\n'))
+  if (history !== undefined) printMessage(`carillon: history saved to ${history}; use --check to check it again`)
+  if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `violations found: ${summarizeViolations(verdict)}`)
+  printMessage(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
   if (signal.aborted) process.exitCode = 130
 }
 
 /** Parses `all` or a comma-separated list of faults. */
-const faultsFrom = (text: string): readonly FaultKind[] => {
+const parseFaults = (text: string): readonly FaultKind[] => {
   const names = new Set(text === 'all' ? faultKinds : splitList(text))
   const faults = faultKinds.filter((kind) => names.has(kind))
   if (faults.length === names.size && faults.length > 0) return faults
@@ -253,9 +267,9 @@ export const command = (): Command =>
   ])
     .description('Test the delivery guarantees under load and faults. Exits with 1 if a guarantee is violated.')
     .addOption(tenantOption)
-    .option('--nodes <number>', 'nodes to start', numberFrom(1, 15, true), 3)
-    .option('--quorum <number>', 'passed to the nodes; a majority makes the checks stricter', numberFrom(1, 15, true))
-    .option('--observers <number>', 'observers to start', numberFrom(0, 15, true), 0)
+    .option('--nodes <number>', 'nodes to start', numberParser(1, 15, true), 3)
+    .option('--quorum <number>', 'passed to the nodes; a majority makes the checks stricter', numberParser(1, 15, true))
+    .option('--observers <number>', 'observers to start', numberParser(0, 15, true), 0)
     .addOption(
       new Option('--server <url,…>', 'test a running cluster instead; list the URLs of all its nodes')
         .argParser(parseServers)
@@ -265,13 +279,13 @@ export const command = (): Command =>
     .addOption(
       new Option('--faults <kill,pause,cut>', 'faults to inject, or all; cut is a network partition')
         .default([], 'none')
-        .argParser(faultsFrom),
+        .argParser(parseFaults),
     )
-    .option('--duration <seconds>', 'duration of the load', secondsFrom(1, 86_400), 20)
-    .option('--rate <number>', 'messages per second', numberFrom(0.1, 1e5, false), 150)
-    .option('--channels <number>', 'number of channels', numberFrom(1, 900, true), 6)
-    .option('--subscribers <number>', 'number of subscribers', numberFrom(1, 1000, true), 8)
-    .option('--publishers <number>', 'number of publishers', numberFrom(1, 1000, true), 4)
+    .option('--duration <seconds>', 'duration of the load', secondsParser(1, 86_400), 20)
+    .option('--rate <number>', 'messages per second', numberParser(0.1, 1e5, false), 150)
+    .option('--channels <number>', 'number of channels', numberParser(1, 900, true), 6)
+    .option('--subscribers <number>', 'number of subscribers', numberParser(1, 1000, true), 8)
+    .option('--publishers <number>', 'number of publishers', numberParser(1, 1000, true), 4)
     .option('--seed <text>', 'replay the load and faults of an earlier run; timing may differ')
     .option('--history <file>', 'write all events to this file, one JSON object per line')
     .addOption(

@@ -85,4 +85,4 @@ export const sleep = (ms: number, signal?: AbortSignal): Promise<void> =>
  * Returns the name of the final message that a run publishes to a channel. A subscriber is done with the channel once
  * it has that message.
  */
-export const lastOf = (channel: string): string => `last of ${channel}`
+export const nameFinalMessage = (channel: string): string => `last of ${channel}`

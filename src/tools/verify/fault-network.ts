@@ -10,16 +10,16 @@ import { sleep } from './context.js'
 
 const host = '127.0.0.1'
 /** The maximum number of bytes of a request that the proxy reads to find the connecting node's name. */
-const maxHead = 4096
+const maxHeadBytes = 4096
 /** The number of bytes that the proxy buffers in one direction before it stops reading from the sender. */
-const maxQueue = 4 * 2 ** 20
-const openTries = 50
-const openAgainMs = 100
+const maxQueueBytes = 4 * 2 ** 20
+const maxListenAttempts = 50
+const listenRetryMs = 100
 
 /** The current faults of the links between nodes, for each direction of a link. */
 interface LinkFaults {
   /** The directions in which data is held back. The data is delivered when the fault ends, as TCP would do. */
-  readonly held: ReadonlySet<string>
+  readonly blocked: ReadonlySet<string>
   /** The added latency of each delayed direction, in milliseconds. */
   readonly delays: ReadonlyMap<string, number>
 }
@@ -64,9 +64,9 @@ export interface FaultyNetwork {
   readonly cutsObservers?: boolean
   heal(cut: Cut): Promise<void>
   /** Called before the process of this node is killed. */
-  down(node: string): void
+  onNodeDown(node: string): void
   /** Tells the test network that the named node has been restarted, so that connections to it are allowed again. */
-  up(node: string): Promise<void>
+  onNodeUp(node: string): Promise<void>
   close(): void
 }
 
@@ -77,13 +77,13 @@ export interface FaultyNetwork {
 export class ProxyNetwork implements FaultyNetwork {
   readonly kinds = cutKinds
   readonly #proxies: ReadonlyMap<string, FaultProxy>
-  readonly #held = new Set<string>()
+  readonly #blocked = new Set<string>()
   readonly #delays = new Map<string, number>()
   #closedProxy: FaultProxy | undefined
 
   constructor(nodes: readonly ProxiedNode[]) {
     const names = nodes.map(({ name }) => name)
-    const faults = { held: this.#held, delays: this.#delays }
+    const faults = { blocked: this.#blocked, delays: this.#delays }
     this.#proxies = new Map(nodes.map((node) => [node.name, new FaultProxy(node, names, faults)]))
   }
 
@@ -96,26 +96,26 @@ export class ProxyNetwork implements FaultyNetwork {
   }
 
   /** Returns the proxy port through which other nodes reach the named node. */
-  portOf(node: string): number {
+  getPort(node: string): number {
     return this.#proxies.get(node)?.port ?? missing()
   }
 
   /**
    * Closes the proxy of a killed node, so that connections to that node are refused, as they would be without a proxy.
    */
-  down(node: string): void {
+  onNodeDown(node: string): void {
     this.#proxies.get(node)?.close()
   }
 
-  async up(node: string): Promise<void> {
+  async onNodeUp(node: string): Promise<void> {
     await this.#proxies.get(node)?.open()
   }
 
   /** Starts a fault of the given `kind` (see `cutKinds`) on the links between `node` and each of the `others`. */
   cut({ kind, node, others, ms }: Cut): void {
     for (const other of others) {
-      if (kind === 'hold') this.#held.add(directionKey(other, node))
-      if (kind === 'hold' || kind === 'one way') this.#held.add(directionKey(node, other))
+      if (kind === 'hold') this.#blocked.add(directionKey(other, node))
+      if (kind === 'hold' || kind === 'one way') this.#blocked.add(directionKey(node, other))
       if (kind === 'delay') {
         this.#delays.set(directionKey(node, other), ms)
         this.#delays.set(directionKey(other, node), ms)
@@ -126,8 +126,8 @@ export class ProxyNetwork implements FaultyNetwork {
 
     // Also refuse connections to the node. If the node is cut off from all other nodes, close its port altogether.
     const nodeProxy = this.#proxies.get(node)
-    const keepsSomeLinks = others.length < this.#proxies.size - 1
-    if (keepsSomeLinks) nodeProxy?.refuse(new Set(others))
+    const sparesSomeLinks = others.length < this.#proxies.size - 1
+    if (sparesSomeLinks) nodeProxy?.refuse(new Set(others))
     else {
       this.#closedProxy = nodeProxy
       nodeProxy?.close()
@@ -136,7 +136,7 @@ export class ProxyNetwork implements FaultyNetwork {
 
   /** Ends the current link fault: accepts all connections again, and forwards the data that was held back. */
   async heal(): Promise<void> {
-    this.#held.clear()
+    this.#blocked.clear()
     this.#delays.clear()
     await this.#closedProxy?.open()
     this.#closedProxy = undefined
@@ -167,7 +167,7 @@ class Pipe {
     from.on('data', (bytes: Buffer) => {
       this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(direction) ?? 0) })
       this.#size += bytes.length
-      if (this.#size > maxQueue) from.pause()
+      if (this.#size > maxQueueBytes) from.pause()
       this.flush()
     })
     from.on('close', () => {
@@ -182,14 +182,14 @@ class Pipe {
    */
   flush(): void {
     clearTimeout(this.#timer)
-    if (this.faults.held.has(this.direction)) return
+    if (this.faults.blocked.has(this.direction)) return
     const now = performance.now()
     for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
       this.#queue.shift()
       this.#size -= next.bytes.length
       this.to.write(next.bytes)
     }
-    if (this.from.isPaused() && this.#size <= maxQueue) this.from.resume()
+    if (this.from.isPaused() && this.#size <= maxQueueBytes) this.from.resume()
     const [next] = this.#queue
     if (next) this.#timer = setTimeout(() => this.flush(), Math.ceil(next.dueMs - now))
     // Close the destination once the source has closed and all data is forwarded. Check `writable` to do so only once:
@@ -218,7 +218,7 @@ class FaultProxy {
    * Starts listening. The first call picks a free port. Later calls reopen the same port, and retry while it is in use.
    */
   async open(): Promise<void> {
-    for (let triesLeft = openTries; ; triesLeft--) {
+    for (let triesLeft = maxListenAttempts; ; triesLeft--) {
       try {
         this.#server = createServer((incoming) => this.#identify(incoming)).on('error', () => {})
         await once(this.#server.listen(this.port, host), 'listening')
@@ -226,7 +226,7 @@ class FaultProxy {
         return
       } catch (error) {
         if (triesLeft === 0) throw error
-        await sleep(openAgainMs)
+        await sleep(listenRetryMs)
       }
     }
   }
@@ -267,7 +267,7 @@ class FaultProxy {
     incoming.on('error', () => {})
     const onData = (bytes: Buffer): void => {
       head += bytes.toString('latin1')
-      if (!head.includes('\r\n\r\n') && head.length < maxHead) return
+      if (!head.includes('\r\n\r\n') && head.length < maxHeadBytes) return
       incoming.off('data', onData)
       incoming.pause()
       const from = this.nodes.find((name) => head.includes(`User-Agent: ${formatUserAgent(name)}\r\n`)) ?? ''

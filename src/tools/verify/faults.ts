@@ -27,12 +27,12 @@ const suspectTimeoutMs = 3000
  */
 const timeoutMultiples = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
-const restartDelayMs = { least: 100, most: 3000 }
+const restartDelayMs = { min: 100, max: 3000 }
 
 /** Picks how long a fault lasts, in milliseconds. Two of three killed nodes are restarted without a delay. */
 const drawDuration = (kind: FaultKind, random: Prng): number => {
   if (kind !== 'kill') return random.pick(timeoutMultiples) * suspectTimeoutMs
-  return random.pick([0, 0, random.between(restartDelayMs.least, restartDelayMs.most)])
+  return random.pick([0, 0, random.between(restartDelayMs.min, restartDelayMs.max)])
 }
 
 /**
@@ -82,7 +82,7 @@ const describeCut = ({ kind, ms, others }: Cut, lastsMs: number) => {
 }
 
 const recoveryMs = 60_000
-const pauseMs = { least: 200, most: 1200 }
+const pauseMs = { min: 200, max: 1200 }
 
 /**
  * Repeatedly injects one fault or several overlapping ones, and then waits until all nodes have rejoined the cluster.
@@ -101,9 +101,9 @@ export class FaultInjector {
   async run(): Promise<void> {
     const { random, nodes, viewMonitor } = this.options
     while (!this.#stop.signal.aborted && this.stuck === undefined) {
-      await sleep(random.between(pauseMs.least, pauseMs.most))
+      await sleep(random.between(pauseMs.min, pauseMs.max))
       if (this.#stop.signal.aborted) return
-      const planned = [...planFaults(nodes, this.options), ...this.#observerFaults()]
+      const planned = [...planFaults(nodes, this.options), ...this.#planObserverFaults()]
       await Promise.all(planned.map((fault) => this.#inject(fault)))
       this.stuck = await viewMonitor.waitForOneView(recoveryMs, this.#stop.signal)
     }
@@ -113,7 +113,7 @@ export class FaultInjector {
    * Plans additional faults for observers. All observers may fail together, because the cluster's members still have
    * every message.
    */
-  #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
+  #planObserverFaults(): readonly PlannedFault<SupervisedProcess>[] {
     const { observers, random, network } = this.options
     const kinds = this.options.kinds.filter((kind) => kind !== 'cut' || network?.cutsObservers)
     return observers
@@ -151,11 +151,11 @@ export class FaultInjector {
       await sleep(lastsMs)
       node.resume()
     } else {
-      network?.down(node.name)
+      network?.onNodeDown(node.name)
       await node.kill()
       await sleep(lastsMs)
       await node.start()
-      await network?.up(node.name)
+      await network?.onNodeUp(node.name)
     }
 
     recorder.add({ ...fault, phase: 'end' })

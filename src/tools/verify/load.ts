@@ -1,5 +1,5 @@
 // Creates the publishers and subscribers of a `carillon verify` run.
-import { lastOf, type RunContext, sleep, type VerifiedNode } from './context.js'
+import { nameFinalMessage, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
 import { CheckedPublisher } from './publisher.js'
 import { CheckedSubscriber } from './subscriber.js'
@@ -49,7 +49,7 @@ export class RunClients {
   }
 
   /** A signal that aborts once the requested number of messages has been published. */
-  get enough(): AbortSignal {
+  get allPublished(): AbortSignal {
     return this.#allPublished.signal
   }
 
@@ -69,7 +69,7 @@ export class RunClients {
       this.#startSubscriber(`s${i + 1}`, channels, ownRandom)
     }
 
-    const allHaveCursors = Promise.all(this.#subscribers.map((subscriber) => subscriber.based))
+    const allHaveCursors = Promise.all(this.#subscribers.map((subscriber) => subscriber.firstCursor))
     const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
     await Promise.race([allHaveCursors, aborted])
     this.#publishing = Promise.all(this.#publishers.map((publisher) => publisher.run()))
@@ -96,7 +96,7 @@ export class RunClients {
     const mode = { retry: true, minReplicas: 1, repeat: false }
     for (const name of channels) {
       if (signal.aborted) return undefined
-      const isAcknowledged = await lastPublisher.publish(lastOf(name), name, mode)
+      const isAcknowledged = await lastPublisher.publish(nameFinalMessage(name), name, mode)
       if (!isAcknowledged) return `no node accepted the last message of ${name}`
     }
 

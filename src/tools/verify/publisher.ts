@@ -2,7 +2,7 @@
 // nodes, and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
 // receive.
 import { randomUUID } from 'node:crypto'
-import { AttemptFailed, askNode } from '../../sdk/client/ask-node.js'
+import { AttemptError, requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ResultEvent } from './checker/history.js'
@@ -57,8 +57,8 @@ interface PublishMode {
  * must refuse.
  */
 const tooManyReplicas = 256
-const giveUpMs = 30_000
-const retryMs = { least: 10, most: 120 }
+const retryTimeoutMs = 30_000
+const retryMs = { min: 10, max: 120 }
 
 /** Publishes one message at a time to random nodes and records each attempt. */
 export class CheckedPublisher {
@@ -87,7 +87,7 @@ export class CheckedPublisher {
       const channel = random.pick(context.channels)
       const also = random.pick(context.channels)
       const isShared = also !== channel && random.chance(0.2)
-      const mode = { ...this.#randomMode(), ...(isShared && { also }) }
+      const mode = { ...this.#pickMode(), ...(isShared && { also }) }
       this.#count++
       const isAcknowledged = await this.publish(`${name}-${this.#count}`, channel, mode)
 
@@ -113,15 +113,15 @@ export class CheckedPublisher {
   async publish(message: string, channel: string, mode: PublishMode): Promise<boolean> {
     const text = createPayload(message, this.options.random)
     this.options.context.texts.set(message, text)
-    const giveUpAtMs = performance.now() + giveUpMs
+    const deadlineMs = performance.now() + retryTimeoutMs
     this.#tries = 0
     for (;;) {
       const { outcome, isFinal } = await this.#attempt(message, channel, text, mode)
       if (outcome === 'acknowledged') break
       const mayRetry = mode.retry && !isFinal
-      const mustStop = this.#halted || performance.now() > giveUpAtMs
+      const mustStop = this.#halted || performance.now() > deadlineMs
       if (!mayRetry || mustStop) return false
-      await sleep(this.options.random.between(retryMs.least, retryMs.most))
+      await sleep(this.options.random.between(retryMs.min, retryMs.max))
     }
     if (mode.repeat) await this.#attempt(message, channel, text, mode)
     return true
@@ -132,7 +132,7 @@ export class CheckedPublisher {
    * number of replicas, 10 % require all members, and 13 % require one replica. The rest are retried until
    * acknowledged, and 7 % of all messages are then sent once more to test deduplication.
    */
-  #randomMode(): PublishMode {
+  #pickMode(): PublishMode {
     const { random, context } = this.options
     const chance = random.next()
     if (chance < 0.02) return { retry: false, minReplicas: tooManyReplicas, repeat: false }
@@ -158,10 +158,10 @@ export class CheckedPublisher {
     const hasKey = retry || random.chance(0.3)
     const keyed = hasKey ? { key: `${channel}/${message}` } : {}
     const dedupKey = isProducer ? this.#numbering : keyed
-    const least = minReplicas > 1 ? { minReplicas } : {}
+    const replicasField = minReplicas > 1 ? { minReplicas } : {}
     const sum = computeChecksum(text)
     const sent = { message, try: attemptNumber, publisher: name, node: node.name, by, channel, sum } as const
-    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...least })
+    context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...replicasField })
 
     const minReplicasJson = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
     // Shuffle the message's list of channels, to test that a node recognizes a retry as a duplicate even if the
@@ -180,7 +180,7 @@ export class CheckedPublisher {
 }
 
 /** Converts a node's acknowledgement of a publish to the outcome that the history records. */
-const acknowledged = ({ message_id: id, replicas, duplicate }: PublishedMessage): AttemptOutcome => ({
+const toAcknowledgedOutcome = ({ message_id: id, replicas, duplicate }: PublishedMessage): AttemptOutcome => ({
   outcome: 'acknowledged',
   id,
   replicas,
@@ -194,12 +194,12 @@ const acknowledged = ({ message_id: id, replicas, duplicate }: PublishedMessage)
 const publishByHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const { path, token } = context
   try {
-    const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptTimeoutMs })
-    return acknowledged(JSON.parse(text))
+    const { text } = await requestNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptTimeoutMs })
+    return toAcknowledgedOutcome(JSON.parse(text))
   } catch (error) {
     const why = messageOf(error)
     if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
-    if (error instanceof AttemptFailed && !error.failure.inDoubt) return { outcome: 'refused', why }
+    if (error instanceof AttemptError && !error.failure.inDoubt) return { outcome: 'refused', why }
     return { outcome: 'unknown', why }
   }
 }
@@ -207,7 +207,8 @@ const publishByHttp = async (context: RunContext, { url }: VerifiedNode, body: s
 /** Converts a WebSocket reply to a publish into an outcome. An error is a refusal, unless its outcome is `unknown`. */
 const parseOutcome = (reply: SocketReply): AttemptOutcome => {
   const { message_id: id, replicas = 0, error, outcome } = reply
-  if (reply.type === 'published' && id !== undefined) return acknowledged({ ...reply, message_id: id, replicas })
+  if (reply.type === 'published' && id !== undefined)
+    return toAcknowledgedOutcome({ ...reply, message_id: id, replicas })
   return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
 }
 
@@ -219,8 +220,8 @@ const publishBySocket = async (context: RunContext, { url }: VerifiedNode, body:
   const socket = openSocket(url, context)
   let isSent = false
   const outcome = await new Promise<AttemptOutcome>((resolve) => {
-    const giveUp = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => giveUp('timed out'), attemptTimeoutMs)
+    const onTimeout = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
+    const timer = setTimeout(() => onTimeout('timed out'), attemptTimeoutMs)
     socket.onopen = () => {
       isSent = true
       socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
@@ -229,10 +230,10 @@ const publishBySocket = async (context: RunContext, { url }: VerifiedNode, body:
       const reply: SocketReply = JSON.parse(String(data))
       if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
     }
-    socket.onerror = ({ message }: { message?: string }) => giveUp(message ?? 'no socket')
+    socket.onerror = ({ message }: { message?: string }) => onTimeout(message ?? 'no socket')
     socket.onclose = ({ code }: { code: number }) => {
       clearTimeout(timer)
-      giveUp(`closed with ${code}`)
+      onTimeout(`closed with ${code}`)
     }
   })
   socket.close(1000)

@@ -16,7 +16,7 @@ const transports: readonly TransportName[] = ['ws', 'sse', 'poll']
 
 /** The number of members that are in the room at the same time. */
 const slots = 6
-const stayMs = { least: 1000, most: 6000 }
+const stayMs = { min: 1000, max: 6000 }
 const maxReloadMs = 3000
 /**
  * When a member switches tabs and the old tab explicitly leaves the room, both tabs stay open for this long first. On a
@@ -145,7 +145,7 @@ export class CheckedRoom {
     let memberNumber = 1
     let tab = await this.#openTab(`${slot}-${memberNumber}`, random)
     for (;;) {
-      await sleep(random.between(stayMs.least, stayMs.most), signal)
+      await sleep(random.between(stayMs.min, stayMs.max), signal)
       // After a failover, every second member stays until the checker's shorter limit for its leave applies again.
       const staysLonger = tab.route.sinceFailoverMs !== undefined && memberNumber % 2 === 1
       if (staysLonger) await sleep(presenceTimes.failover, signal)

@@ -3,12 +3,12 @@
 // command and the tests call `verify`.
 import { randomBytes } from 'node:crypto'
 import type { Status } from '../../core/status.js'
-import { askNode } from '../../sdk/client/ask-node.js'
+import { requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
 import { LocalCluster, type NodePlan } from '../../server/node/local-cluster.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ProcessEvents } from '../../server/runtime/supervised-process.js'
-import { judge, type Verdict } from './checker/verdict.js'
+import { checkHistory, type Verdict } from './checker/verdict.js'
 import { attemptTimeoutMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { FaultInjector, type FaultKind } from './faults.js'
@@ -58,9 +58,9 @@ export interface RunProgress {
 const clusterFormationMs = 60_000
 const progressMs = 250
 /** How many characters of a node's most recent output are kept, to explain a crash. */
-const maxOutput = 2000
+const maxOutputLength = 2000
 
-const busPathOf = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
+const formatBusPath = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
 
 /**
  * Creates a random prefix for the test's channel names, so that they cannot collide with the channels of other users of
@@ -98,7 +98,7 @@ class Verification {
     const room = createPrefix()
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
-    const path = busPathOf(tenant)
+    const path = formatBusPath(tenant)
     this.#context = { targets, members, room, channels, path, token, recorder: this.#recorder, texts: new Map() }
 
     if ('plans' in nodes) {
@@ -143,7 +143,7 @@ class Verification {
       this.#network?.close()
     }
     await this.#recorder.close()
-    return judge(this.#recorder.lines)
+    return checkHistory(this.#recorder.lines)
   }
 
   /**
@@ -156,7 +156,7 @@ class Verification {
     let isCrashed = false
     return {
       onLine: (line) => {
-        output = `${output}${line}\n`.slice(-maxOutput)
+        output = `${output}${line}\n`.slice(-maxOutputLength)
       },
       onCrash: (ending) => {
         // Ctrl-C also reaches the nodes, so an exit after an interrupt is not a crash.
@@ -207,7 +207,7 @@ class Verification {
     this.#runningSinceMs = performance.now()
     this.#faults = this.#createFaults()
     const injecting = this.#faults?.run()
-    await sleep(durationMs, AbortSignal.any([signal, finish, this.#load.enough]))
+    await sleep(durationMs, AbortSignal.any([signal, finish, this.#load.allPublished]))
 
     this.#faults?.stop()
     if (signal.aborted) this.#load.halt()
@@ -235,7 +235,7 @@ class Verification {
     if (token === undefined) return true
     const body = JSON.stringify({ patterns: [`${room}-*`], timeout: 0 })
     const request = { path: `${path}/poll`, body, token, timeoutMs: 4 * attemptTimeoutMs }
-    return await askNode(targets[0]?.url ?? '', request).then(
+    return await requestNode(targets[0]?.url ?? '', request).then(
       () => true,
       (error) => !(error instanceof RefusedError),
     )
@@ -268,7 +268,7 @@ export const verify = (options: VerifyOptions): Promise<Verdict> => new Verifica
 /** Returns the name of the node, or its host name if the node's status is not accessible. */
 const fetchName = async (url: string, token: string | undefined): Promise<string> => {
   try {
-    const { text } = await askNode(url, { path: '/cluster', token, timeoutMs: attemptTimeoutMs })
+    const { text } = await requestNode(url, { path: '/cluster', token, timeoutMs: attemptTimeoutMs })
     // Without the admin permission, the response has no node name, so fall back to the host name.
     const { name }: Partial<Status> = JSON.parse(text)
     return name ?? new URL(url).host
@@ -283,14 +283,14 @@ const fetchName = async (url: string, token: string | undefined): Promise<string
  * node is unreachable, and `RefusedError` if a node denies access.
  */
 export const probe = (urls: readonly string[], tenant: string, token?: string): Promise<readonly VerifiedNode[]> => {
-  const path = busPathOf(tenant)
+  const path = formatBusPath(tenant)
   const channel = createPrefix()
-  const ask = (url: string, route: string, body: object): Promise<unknown> =>
-    askNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptTimeoutMs })
+  const post = (url: string, route: string, body: object): Promise<unknown> =>
+    requestNode(url, { path: `${path}/${route}`, body: JSON.stringify(body), token, timeoutMs: 4 * attemptTimeoutMs })
   const target = async (url: string): Promise<VerifiedNode> => {
     try {
-      await ask(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })
-      await ask(url, 'publish', { channel, message: { n: 'probe' } })
+      await post(url, 'poll', { channels: [channel], cursor: 'now', timeout: 0 })
+      await post(url, 'publish', { channel, message: { n: 'probe' } })
       return { url, name: await fetchName(url, token) }
     } catch (error) {
       if (error instanceof RefusedError) throw error

@@ -1,10 +1,10 @@
 // The subscribers of `carillon verify`, which move between nodes and transports and record all that they receive.
 
 import type { Message } from '../../sdk/client/core/event.js'
-import { deferred } from '../../sdk/client/subscription.js'
+import { createDeferred } from '../../sdk/client/subscription.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ReadStart } from './checker/history.js'
-import { computeChecksum, lastOf, sleep, type VerifiedNode } from './context.js'
+import { computeChecksum, nameFinalMessage, sleep, type VerifiedNode } from './context.js'
 import type { PublisherOptions } from './publisher.js'
 import { type ReceivedEntry, transports } from './transports.js'
 
@@ -24,10 +24,10 @@ interface SubscriberOptions extends Pick<PublisherOptions, 'name' | 'context' | 
 
 type SubscriberLocation = Pick<ReadStart, 'subscriber' | 'node' | 'transport'>
 
-const pauseMs = { least: 10, most: 60 }
+const pauseMs = { min: 10, max: 60 }
 
 /** Returns the message as published, without the id that the node added. */
-const publishedText = ({ id, text = '' }: Message): string => text.replace(`"message_id":"${id}",`, '')
+const getPublishedText = ({ id, text = '' }: Message): string => text.replace(`"message_id":"${id}",`, '')
 
 /**
  * A subscriber that records everything it receives. After a few responses, it resumes from its last cursor at another
@@ -42,12 +42,12 @@ export class CheckedSubscriber {
   readonly #awaitedLastMessages: Set<string>
   #stopped = false
   #currentRead = new AbortController()
-  readonly #based = deferred()
+  readonly #firstCursor = createDeferred()
   /**
    * Resolves when the subscriber has its first cursor. The subscriber must receive all messages that are published
    * later.
    */
-  readonly based = this.#based.promise
+  readonly firstCursor = this.#firstCursor.promise
 
   /** Works out which channels the subscriber must receive, by name or by pattern, and records them in the history. */
   constructor(private readonly options: SubscriberOptions) {
@@ -60,7 +60,7 @@ export class CheckedSubscriber {
     const from = onlyNode ? 'earliest' : 'now'
     this.#cursor = from
     this.#node = onlyNode ?? options.random.pick(options.context.targets)
-    this.#awaitedLastMessages = new Set(channels.map(lastOf))
+    this.#awaitedLastMessages = new Set(channels.map(nameFinalMessage))
     context.recorder.add({ type: 'subscribe', subscriber, channels, ...(pattern && { pattern }), from })
   }
 
@@ -107,7 +107,7 @@ export class CheckedSubscriber {
     } catch (error) {
       if (current.signal.aborted) return
       context.recorder.add({ type: 'failed', ...location, why: messageOf(error) })
-      await sleep(random.between(pauseMs.least, pauseMs.most))
+      await sleep(random.between(pauseMs.min, pauseMs.max))
     } finally {
       clearTimeout(timer)
       current.abort()
@@ -140,7 +140,7 @@ export class CheckedSubscriber {
     if (cursor === undefined) return
     this.#cursor = cursor
     this.#isAtMessage = event?.type === 'message'
-    this.#based.settle()
+    this.#firstCursor.settle()
   }
 
   /**
@@ -151,7 +151,7 @@ export class CheckedSubscriber {
     const { context, onMessage } = this.options
     const { id, channel, channels, late } = event
     const message = String(event.message['n'])
-    const text = publishedText(event)
+    const text = getPublishedText(event)
     const isAltered = context.texts.get(message) !== text
     context.recorder.add({
       type: 'deliver',

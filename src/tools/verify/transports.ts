@@ -4,7 +4,7 @@
 import { on } from 'node:events'
 import { EventSourceParserStream } from 'eventsource-parser/stream'
 import { WebSocket } from 'ws'
-import { askNode, headersFor } from '../../sdk/client/ask-node.js'
+import { createAuthHeaders, requestNode } from '../../sdk/client/ask-node.js'
 import { type BusEvent, createEvent, extractElements, type Frame } from '../../sdk/client/core/event.js'
 import type { TransportName } from '../../sdk/client/core/options.js'
 import { subprotocol } from '../../sdk/client/io.js'
@@ -21,7 +21,7 @@ export interface ReceivedEntry {
   readonly cursor?: string | undefined
 }
 
-export interface Reading extends Pick<RunContext, 'path' | 'token'> {
+export interface ReadRequest extends Pick<RunContext, 'path' | 'token'> {
   readonly server: string
   readonly channels: readonly string[]
   readonly patterns: readonly string[]
@@ -35,7 +35,7 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
 }
 
 /** A client for one transport. It yields the events that one node sends, until the connection or request fails. */
-type CheckedTransport = (reading: Reading) => AsyncGenerator<readonly ReceivedEntry[]>
+type CheckedTransport = (reading: ReadRequest) => AsyncGenerator<readonly ReceivedEntry[]>
 
 /**
  * Parses the JSON of one event from a node, and throws if the event is an error. `type` and `cursor` are for transports
@@ -54,7 +54,7 @@ const poll: CheckedTransport = async function* ({ server, path, token, channels,
   for (let timeout = 0; ; timeout = 1) {
     const body = JSON.stringify({ channels, patterns, cursor, limit, timeout })
     const timeoutMs = timeout * 1000 + attemptTimeoutMs
-    const { text } = await askNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
+    const { text } = await requestNode(server, { path: `${path}/poll`, body, token, timeoutMs, signal })
     const page = JSON.parse(text)
     const gaps = page.gap ? [{ event: createEvent({ ...page, type: 'gap' }, undefined) }] : []
     cursor = page.cursor
@@ -67,7 +67,7 @@ const poll: CheckedTransport = async function* ({ server, path, token, channels,
 const sse: CheckedTransport = async function* ({ server, path, token, channels, patterns, from, signal }) {
   const query = new URLSearchParams(channels.map((channel): [string, string] => ['channel', channel]))
   for (const pattern of patterns) query.append('pattern', pattern)
-  const headers = { ...headersFor(token), accept: 'text/event-stream', 'last-event-id': from }
+  const headers = { ...createAuthHeaders(token), accept: 'text/event-stream', 'last-event-id': from }
   const { ok, status, body } = await fetch(`${server}${path}/events?${query}`, { headers, signal })
   if (!ok || !body) throw new Error(`status ${status}`)
   const events = body.pipeThrough(new TextDecoderStream()).pipeThrough(new EventSourceParserStream())
@@ -76,10 +76,10 @@ const sse: CheckedTransport = async function* ({ server, path, token, channels, 
 }
 
 export const openSocket = (server: string, { path, token }: Pick<RunContext, 'path' | 'token'>): WebSocket =>
-  new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: headersFor(token) })
+  new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: createAuthHeaders(token) })
 
 /** Sends the text when the socket has opened, and yields all messages until the connection fails. */
-async function* converse(socket: WebSocket, text: string, signal: AbortSignal): AsyncGenerator<string> {
+async function* sendAndReceive(socket: WebSocket, text: string, signal: AbortSignal): AsyncGenerator<string> {
   socket.on('open', () => socket.send(text))
   socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
   try {
@@ -93,7 +93,8 @@ async function* converse(socket: WebSocket, text: string, signal: AbortSignal): 
 const ws: CheckedTransport = async function* (reading) {
   const { server, channels, patterns, from, signal } = reading
   const request = JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })
-  for await (const text of converse(openSocket(server, reading), request, signal)) yield [parseEntry(undefined, text)]
+  for await (const text of sendAndReceive(openSocket(server, reading), request, signal))
+    yield [parseEntry(undefined, text)]
 }
 
 /**
@@ -117,7 +118,7 @@ const centrifugo: CheckedTransport = async function* ({ server, path, token, cha
     return parseEntry('message', `{"channel":${JSON.stringify(channel)},${late}"message":${payload}}`)
   }
 
-  for await (const text of converse(socket, commands, signal)) {
+  for await (const text of sendAndReceive(socket, commands, signal)) {
     const { error, subscribe: result, push } = JSON.parse(text)
     if (error || push?.unsubscribe) throw new Error(error?.message ?? push.unsubscribe.reason)
     if (result?.was_recovering && !result.recovered) throw new Error(notRecovered)

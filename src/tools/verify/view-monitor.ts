@@ -1,12 +1,12 @@
 // Records the view that each node reports during a `carillon verify` run.
 
 import type { Status } from '../../core/status.js'
-import { askNode } from '../../sdk/client/ask-node.js'
+import { requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
 import type { ViewEvent } from './checker/history.js'
 import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
-const everyMs = 150
+const pollIntervalMs = 150
 const timeoutMs = 1000
 /**
  * The prefix of the view id that is recorded for a node that is not up to date with one of its JetStream streams. The
@@ -26,7 +26,7 @@ const isSameView = (a: ReportedView, b: ReportedView): boolean =>
 /** Polls each node for its view, and records every change. */
 export class ViewMonitor {
   /** The latest membership view that each node has reported, by node name, with the time of the request. */
-  readonly #reported = new Map<string, ReportedView & { readonly askedMs: number }>()
+  readonly #reported = new Map<string, ReportedView & { readonly requestedMs: number }>()
   #stopped = false
   #running: Promise<unknown> = Promise.resolve()
   /** True if the nodes do not allow access to their status. */
@@ -60,7 +60,7 @@ export class ViewMonitor {
       if (why !== undefined) return why
       if (performance.now() > fromMs + withinMs)
         return `the nodes still disagree on membership after ${withinMs / 1000} s: ${this.#description}`
-      await sleep(everyMs / 3)
+      await sleep(pollIntervalMs / 3)
     }
     return undefined
   }
@@ -86,7 +86,7 @@ export class ViewMonitor {
     const first = this.#reported.get(members[0] ?? '')
     return targets.every(({ name, observes }) => {
       const reported = this.#reported.get(name)
-      if (!reported?.ready || reported.askedMs < fromMs) return false
+      if (!reported?.ready || reported.requestedMs < fromMs) return false
       const isSame = observes || reported.view === first?.view
       return isSame && members.every((member) => reported.members.includes(member))
     })
@@ -99,16 +99,16 @@ export class ViewMonitor {
   async #watch(target: VerifiedNode): Promise<void> {
     let since = this.context.recorder.now
     while (!this.#stopped && !this.isRefused) {
-      const askedAt = this.context.recorder.now
-      const askedMs = performance.now()
+      const requestedAt = this.context.recorder.now
+      const requestedMs = performance.now()
       const reported = await this.#fetchView(target)
       const before = this.#reported.get(target.name)
-      this.#reported.set(target.name, { ...reported, askedMs })
+      this.#reported.set(target.name, { ...reported, requestedMs })
       const hasChanged = !before || !isSameView(before, reported)
       if (hasChanged && !target.observes)
         this.context.recorder.add({ type: 'view', node: target.name, since, ...reported })
-      since = askedAt
-      await sleep(everyMs)
+      since = requestedAt
+      await sleep(pollIntervalMs)
     }
   }
 
@@ -118,7 +118,7 @@ export class ViewMonitor {
    */
   async #fetchView({ name, url, adminUrl = url }: VerifiedNode): Promise<ReportedView> {
     try {
-      const { text } = await askNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
+      const { text } = await requestNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
       // Record a leader election in NATS JetStream as a cluster membership change, because both stall message delivery.
       // The checks then tolerate delays, including a presence member that is wrongly dropped because its earlier leave

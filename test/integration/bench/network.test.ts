@@ -1,8 +1,8 @@
 // The sockets and subscribers of the load generator, against real nodes.
 import { connect, createServer } from 'node:net'
 import { type Test, test } from 'tap'
-import { clock, createMessage, noFaults, SequenceCheck } from '../../../bench/message.js'
-import { createNetwork, type Trouble } from '../../../bench/network.js'
+import { clock, createFaultCounts, createMessage, SequenceCheck } from '../../../bench/message.js'
+import { createNetwork, type RequestFailure } from '../../../bench/network.js'
 import { type BenchTransport, transports } from '../../../bench/plan.js'
 import { type BenchSubscriber, MinimalSubscriber, measureReconnect, subscribeWith } from '../../../bench/subscriber.js'
 import { Client } from '../../../src/sdk/client/client.js'
@@ -13,8 +13,8 @@ import { until } from '../../support/until.js'
 
 /** Subscribes with every transport of the minimal client and of the library. */
 const subscribeAll = async (t: Test, servers: readonly string[]) => {
-  const faults = noFaults()
-  const troubles: Trouble[] = []
+  const faults = createFaultCounts()
+  const troubles: RequestFailure[] = []
   const open = createNetwork((trouble) => troubles.push(trouble))
   const terms = () => ({ channels: ['a'], check: new SequenceCheck([0], faults), onMessage: () => {} })
   const minimal = (transport: BenchTransport): BenchSubscriber =>
@@ -67,7 +67,7 @@ test('all transports read messages of all sizes, however the bytes are split', a
   const { faults, troubles, received } = await subscribeAll(t, [await startSplitter(t, url)])
   for (const [i, size] of [80, 200, 70_000].entries()) await publish(url, i + 1, size)
   await received(3)
-  t.strictSame({ faults, troubles }, { faults: noFaults(), troubles: [] })
+  t.strictSame({ faults, troubles }, { faults: createFaultCounts(), troubles: [] })
 })
 
 test('all transports continue at another node, without a loss', async (t) => {
@@ -82,5 +82,5 @@ test('all transports continue at another node, without a loss', async (t) => {
   t.equal(listReconnects().length, subscribers.length)
   await publish(second.url, 2)
   await received(2)
-  t.strictSame(faults, noFaults())
+  t.strictSame(faults, createFaultCounts())
 })

@@ -6,12 +6,12 @@ import type { Test } from 'tap'
 import { WebSocket } from 'ws'
 import { signToken } from '../../../src/index.js'
 import type { Options } from '../../../src/server/config/options.js'
-import { placementsFor, plansFor } from '../../../src/tools/cli/local-nodes.js'
-import { verdictLines } from '../../../src/tools/cli/verify.js'
+import { choosePlacements, planNodes } from '../../../src/tools/cli/local-nodes.js'
+import { formatVerdict } from '../../../src/tools/cli/verify.js'
 import type { HistoryRecord } from '../../../src/tools/verify/checker/history.js'
 import { HistoryIndex } from '../../../src/tools/verify/checker/history-index.js'
-import { judge } from '../../../src/tools/verify/checker/verdict.js'
-import { computeChecksum, lastOf, type RunContext } from '../../../src/tools/verify/context.js'
+import { checkHistory } from '../../../src/tools/verify/checker/verdict.js'
+import { computeChecksum, nameFinalMessage, type RunContext } from '../../../src/tools/verify/context.js'
 import { ProxyNetwork } from '../../../src/tools/verify/fault-network.js'
 import { faultKinds } from '../../../src/tools/verify/faults.js'
 import { verify } from '../../../src/tools/verify/run.js'
@@ -129,7 +129,7 @@ class Guest {
       const late = tags?.['late'] === 'true'
       this.lines.push({ type: 'deliver', ...this.#at, message, id, channel, sum: exactSum, ...(late && { late }) })
       sinceMs = this.#at.at
-      if (message !== lastOf(channel)) return
+      if (message !== nameFinalMessage(channel)) return
       this.isDone = true
       this.lines.push({ type: 'done', ...this.#at, complete: true })
     })
@@ -139,7 +139,7 @@ class Guest {
 
   #startOver(hasGap: boolean, cursor: string): void {
     if (hasGap) this.lines.push({ type: 'gap', ...this.#at, reason: 'recovered: false' })
-    this.isDone ||= this.context.texts.has(lastOf(this.channel))
+    this.isDone ||= this.context.texts.has(nameFinalMessage(this.channel))
     this.#starts++
     this.lines.push({ type: 'subscribe', ...this.#at, channels: [this.channel], from: 'now' })
     this.lines.push({ type: 'position', ...this.#at, cursor })
@@ -147,14 +147,14 @@ class Guest {
 }
 
 export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }: Plan): Promise<void> => {
-  const placements = await placementsFor({ nodes: 3 })
+  const placements = await choosePlacements({ nodes: 3 })
   const network = new ProxyNetwork(placements)
   await network.open()
   const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
   const retention = { ...ages, retentionCount: 100_000, heartbeatInterval: 2 }
   const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], quorum, ...access, ...retention } as const
   const env = { ...process.env, ...limitsEnv({ ...production.pauseDetection, ...production.loadShedding }) }
-  const plans = plansFor(placements, options, { env, proxyPortOf: (name) => network.portOf(name) })
+  const plans = planNodes(placements, options, { env, getProxyPort: (name) => network.getPort(name) })
   const namingNodes = (text: string) =>
     text.replace(
       'backend carillon\n    #',
@@ -190,17 +190,17 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }
     signal: new AbortController().signal,
   }
   const own = await verify({ nodes: { plans, network }, ...load, ...run, guests: { start, end } })
-  t.ok(own.ok, 'the clients of verify find no violation', { report: verdictLines(own) })
+  t.ok(own.ok, 'the clients of verify find no violation', { report: formatVerdict(own) })
 
   const lines = [...history, ...guests.flatMap((guest) => guest.lines)].sort((a, b) => a.at - b.at)
-  const verdict = judge(lines)
+  const verdict = checkHistory(lines)
   const failures = guests.flatMap((guest) => guest.failures)
   // A subscriber that ends with `recovered: false` is not stuck. `end` has checked that each SDK has got to the end.
   const found = verdict.rows.filter(({ kind, found }) => found > 0 && kind !== 'stuck')
   t.strictSame(found, [], 'the SDK has lost, repeated and reordered nothing')
   const { periods } = new HistoryIndex(lines)
   const hasCause = ({ sinceMs, atMs }: Failure): boolean =>
-    !periods.isConnected(sinceMs, atMs) || periods.wipes.some(({ from, to }) => from <= atMs && to >= sinceMs)
+    !periods.isConnected(sinceMs, atMs) || periods.totalOutages.some(({ from, to }) => from <= atMs && to >= sinceMs)
   t.strictSame(
     failures.filter((each) => !hasCause(each)),
     [],

@@ -5,7 +5,7 @@ import { test } from 'tap'
 import { peerDefaults } from '../../../src/server/cluster/mesh/limits.js'
 import { defaults } from '../../../src/server/config/options.js'
 import { heapOption } from '../../../src/server/runtime/supervised-process.js'
-import { defaultConfig } from '../../../src/tools/cli/config.js'
+import { formatDefaultConfig } from '../../../src/tools/cli/config.js'
 import { compare } from '../../support/compare.js'
 import { requirePackage } from '../debian.js'
 import { optionsOf, textOf } from './repository.js'
@@ -22,7 +22,7 @@ const setting = (name: string): string => {
 }
 
 test('the systemd unit runs a valid command with the documented configuration', (t) => {
-  const folder = t.testdir({ 'carillon.toml': defaultConfig() })
+  const folder = t.testdir({ 'carillon.toml': formatDefaultConfig() })
   const [program, ...args] = setting('ExecStart').replace('/etc/carillon', folder).split(' ')
   t.equal(program, 'carillon')
   t.match(args.join(' '), folder)

@@ -1,6 +1,6 @@
 // The promises of a chat, checked against the simulation's own record of what users, backends and the application did.
 import type { UIMessage } from 'ai'
-import { isToolPart, turnOf, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
+import { getTurn, isToolPart, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
 import type { Clock, Process } from './clock.js'
 
 export const textOf = (message: UIMessage | undefined): string =>
@@ -79,7 +79,7 @@ export class Checker {
     for (const part of message.parts.filter(isToolPart)) {
       if (part.state === 'approval-responded') this.#usedApprovals.add(part.toolCallId)
     }
-    const turn = turnOf(message)
+    const turn = getTurn(message)
     if (!turn) this.everComplete.add(message.id)
     if (turn?.status !== 'running' || this.turns.has(turn.id)) return
 
@@ -91,7 +91,7 @@ export class Checker {
 
   /** A claim ends only through its own producer, or because that producer has fallen silent. */
   #checkClaimEnd(message: UIMessage, after: readonly UIMessage[]): void {
-    const turn = turnOf(message)
+    const turn = getTurn(message)
     const record = turn?.status === 'running' ? this.turns.get(turn.id) : undefined
     if (!record) return
     const next = after.find(({ id }) => id === message.id)
@@ -105,7 +105,7 @@ export class Checker {
     record.hasEnded = true
     const message = saved.find(({ id }) => id === record.messageId)
     if (!message || hasFailedToSave) return
-    const turn = turnOf(message)
+    const turn = getTurn(message)
     const isOwn = turn?.id === record.id
     this.expect(!isOwn || turn.status !== 'running', 'not saved', record.id)
     if (record.isOverridden) return

@@ -1,6 +1,6 @@
 // The time limits of a chat, each in a situation that random runs rarely reach.
 import { type Test, test } from 'tap'
-import { turnOf, turnPartType } from '../../../src/sdk/ai-sdk/messages.js'
+import { getTurn, turnPartType } from '../../../src/sdk/ai-sdk/messages.js'
 import { lookupLimits } from '../../../src/sdk/ai-sdk/route/notices.js'
 import { saveLimits } from '../../../src/sdk/ai-sdk/route/producer.js'
 import { CarillonError } from '../../../src/sdk/client/core/errors.js'
@@ -43,7 +43,7 @@ test('if the answer cannot be saved, every tab is told, and the chat goes on whe
     const codes = [author, watcher].map(codeOf)
     site.database.isDown = false
     await site.clock.pass(20_000)
-    const statuses = [author, watcher].map(({ chat }) => turnOf(chat.messages[1])?.status)
+    const statuses = [author, watcher].map(({ chat }) => getTurn(chat.messages[1])?.status)
     return (t) =>
       t.strictSame(
         [codes, statuses],
@@ -62,7 +62,7 @@ test("an answer outlasts a database's short outage", (t) =>
     await site.clock.pass(10_000)
     site.database.isDown = false
     await site.clock.pass(60_000)
-    return (t) => t.strictSame([author.chat.status, turnOf(site.database.messages[1])], ['ready', undefined])
+    return (t) => t.strictSame([author.chat.status, getTurn(site.database.messages[1])], ['ready', undefined])
   }, t))
 
 test('a save that hangs is tried again', (t) =>
@@ -75,7 +75,7 @@ test('a save that hangs is tried again', (t) =>
       return new Promise(() => {})
     }
     await site.clock.pass(120_000)
-    return (t) => t.strictSame([author.chat.status, turnOf(database.messages[1])], ['ready', undefined])
+    return (t) => t.strictSame([author.chat.status, getTurn(database.messages[1])], ['ready', undefined])
   }, t))
 
 test('a session that ends during a turn is shown as an error, and the tabs catch up after a new login', (t) =>
@@ -144,8 +144,8 @@ for (const [ageMs, expected] of [
       site.database.write([{ id: 't', role: 'assistant', parts: [{ type: turnPartType, data }] }])
       const page = new Page(site, 'late', [])
       await site.clock.pass(60_000, () => page.chat.messages.length > 0)
-      const first = turnOf(site.database.messages[0])?.status
+      const first = getTurn(site.database.messages[0])?.status
       await site.clock.pass(60_000)
-      return (t) => t.strictSame([first, turnOf(page.chat.messages[0])?.status], [expected, 'lost'])
+      return (t) => t.strictSame([first, getTurn(page.chat.messages[0])?.status], [expected, 'lost'])
     }, t))
 }

@@ -22,13 +22,13 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
   /** A change must follow the saved version. */
   staleVersion: {
     file: 'route/route.ts',
-    edits: [['if (version !== loaded.version) throw staleChat()', '']],
+    edits: [['if (version !== loaded.version) throw createStaleRefusal()', '']],
     seed: 37,
   },
   /** No turn begins while another is running. */
   oneTurn: { file: 'route/history.ts', edits: [['if (findRunningTurn(saved)) throw', 'if (false) throw']], seed: 1 },
   /** A turn whose claim has lost the compare-and-set does not run. */
-  fence: { file: 'route/producer.ts', edits: [['if (!isSaved) throw staleChat()', '']], seed: 3 },
+  fence: { file: 'route/producer.ts', edits: [['if (!isSaved) throw createStaleRefusal()', '']], seed: 3 },
   /** The question and the used approval are saved before `respond` runs. */
   saveFirst: {
     file: 'route/route.ts',
@@ -103,11 +103,11 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
     seed: 4,
   },
   /** A failed load is repeated. */
-  retryLoad: { file: 'tab/saved-copy.ts', edits: [['this.#loadFailed(error as Error)', '']], seed: 14 },
+  retryLoad: { file: 'tab/saved-copy.ts', edits: [['this.#onLoadFailed(error as Error)', '']], seed: 14 },
   /** A load from before the tab's own turn is discarded. */
   discardOldLoad: {
     file: 'tab/saved-copy.ts',
-    edits: [['if (generation === this.#generation) this.#take', 'this.#take']],
+    edits: [['if (generation === this.#generation) this.#onLoaded', 'this.#onLoaded']],
     seed: 8,
   },
   /** A tab shows the turns of other tabs as they happen. */
@@ -153,8 +153,8 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
     file: 'tab/tab.ts',
     edits: [
       [
-        'grew: () => this.#renderMessages()',
-        `grew: () => {
+        'onUpdate: () => this.#renderMessages()',
+        `onUpdate: () => {
       const call = this.#watched.message.parts.find(({ state }) => state === 'input-available')
       if (call) this.chat.onToolCall({ toolCall: { ...call, toolName: call.type.slice(5) } })
       this.#renderMessages()

@@ -9,7 +9,7 @@ import {
   type UIMessage,
 } from 'ai'
 import type { CarillonChatTransport } from '../../../src/sdk/ai-sdk/index.js'
-import { turnOf } from '../../../src/sdk/ai-sdk/messages.js'
+import { getTurn } from '../../../src/sdk/ai-sdk/messages.js'
 import { textOf, wordsIn } from './checker.js'
 import { Process } from './clock.js'
 import type { Site } from './site.js'
@@ -102,7 +102,7 @@ export class Page {
   /** The SDK must read its own turn to the end, or it would not run the turn's browser tools. */
   #checkAbort(messageId: string): void {
     const { checker, database } = this.site
-    const turn = turnOf(database.messages.find(({ id }) => id === messageId))
+    const turn = getTurn(database.messages.find(({ id }) => id === messageId))
     const record = turn?.status === 'running' ? checker.turns.get(turn.id) : undefined
     if (!record || record.id !== this.#ownTurn) return
     checker.expect(this.hasInterrupted || record.isOverridden, 'own turn abandoned', this.process.name)
@@ -129,7 +129,7 @@ export class Page {
     const text = await response.text()
     const { message } = JSON.parse(text)
     this.#ownMessageId = message.id
-    this.#ownTurn = turnOf(message)?.id
+    this.#ownTurn = getTurn(message)?.id
     this.accepted++
     return new Response(text)
   }

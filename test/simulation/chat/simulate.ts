@@ -1,7 +1,7 @@
 // One run of the chat's simulation. Three tabs, the application and faults act at random. Then the faults end, every tab
 // must show what is saved, and the chat must work again.
 import type { UIMessage } from 'ai'
-import { hasSameContent, isToolPart, turnOf, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
+import { getTurn, hasSameContent, isToolPart, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
 import { Prng } from '../../../src/tools/verify/prng.js'
 import { type Intent, intents } from './assistant.js'
 import { Backend } from './backend.js'
@@ -328,7 +328,7 @@ class Run {
     await clock.pass(90_000)
     checker.expect(stopper.accepted > acceptedAtStop, 'question after a stop refused', `${stopper.chat.error}`)
     const last = database.messages.at(-1)
-    checker.expect(last && !turnOf(last) && textOf(last) !== '', 'chat cannot go on', last)
+    checker.expect(last && !getTurn(last) && textOf(last) !== '', 'chat cannot go on', last)
     this.#checkSettled()
   }
 

@@ -67,11 +67,11 @@ export class HostNetwork implements FaultyNetwork {
     return Promise.resolve()
   }
 
-  down(node: string): void {
+  onNodeDown(node: string): void {
     if (this.#losesPower) this.#filter(node, 'add rule ip faults output drop')
   }
 
-  up(): Promise<void> {
+  onNodeUp(): Promise<void> {
     return Promise.resolve()
   }
 

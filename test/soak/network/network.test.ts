@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { test } from 'tap'
-import { verdictLines } from '../../../src/tools/cli/verify.js'
+import { formatVerdict } from '../../../src/tools/cli/verify.js'
 import type { Verdict } from '../../../src/tools/verify/checker/verdict.js'
 import { requirePackage } from '../../interop/debian.js'
 import { compare } from '../../support/compare.js'
@@ -47,7 +47,7 @@ for (const each of chooseCases(runs)) {
       seconds,
       history: join(dir, 'history.ndjson'),
     })
-    const lines = verdictLines(verdict).join('\n')
+    const lines = formatVerdict(verdict).join('\n')
     // The summary of a test run repeats only this line.
     const first = verdict.rows.flatMap(({ examples }) => examples.slice(0, 1).map(({ what }) => what))
     t.same(foundIn(verdict), {}, first.join('; ') || 'no violations')

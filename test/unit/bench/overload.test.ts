@@ -1,7 +1,7 @@
 // What a benchmark derives from an overload and from a kill: goodput, recovery, excused messages and reconnect times.
 import { test } from 'tap'
-import { noFaults, SequenceCheck } from '../../../bench/message.js'
-import { createTimeline, intervals, judgeOverload, type LoadEvent, type Timeline } from '../../../bench/overload.js'
+import { createFaultCounts, SequenceCheck } from '../../../bench/message.js'
+import { createTimeline, evaluateOverload, intervals, type LoadEvent, type Timeline } from '../../../bench/overload.js'
 import { measureReconnect } from '../../../bench/subscriber.js'
 
 /** A count for each interval of 100 ms from one second of the step up to another. The load drops at 20 s. */
@@ -13,7 +13,7 @@ const fillTimeline = (...stretches: readonly Stretch[]): Timeline => {
   return timeline
 }
 
-const judge = (...timelines: readonly Timeline[]) => judgeOverload(timelines, 1000, 3000, intervals / 20)
+const judge = (...timelines: readonly Timeline[]) => evaluateOverload(timelines, 1000, 3000, intervals / 20)
 
 test('rates cover only the overload, and all generators', (t) => {
   const timeline = fillTimeline(
@@ -44,19 +44,19 @@ test('a recovery lasts to the end, with no failure and with p99 within the limit
 })
 
 test('only the messages whose publish failed may be missing', (t) => {
-  const faults = noFaults()
+  const faults = createFaultCounts()
   const check = new SequenceCheck([0, 1], faults)
   const failed = new Map([[0, new Set([2, 3, 5, 7, 10])]])
   // Message 5 had an unknown outcome and arrives. It must not make up for the loss of 6, nor lane 0 for lane 1.
-  for (const n of [1, 4, 5, 8]) check.take([0, n, 0])
+  for (const n of [1, 4, 5, 8]) check.record([0, n, 0])
   check.countMissing([8, 2])
-  check.excuse(failed)
-  check.excuse(failed)
-  t.strictSame(faults, { ...noFaults(), lost: 3 })
+  check.discountFailedPublishes(failed)
+  check.discountFailedPublishes(failed)
+  t.strictSame(faults, { ...createFaultCounts(), lost: 3 })
   check.hasGap = true
-  check.take([0, 11, 0])
-  check.excuse(failed)
-  t.strictSame(faults, { ...noFaults(), lost: 3, evicted: 1 })
+  check.record([0, 11, 0])
+  check.discountFailedPublishes(failed)
+  t.strictSame(faults, { ...createFaultCounts(), lost: 3, evicted: 1 })
   t.end()
 })
 

@@ -2,10 +2,17 @@
 import { test } from 'tap'
 import { compareResults, findBaseline } from '../../../bench/baseline.js'
 import { renderPage } from '../../../bench/html.js'
-import { noFaults } from '../../../bench/message.js'
+import { createFaultCounts } from '../../../bench/message.js'
 import type { OverloadResult } from '../../../bench/overload.js'
 import type { Settings } from '../../../bench/plan.js'
-import { describeCheck, formatResult, type Judged, judge, listNotes, summarize } from '../../../bench/report.js'
+import {
+  type ComparedResult,
+  describeCheck,
+  formatResult,
+  listNotes,
+  summarize,
+  summarizeComparisons,
+} from '../../../bench/report.js'
 import { type BenchReport, type BenchResult, readMachine, reportFormat } from '../../../bench/result.js'
 import type { Run, Step } from '../../../bench/run.js'
 
@@ -39,7 +46,7 @@ const createStep = (rate: number, more: Partial<Step> = {}): Step => ({
 })
 
 const createRun = (steps: readonly Step[], more: Partial<Run> = {}): Run => ({
-  ...{ steps, checked: 1000, unchecked: 0, faults: noFaults(), died: [] },
+  ...{ steps, checked: 1000, unchecked: 0, faults: createFaultCounts(), died: [] },
   ...more,
 })
 
@@ -52,7 +59,7 @@ const createSearch = (rates: readonly number[], cpuPerMessage = 50): BenchResult
   }),
 })
 
-const compare = (result: BenchResult, baseline: BenchResult): Judged => ({
+const compare = (result: BenchResult, baseline: BenchResult): ComparedResult => ({
   ...result,
   baseline,
   comparisons: compareResults(result, baseline),
@@ -83,7 +90,8 @@ test('the workload connect counts users, not messages', (t) => {
 })
 
 test('a change counts only beyond the spread of both results', (t) => {
-  const verdict = (rates: readonly number[], cpu?: number): string => judge(compare(createSearch(rates, cpu), baseline))
+  const verdict = (rates: readonly number[], cpu?: number): string =>
+    summarizeComparisons(compare(createSearch(rates, cpu), baseline))
   t.equal(verdict([15_000, 15_500, 16_000]), 'slower')
   t.equal(verdict([24_000, 25_000, 26_000]), 'faster')
   t.equal(verdict([0, 0, 0]), 'slower')
@@ -94,7 +102,7 @@ test('a change counts only beyond the spread of both results', (t) => {
 })
 
 /** A result at a given rate, with one run for each of these steps. */
-const createGiven = (...steps: readonly Partial<Step>[]): Judged => ({
+const createGiven = (...steps: readonly Partial<Step>[]): ComparedResult => ({
   settings: { ...settings, rate: [100] },
   runs: steps.map((step) => createRun([createStep(100, step)])),
   baseline: undefined,
@@ -123,7 +131,7 @@ test('the result repeats no steps that were printed during the run', (t) => {
 test('a wide spread does not let a regression through', (t) => {
   const withP50 = (values: readonly number[]) => createGiven(...values.map((p50) => ({ latency: { ...latency, p50 } })))
   const verdict = (now: readonly number[], before = [15, 16, 17], threshold = 10): string =>
-    judge({ ...withP50(now), comparisons: compareResults(withP50(now), withP50(before), threshold) })
+    summarizeComparisons({ ...withP50(now), comparisons: compareResults(withP50(now), withP50(before), threshold) })
   t.equal(verdict([116, 304, 916]), 'slower')
   t.equal(verdict([24, 32, 4000]), 'slower', 'every run is far worse')
   t.equal(verdict([32, 66], [17, 24]), 'too noisy to compare', 'two runs often lie apart by chance')
@@ -205,7 +213,7 @@ test('the check claims nothing about messages that nobody read', (t) => {
   t.equal(check({}), 'Checked 1,000 messages: none lost, duplicated or out of order.')
   t.equal(check({ checked: 0, unchecked: 379 }), 'No messages were received, so message loss was not checked.')
   t.match(check({ unchecked: 5 }), /5 messages had no subscriber/)
-  t.match(check({ faults: { ...noFaults(), evicted: 7 } }), /none lost silently.* gaps for 7 evicted/)
+  t.match(check({ faults: { ...createFaultCounts(), evicted: 7 } }), /none lost silently.* gaps for 7 evicted/)
   t.end()
 })
 

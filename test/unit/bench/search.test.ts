@@ -1,9 +1,9 @@
 // The decisions of a benchmark that need no node: the search, the backlog, the bottleneck and the check of deliveries.
 import { test } from 'tap'
 import { isStalledByGenerator } from '../../../bench/generators.js'
-import { createMessage, type Mark, noFaults, SequenceCheck, scanMarks } from '../../../bench/message.js'
+import { createFaultCounts, createMessage, type Mark, SequenceCheck, scanMarks } from '../../../bench/message.js'
 import { upTo } from '../../../bench/plan.js'
-import { judgeUtilization } from '../../../bench/run.js'
+import { findSaturation } from '../../../bench/run.js'
 import { hasGrowingBacklog, isOnePause, searchLimits, searchRate } from '../../../bench/search.js'
 
 const search = async (capacity: number, first: number) => {
@@ -73,7 +73,7 @@ test('one pause is a single short stretch of high latency', (t) => {
 test('the bottleneck is the machine or process that had no CPU time left', (t) => {
   const judge = (cores: number, used: number, generator: number, node: number, server: readonly string[] = []) => {
     const nodes = [{ url: 'http://a:1', cores: node }]
-    return judgeUtilization(
+    return findSaturation(
       { cores, machineBusy: used / cores, generatorCores: [generator], nodes },
       { server, workers: 0 },
     )
@@ -107,19 +107,19 @@ test('the generator is blamed if its own pauses explain the latency, even on a b
   t.notOk(explains(0, 20, 0, 0, 0, 45, 0, 0), 'a pause that is too short')
   t.notOk(explains(0, 40, 0, 0, 0, 0, 45, 0), 'a pause at another time')
   const load = { cores: 2, machineBusy: 1, generatorCores: [0.6], nodes: [], isStalled: true }
-  t.match(judgeUtilization(load, { server: [], workers: 0 }).bottleneck, "the load generator's own pauses")
+  t.match(findSaturation(load, { server: [], workers: 0 }).bottleneck, "the load generator's own pauses")
   t.end()
 })
 
 test('the check tells lost messages from evicted, repeated and reordered ones', (t) => {
-  const faults = noFaults()
+  const faults = createFaultCounts()
   const check = new SequenceCheck([0, 1], faults)
-  for (const n of [1, 2, 2, 1, 4]) check.take([0, n, 0])
+  for (const n of [1, 2, 2, 1, 4]) check.record([0, n, 0])
   t.strictSame(faults, { lost: 1, repeated: 1, reordered: 1, evicted: 0 })
   t.equal(check.isComplete([4, 0]), true)
   t.equal(check.isComplete([4, 2]), false)
   check.hasGap = true
-  check.take([0, 10, 0])
+  check.record([0, 10, 0])
   check.countMissing([10, 2])
   t.match(faults, { lost: 1, evicted: 7 })
   check.countMissing([11, 2])

@@ -53,7 +53,8 @@ export class Answer {
 
 /**
  * Lets the SDK apply chunks to a copy of `base`. If one is invalid, returns the SDK's error and how many chunks it had
- * accepted. `readUIMessageStream` would be simpler, but copies the whole message for each chunk, which blocks the process.
+ * accepted. `readUIMessageStream` would be simpler, but copies the whole message for each chunk, which blocks the
+ * process.
  */
 const applyChunks = async (
   base: UIMessage,

@@ -1,7 +1,7 @@
-// Bounds the size of a chat. Every request parses the whole chat, and every turn copies and serializes it, on the thread
-// that also streams the responses of all other users.
+// Bounds the size of a chat. Every request parses the whole chat, and every turn copies and serializes it, on the
+// thread that also streams the responses of all other users.
 import type { UIMessage } from 'ai'
-import { refusal } from './refusal.js'
+import { createRefusal } from './refusal.js'
 
 export const chatLimits = {
   /** The total length of all strings, including attached files. */
@@ -26,6 +26,6 @@ export const checkChatSize = (messages: readonly UIMessage[]): void => {
       }
     }
     const isTooLarge = characters > chatLimits.characters || values > chatLimits.values
-    if (isTooLarge) throw refusal('too_large', 'This chat is too long. Start a new one.')
+    if (isTooLarge) throw createRefusal('too_large', 'This chat is too long. Start a new one.')
   }
 }

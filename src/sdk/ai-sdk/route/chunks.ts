@@ -17,7 +17,8 @@ const parseResponse = ({ ok, status, headers, body }: Response): ReadableStream<
 
   return parseJsonEventStream({ stream: body, schema: uiMessageChunkSchema }).pipeThrough(
     new TransformStream({
-      // After a `start`, only a `finish` completes the answer. So a response that is empty or cut short counts as failed.
+      // After a `start`, only a `finish` completes the answer. So a response that is empty or cut short counts as
+      // failed.
       start: (controller) => controller.enqueue({ type: 'start' }),
       transform(parsed, controller) {
         if (!parsed.success) throw parsed.error

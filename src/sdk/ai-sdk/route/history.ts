@@ -7,17 +7,17 @@
 import type { UIMessage } from 'ai'
 import {
   findRunningTurn,
+  getTurn,
   hasSameContent,
   isToolPart,
   type Part,
   type RunningTurn,
   type ToolPart,
   type Turn,
-  turnOf,
   withTurn,
 } from '../messages.js'
 import type { ChatChange, ToolResult } from '../protocol.js'
-import { refusal } from './refusal.js'
+import { createRefusal } from './refusal.js'
 
 /** The model reads these texts as the results of tool calls that never got their own. */
 export const closingTexts = {
@@ -25,16 +25,19 @@ export const closingTexts = {
   unanswered: 'The user did not respond to this approval request.',
 }
 
-export const staleChat = (): Error => refusal('stale', 'The chat has changed in the meantime. Check it, and try again.')
+export const createStaleRefusal = (): Error =>
+  createRefusal('stale', 'The chat has changed in the meantime. Check it, and try again.')
 
 /** The start of a turn, as it must be saved. */
 export interface TurnStart extends RunningTurn {
   readonly messages: UIMessage[]
 }
 
-/** Applies a tab's change, and adds the claim of the turn that will respond. Throws `Refusal` if the change is stale. */
+/**
+ * Applies a tab's change, and adds the claim of the turn that will respond. Throws `Refusal` if the change is stale.
+ */
 export const beginTurn = (saved: readonly UIMessage[], change: ChatChange, turn: Turn): TurnStart => {
-  if (findRunningTurn(saved)) throw refusal('stale', 'Another response is running. Wait for it, or stop it.')
+  if (findRunningTurn(saved)) throw createRefusal('stale', 'Another response is running. Wait for it, or stop it.')
 
   if (change.type === 'continue') {
     const message = withTurn(completeCalls(saved.at(-1), change.results), turn)
@@ -54,19 +57,19 @@ const applyToQuestions = (
   const id = change.type === 'regenerate' ? change.after : change.message.id
   const index = saved.findIndex((message) => message.id === id)
   if (change.type === 'question') {
-    if (index >= 0) throw staleChat()
+    if (index >= 0) throw createStaleRefusal()
     return [...saved, change.message]
   }
 
-  if (saved[index]?.role !== 'user') throw staleChat()
+  if (saved[index]?.role !== 'user') throw createStaleRefusal()
   if (change.type === 'edit') return [...saved.slice(0, index), change.message]
   return saved.slice(0, index + 1)
 }
 
 /** Returns the assistant's message with the results of its open tool calls. Calls without a result are closed. */
 const completeCalls = (message: UIMessage | undefined, results: readonly ToolResult[]): UIMessage => {
-  const canContinue = message?.role === 'assistant' && turnOf(message) === undefined
-  if (!canContinue) throw staleChat()
+  const canContinue = message?.role === 'assistant' && getTurn(message) === undefined
+  if (!canContinue) throw createStaleRefusal()
 
   const unused = new Map(results.map((result) => [result.toolCallId, result]))
   const parts = message.parts.flatMap((part) => {
@@ -79,7 +82,7 @@ const completeCalls = (message: UIMessage | undefined, results: readonly ToolRes
   })
 
   // A result is left over if its call does not exist, or has been completed before.
-  if (unused.size > 0) throw staleChat()
+  if (unused.size > 0) throw createStaleRefusal()
   return { ...message, parts }
 }
 
@@ -157,14 +160,14 @@ export const endTurn = (
   start: RunningTurn,
   answer: UIMessage,
 ): UIMessage[] | undefined => {
-  const index = saved.findIndex((message) => turnOf(message)?.id === start.turn.id)
+  const index = saved.findIndex((message) => getTurn(message)?.id === start.turn.id)
   const current = saved[index]
   if (!current) return undefined
 
   const isUnchanged = hasSameContent(current, start.message) || hasSameContent(current, toLost(start))
   if (!isUnchanged) {
-    const holdsClaim = turnOf(current)?.status === 'running'
-    return holdsClaim ? saved.with(index, interrupt(current, { ...start.turn, status: 'stopped' })) : undefined
+    const hasClaim = getTurn(current)?.status === 'running'
+    return hasClaim ? saved.with(index, interrupt(current, { ...start.turn, status: 'stopped' })) : undefined
   }
 
   const isLast = index === saved.length - 1

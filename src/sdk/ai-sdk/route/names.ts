@@ -1,10 +1,10 @@
 // Checks the two values that become part of a chat's channel names.
 
 /** The longest chat id, which leaves room for the rest of a channel's name. */
-export const maxChatId = 100
+export const maxChatIdLength = 100
 
 export const isChatId = (id: unknown): id is string =>
-  typeof id === 'string' && id.length <= maxChatId && /^[\w.-]+$/.test(id)
+  typeof id === 'string' && id.length <= maxChatIdLength && /^[\w.-]+$/.test(id)
 
 /** Returns a user's id as text. Throws TypeError for `ann:b`, whose channels the permission of `ann` would cover. */
 export const checkUser = (user: unknown): string => {

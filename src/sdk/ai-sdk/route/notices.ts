@@ -6,7 +6,9 @@ import { chatChannel, claimLimits, type Notice } from '../protocol.js'
 import { checkUser, isChatId } from './names.js'
 
 export const lookupLimits = {
-  /** How long a request waits for the nodes to say whether a producer is alive. Without an answer, it counts as alive. */
+  /**
+   * How long a request waits for the nodes to say whether a producer is alive. Without a response, it counts as alive.
+   */
   timeoutMs: 3000,
   /** How many of the newest notices are read. A turn has about eight that have not expired. */
   notices: 100,
@@ -27,7 +29,8 @@ export class Notices {
 
   /**
    * Publishes `began` and the first heartbeat of a turn. A `began` without a heartbeat means that the producer is dead.
-   * So one heartbeat precedes it, for readers that come in between, and one follows it, in case a purge comes in between.
+   * So one heartbeat precedes it, for readers that come in between, and one follows it, in case a purge comes in
+   * between.
    */
   async begin(turn: string): Promise<void> {
     const types = ['heartbeat', 'began', 'heartbeat'] as const
@@ -42,8 +45,9 @@ export class Notices {
     if (types.has('heartbeat')) return false
     if (types.has('began')) return true
 
-    // The nodes know nothing of this turn. Either it is older than their retention, or a purge or a restart of all nodes
-    // has removed its notices. So publish them again, which gives a living producer the time to send its next heartbeat.
+    // The nodes know nothing of this turn. Either it is older than their retention, or a purge or a restart of all
+    // nodes has removed its notices. So publish them again, which gives a living producer the time to send its next
+    // heartbeat.
     if (Date.now() - turn.startedMs > lookupLimits.forgottenMs) return true
     this.begin(turn.id).catch(() => {})
     return false

@@ -3,7 +3,7 @@
 import { safeValidateUIMessages, type UIMessage } from 'ai'
 import { type Part, turnPartType } from '../messages.js'
 import type { ChatChange, ToolResult, TurnRequest } from '../protocol.js'
-import { refusal } from './refusal.js'
+import { createRefusal } from './refusal.js'
 
 export const requestLimits = {
   /** The default of the option `maxRequestBytes`. */
@@ -20,21 +20,21 @@ type Fields = Readonly<Record<string, unknown>>
 const isObject = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-const badRequest = (message: string): Error => refusal('bad_request', message)
+const createBadRequest = (message: string): Error => createRefusal('bad_request', message)
 
 /** Returns the body of a POST. Throws `Refusal` if it is invalid. */
 export const parseTurnRequest = async (request: Request, maxBytes: number): Promise<TurnRequest> => {
   // A page of another origin can send other content types with the user's cookies, and without a preflight.
   const isJson = /^application\/json\s*(;|$)/i.test(request.headers.get('content-type') ?? '')
-  if (!isJson) throw badRequest('The request must have the content type application/json.')
+  if (!isJson) throw createBadRequest('The request must have the content type application/json.')
 
   const text = await readText(request, maxBytes)
   checkComplexity(text)
   const { version, change, body } = parseObject(text)
 
   const isVersion = version === null || typeof version === 'string' || typeof version === 'number'
-  if (!isVersion) throw badRequest('The request must name the version of the chat that it follows.')
-  if (body !== undefined && !isObject(body)) throw badRequest('The field body must be an object.')
+  if (!isVersion) throw createBadRequest('The request must name the version of the chat that it follows.')
+  if (body !== undefined && !isObject(body)) throw createBadRequest('The field body must be an object.')
   return { version, change: await parseChange(change), body }
 }
 
@@ -46,7 +46,8 @@ const readText = async ({ body }: Request, maxBytes: number): Promise<string> =>
   let bytes = 0
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
     bytes += next.value.byteLength
-    if (bytes > maxBytes) throw refusal('too_large', `A message may have at most ${maxBytes} bytes, with its files.`)
+    if (bytes > maxBytes)
+      throw createRefusal('too_large', `A message may have at most ${maxBytes} bytes, with its files.`)
     text += decoder.decode(next.value, { stream: true })
   }
   return text + decoder.decode()
@@ -67,9 +68,10 @@ const checkComplexity = (json: string): void => {
     if (opens) depth++
     if (character === '}' || character === ']') depth--
     if (opens || character === ',') values++
-    if (depth > requestLimits.depth) throw badRequest(`The JSON may be nested at most ${requestLimits.depth} deep.`)
+    if (depth > requestLimits.depth)
+      throw createBadRequest(`The JSON may be nested at most ${requestLimits.depth} deep.`)
     if (values > requestLimits.values)
-      throw refusal('too_large', `The JSON may have at most ${requestLimits.values} values.`)
+      throw createRefusal('too_large', `The JSON may have at most ${requestLimits.values} values.`)
   }
 }
 
@@ -80,7 +82,7 @@ const parseObject = (json: string): Fields => {
   } catch {
     // The refusal below covers invalid JSON too.
   }
-  throw badRequest('The request must be a JSON object.')
+  throw createBadRequest('The request must be a JSON object.')
 }
 
 const parseChange = async (change: unknown): Promise<ChatChange> => {
@@ -88,20 +90,20 @@ const parseChange = async (change: unknown): Promise<ChatChange> => {
   if (type === 'question' || type === 'edit') return { type, message: await parseUserMessage(message) }
   if (type === 'regenerate' && typeof after === 'string') return { type, after }
   if (type === 'continue' && Array.isArray(results)) return { type, results: results.map(parseToolResult) }
-  throw badRequest('The field change must be a question, an edit, a regeneration or a continuation.')
+  throw createBadRequest('The field change must be a question, an edit, a regeneration or a continuation.')
 }
 
 const parseUserMessage = async (value: unknown): Promise<UIMessage> => {
   // Check the types of the parts first, because the SDK's validation is slow for a part that matches no schema.
   const parts = isObject(value) ? value['parts'] : undefined
   if (!Array.isArray(parts) || !parts.every(isUserPart))
-    throw badRequest('A message may have only text, files with a valid URL, and data parts.')
+    throw createBadRequest('A message may have only text, files with a valid URL, and data parts.')
 
   const validated = await safeValidateUIMessages({ messages: [value] })
   const [message] = validated.success ? validated.data : []
-  if (message?.role !== 'user') throw badRequest('The message must be a valid message with the role user.')
+  if (message?.role !== 'user') throw createBadRequest('The message must be a valid message with the role user.')
   if (message.id.length > requestLimits.messageIdLength)
-    throw badRequest(`The id of a message may have at most ${requestLimits.messageIdLength} characters.`)
+    throw createBadRequest(`The id of a message may have at most ${requestLimits.messageIdLength} characters.`)
   return message
 }
 
@@ -121,7 +123,7 @@ const isFileUrl = (url: unknown): boolean => {
 
 const parseToolResult = (value: unknown): ToolResult => {
   const { toolCallId, approved, reason, output = null, errorText } = isObject(value) ? value : ({} as Fields)
-  if (typeof toolCallId !== 'string') throw badRequest('A tool result must name its toolCallId.')
+  if (typeof toolCallId !== 'string') throw createBadRequest('A tool result must name its toolCallId.')
   if (typeof approved === 'boolean') return { toolCallId, approved, ...(typeof reason === 'string' && { reason }) }
   if (typeof errorText === 'string') return { toolCallId, errorText }
   return { toolCallId, output }

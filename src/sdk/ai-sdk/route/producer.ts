@@ -7,9 +7,9 @@ import { type Turn, withTurn } from '../messages.js'
 import { claimLimits, type Notice, turnChannel } from '../protocol.js'
 import { Answer } from './answer.js'
 import { toChunks } from './chunks.js'
-import { endTurn, interrupt, staleChat, type TurnStart } from './history.js'
+import { createStaleRefusal, endTurn, interrupt, type TurnStart } from './history.js'
 import type { Notices } from './notices.js'
-import { Refusal, refusal } from './refusal.js'
+import { createRefusal, Refusal } from './refusal.js'
 import type { ChatStore, LoadedChat } from './store.js'
 
 export const saveLimits = {
@@ -27,7 +27,7 @@ type Respond = (signal: AbortSignal) => Promise<ReadableStream<UIMessageChunk> |
 /** Why a response has ended before its last chunk. */
 type Interruption = Pick<Turn, 'status' | 'errorText'>
 
-interface ProducerParts {
+interface ProducerDependencies {
   readonly bus: Bus
   readonly store: ChatStore
   readonly notices: Notices
@@ -39,7 +39,7 @@ export class Producer {
   #heartbeats: ReturnType<typeof setInterval> | undefined
 
   constructor(
-    private readonly parts: ProducerParts,
+    private readonly dependencies: ProducerDependencies,
     private readonly start: TurnStart,
   ) {}
 
@@ -48,19 +48,19 @@ export class Producer {
    * them. Throws `Refusal` if the chat has changed, or if the nodes are unreachable.
    */
   async claim(loaded: LoadedChat): Promise<void> {
-    const { store, notices, onError } = this.parts
+    const { store, notices, onError } = this.dependencies
     const turn = this.start.turn.id
     try {
       await notices.begin(turn)
     } catch (error) {
       onError(error)
-      throw refusal('unavailable', 'The chat is unavailable at the moment. Try again.')
+      throw createRefusal('unavailable', 'The chat is unavailable at the moment. Try again.')
     }
     this.#heartbeats = setInterval(() => void this.#notify({ type: 'heartbeat', turn }), claimLimits.heartbeatMs)
 
     try {
       const isSaved = await store.save(loaded, this.start.messages)
-      if (!isSaved) throw staleChat()
+      if (!isSaved) throw createStaleRefusal()
     } catch (error) {
       clearInterval(this.#heartbeats)
       // A save that has thrown may still have taken effect. The notice ends such a claim immediately.
@@ -72,7 +72,7 @@ export class Producer {
 
   /** Generates the response and saves it. Resolves when the tabs have been told, and never rejects. */
   async run(respond: Respond): Promise<void> {
-    const { bus, notices, onError } = this.parts
+    const { bus, notices, onError } = this.dependencies
     const turn = this.start.turn.id
     const stream = writeStream<PackedChunk>(bus, turnChannel(notices.channel, turn))
     const writer = stream.getWriter()
@@ -113,7 +113,7 @@ export class Producer {
     } catch (error) {
       model.abort(error)
       if ((error as { code?: unknown } | undefined)?.code === 'stream_cancelled') return { status: 'stopped' }
-      this.parts.onError(error)
+      this.dependencies.onError(error)
       return { status: 'failed', errorText: error instanceof ModelError ? error.message : failureText }
     }
   }
@@ -141,7 +141,7 @@ export class Producer {
   /** Returns the assistant's message as it must be saved. */
   async #assemble(interruption: Interruption | undefined): Promise<{ message: UIMessage; isComplete: boolean }> {
     const base = withTurn(this.start.message, undefined)
-    const { message, isComplete } = await this.#answer.assemble(base, this.parts.onError)
+    const { message, isComplete } = await this.#answer.assemble(base, this.dependencies.onError)
     if (isComplete && !interruption) return { message, isComplete }
     const { status, errorText } = interruption ?? ({ status: 'failed', errorText: failureText } as const)
     return { message: interrupt(message, { ...this.start.turn, status, errorText }), isComplete: false }
@@ -163,7 +163,7 @@ export class Producer {
 
   /** Puts the answer into the current history. Starts over if another writer changes the history in between. */
   async #saveOnce(answer: UIMessage): Promise<void> {
-    const { store } = this.parts
+    const { store } = this.dependencies
     for (let conflicts = 0; conflicts < saveLimits.conflicts; conflicts++) {
       const loaded = await store.load()
       const messages = endTurn(loaded.messages, this.start, answer)
@@ -177,7 +177,7 @@ export class Producer {
 
   /** Publishes a notice. A failure only delays the tabs, which load the chat again when they reconnect. */
   async #notify(notice: Notice): Promise<void> {
-    await this.parts.notices.publish(notice).catch(() => {})
+    await this.dependencies.notices.publish(notice).catch(() => {})
   }
 }
 

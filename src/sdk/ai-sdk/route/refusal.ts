@@ -17,5 +17,5 @@ export class Refusal extends Error {
 }
 
 /** Returns a refusal whose body has a stable code, and a message that the user may see. */
-export const refusal = (code: keyof typeof statuses, message: string): Refusal =>
+export const createRefusal = (code: keyof typeof statuses, message: string): Refusal =>
   new Refusal(Response.json({ code, message }, { status: statuses[code] }))

@@ -9,13 +9,13 @@ import { cancelStream } from '../../streams/write.js'
 import { findRunningTurn } from '../messages.js'
 import { type ChatState, chatChannel, claimLimits, type TurnResponse, turnChannel } from '../protocol.js'
 import { checkChatSize } from './chat-size.js'
-import { beginTurn, markLost, staleChat, toPrompt } from './history.js'
-import { checkUser, isChatId, maxChatId } from './names.js'
+import { beginTurn, createStaleRefusal, markLost, toPrompt } from './history.js'
+import { checkUser, isChatId, maxChatIdLength } from './names.js'
 import { Notices } from './notices.js'
 import type { ChatContext, ChatRouteOptions, TurnContext } from './options.js'
 import { parseTurnRequest, requestLimits } from './parse-request.js'
 import { Producer } from './producer.js'
-import { Refusal, refusal } from './refusal.js'
+import { createRefusal, Refusal } from './refusal.js'
 import { ChatStore, type LoadedChat } from './store.js'
 
 /** Handlers for one URL: GET returns a chat, POST starts a turn, and DELETE stops one. */
@@ -66,7 +66,7 @@ class Route {
   async serve(request: Request, handle: (chat: Chat) => Promise<Response>): Promise<Response> {
     try {
       const context = await this.#identify(request)
-      const release = this.#requests.take(context.user)
+      const release = this.#requests.acquire(context.user)
       try {
         return await handle(await this.#open(context))
       } finally {
@@ -79,14 +79,14 @@ class Route {
   }
 
   async #identify(request: Request): Promise<ChatContext> {
-    const given = await this.options.user(request)
-    if (!given && given !== 0) throw refusal('unauthorized', 'Sign in to use the chat.')
-    const user = checkUser(given)
+    const userId = await this.options.user(request)
+    if (!userId && userId !== 0) throw createRefusal('unauthorized', 'Sign in to use the chat.')
+    const user = checkUser(userId)
 
     const chatId = new URL(request.url).searchParams.get('id')
     if (isChatId(chatId)) return { user, chatId, request }
-    const rule = `1 to ${maxChatId} letters, digits, dots, hyphens or underscores`
-    throw refusal('bad_request', `The id of a chat must have ${rule}.`)
+    const rule = `1 to ${maxChatIdLength} letters, digits, dots, hyphens or underscores`
+    throw createRefusal('bad_request', `The id of a chat must have ${rule}.`)
   }
 
   async #open(context: ChatContext): Promise<Chat> {
@@ -121,7 +121,7 @@ class Route {
 
   /** Starts a turn, and responds as soon as it is saved. The turn goes on in the background. */
   async post(chat: Chat): Promise<Response> {
-    const release = this.#turns.take(chat.context.user)
+    const release = this.#turns.acquire(chat.context.user)
     let end = (): void => {}
     const ended = new Promise<void>((resolve) => {
       end = resolve
@@ -137,7 +137,7 @@ class Route {
         return await this.options.respond({ ...context, messages, signal })
       }
       producer.run(respond).catch(this.#report).finally(end)
-      return this.options.keepOpen ? keepOpen(response, ended) : Response.json(response)
+      return this.options.keepOpen ? createOpenResponse(response, ended) : Response.json(response)
     } catch (error) {
       end()
       throw error
@@ -155,7 +155,7 @@ class Route {
       status: 'running',
       startedMs: Date.now(),
     })
-    if (version !== loaded.version) throw staleChat()
+    if (version !== loaded.version) throw createStaleRefusal()
 
     checkChatSize(start.messages)
 
@@ -186,7 +186,7 @@ class Route {
     if (running && running.turn.id === wanted) {
       await cancelStream(bus, turnChannel(notices.channel, wanted)).catch((error) => {
         this.#report(error)
-        throw refusal('unavailable', 'The response cannot be stopped at the moment. Try again.')
+        throw createRefusal('unavailable', 'The response cannot be stopped at the moment. Try again.')
       })
     }
     return new Response(null, { status: 204 })
@@ -213,9 +213,9 @@ class UserLimit {
   ) {}
 
   /** Counts one more, and returns the function that ends it. Throws `Refusal` if the user is at the limit. */
-  take(user: string): () => void {
+  acquire(user: string): () => void {
     const count = this.#counts.get(user) ?? 0
-    if (count >= this.max) throw refusal('too_many_requests', this.advice)
+    if (count >= this.max) throw createRefusal('too_many_requests', this.advice)
     this.#counts.set(user, count + 1)
     return () => {
       const remaining = (this.#counts.get(user) ?? 0) - 1
@@ -225,8 +225,10 @@ class UserLimit {
   }
 }
 
-/** Returns a response whose first line is the JSON of `body`. Empty lines follow until `ended`, so no proxy closes it. */
-const keepOpen = (body: TurnResponse, ended: Promise<void>): Response => {
+/**
+ * Returns a response whose first line is the JSON of `body`. Empty lines follow until `ended`, so no proxy closes it.
+ */
+const createOpenResponse = (body: TurnResponse, ended: Promise<void>): Response => {
   const encoder = new TextEncoder()
   let timer: ReturnType<typeof setInterval> | undefined
   let isCancelled = false

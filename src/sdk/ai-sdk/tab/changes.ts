@@ -1,6 +1,6 @@
 // Compares the messages that a tab shows with the saved ones, to find what the user has added.
 import type { UIMessage } from 'ai'
-import { isToolPart, type Part, turnOf } from '../messages.js'
+import { getTurn, isToolPart, type Part } from '../messages.js'
 import type { ChatChange, ToolResult } from '../protocol.js'
 
 /** What the SDK passes to a transport when the user sends something. */
@@ -36,7 +36,7 @@ export const describeChange = (
  * on the first of two approvals.
  */
 export const withLocalResults = (saved: UIMessage, local: UIMessage | undefined): UIMessage => {
-  if (!local || turnOf(saved)) return saved
+  if (!local || getTurn(saved)) return saved
   return { ...saved, parts: saved.parts.map((part) => findResult(part, local)?.part ?? part) }
 }
 

@@ -15,9 +15,9 @@ export const drainMs = 3000
 
 export interface OwnTurnListener {
   /** The resumable stream has ended or failed, so the saved chat has probably changed. */
-  streamEnded(): void
+  onStreamEnded(): void
   /** The SDK reads no more chunks. */
-  released(turn: OwnTurn): void
+  onReleased(turn: OwnTurn): void
 }
 
 export class OwnTurn {
@@ -46,8 +46,8 @@ export class OwnTurn {
     this.#outcome = new Promise((resolve) => {
       this.#settle = resolve
     })
-    // Without a queue, `pull` is called only when the SDK has processed all earlier chunks. So after `released`, no chunk
-    // can overwrite the saved message.
+    // Without a queue, `pull` is called only when the SDK has processed all earlier chunks. So after `onReleased`, no
+    // chunk can overwrite the saved message.
     const source = { pull: this.#pull.bind(this), cancel: () => this.release() }
     this.chunks = new ReadableStream<UIMessageChunk>(source, { highWaterMark: 0 })
   }
@@ -65,7 +65,7 @@ export class OwnTurn {
   release(): void {
     clearTimeout(this.#drainTimer)
     this.#reading.abort()
-    this.listener.released(this)
+    this.listener.onReleased(this)
   }
 
   async #pull(controller: ReadableStreamDefaultController<UIMessageChunk>): Promise<void> {
@@ -75,7 +75,7 @@ export class OwnTurn {
       return
     }
 
-    if (!this.#isOver) this.listener.streamEnded()
+    if (!this.#isOver) this.listener.onStreamEnded()
     const error = await this.#outcome
     this.hasEndedNormally = !error && this.#hasAllChunks
     this.release()

@@ -4,7 +4,9 @@ import { ChatError } from './errors.js'
 
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>
 
-/** How long a request may take. The route waits up to 30 s for the nodes, and must be able to say that they are down. */
+/**
+ * How long a request may take. The route waits up to 30 s for the nodes, and must be able to say that they are down.
+ */
 export const requestTimeoutMs = 45_000
 
 /** Every method rejects with `ChatError`. */

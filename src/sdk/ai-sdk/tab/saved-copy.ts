@@ -20,11 +20,11 @@ export const reloadLimits = {
 
 export interface SavedCopyListener {
   /** The copy has been loaded, and may have changed. */
-  loaded(): void
+  onLoaded(): void
   /** The producer of this turn could not save its answer. */
-  notSaved(turn: string): void
+  onNotSaved(turn: string): void
   /** The copy will not stay current, because the route or the nodes refuse this user. */
-  refused(error: Error): void
+  onRefused(error: Error): void
 }
 
 export class SavedCopy {
@@ -83,43 +83,43 @@ export class SavedCopy {
         this.#needsLoad = false
         const generation = this.#generation
         const changed = await this.route.load(this.state?.version)
-        if (generation === this.#generation) this.#take(changed)
+        if (generation === this.#generation) this.#onLoaded(changed)
       }
     } catch (error) {
-      this.#loadFailed(error as Error)
+      this.#onLoadFailed(error as Error)
       throw error
     } finally {
       this.#loading = undefined
     }
   }
 
-  #take(changed: ChatState | undefined): void {
+  #onLoaded(changed: ChatState | undefined): void {
     this.state = changed ?? this.state
     this.#retryMs = reloadLimits.retryMs.first
     if (this.state && this.#isActive) {
       this.#subscribe(this.state.channel)
       const mustPoll = findRunningTurn(this.state.messages) !== undefined && this.#timer === undefined
-      if (mustPoll) this.#reloadIn(reloadLimits.pollMs)
+      if (mustPoll) this.#scheduleReload(reloadLimits.pollMs)
     }
-    this.listener.loaded()
+    this.listener.onLoaded()
   }
 
-  #loadFailed(error: Error): void {
+  #onLoadFailed(error: Error): void {
     const status = error instanceof ChatError ? error.status : undefined
     const isFinal = status !== undefined && status < 500 && status !== 408 && status !== 429
     if (isFinal) {
       this.state = undefined
-      this.listener.refused(error)
+      this.listener.onRefused(error)
       // The user may sign in again in another tab.
-      if (status === 401) this.#reloadIn(reloadLimits.retryMs.max)
+      if (status === 401) this.#scheduleReload(reloadLimits.retryMs.max)
       return
     }
     // The random factor spreads out the tabs that have failed together.
-    this.#reloadIn(this.#retryMs * (0.5 + Math.random() / 2))
+    this.#scheduleReload(this.#retryMs * (0.5 + Math.random() / 2))
     this.#retryMs = Math.min(2 * this.#retryMs, reloadLimits.retryMs.max)
   }
 
-  #reloadIn(delayMs: number): void {
+  #scheduleReload(delayMs: number): void {
     this.#clearTimer()
     if (!this.#isActive) return
     this.#timer = setTimeout(() => {
@@ -137,14 +137,14 @@ export class SavedCopy {
     if (this.#notices?.channel === channel) return
     this.#unsubscribe()
     try {
-      const subscription = this.bus.subscribe<Notice>(channel, (event) => this.#takeEvent(event), {
-        onStatus: (status) => this.#takeStatus(status),
+      const subscription = this.bus.subscribe<Notice>(channel, (event) => this.#onEvent(event), {
+        onStatus: (status) => this.#onStatus(status),
         onError: () => {},
       })
       this.#notices = { channel, subscription }
     } catch (error) {
       // A closed client throws. Loading the chat again would not help, so this must not count as a failed load.
-      this.listener.refused(error as Error)
+      this.listener.onRefused(error as Error)
     }
   }
 
@@ -153,26 +153,26 @@ export class SavedCopy {
     this.#notices = undefined
   }
 
-  #takeEvent(event: BusEvent<Notice>): void {
+  #onEvent(event: BusEvent<Notice>): void {
     const notice = event.type === 'gap' ? undefined : event.message
-    if (notice?.type === 'not_saved') this.listener.notSaved(notice.turn)
+    if (notice?.type === 'not_saved') this.listener.onNotSaved(notice.turn)
 
     // A heartbeat needs no load, but must not postpone the repetition of a failed one.
     const isSignOfProducer = notice?.type === 'heartbeat' || notice?.type === 'began'
     const hasFailed = this.#retryMs > reloadLimits.retryMs.first
-    this.#reloadIn(reloadLimits.quietMs)
+    this.#scheduleReload(reloadLimits.quietMs)
     if (!isSignOfProducer || hasFailed) this.reloadSoon()
   }
 
-  #takeStatus(status: SubscriptionStatus): void {
+  #onStatus(status: SubscriptionStatus): void {
     if (status.type === 'ended' && status.error) {
       // The next load subscribes again.
       this.#notices = undefined
-      this.listener.refused(status.error)
+      this.listener.onRefused(status.error)
     }
     if (status.type !== 'connected') return
     // Notices that were published before this connection may have expired, which causes no gap.
-    this.#reloadIn(reloadLimits.quietMs)
+    this.#scheduleReload(reloadLimits.quietMs)
     this.reloadSoon()
   }
 }

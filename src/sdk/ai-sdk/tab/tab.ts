@@ -2,7 +2,7 @@
 // running, and what the user has just entered.
 import type { ChatStatus, UIMessage, UIMessageChunk } from 'ai'
 import type { Bus } from '../../client/public.js'
-import { findRunningTurn, hasSameContent, type RunningTurn, turnOf, withTurn } from '../messages.js'
+import { findRunningTurn, getTurn, hasSameContent, type RunningTurn, withTurn } from '../messages.js'
 import { type ChatChange, type ChatState, type TurnResponse, turnChannel, type Version } from '../protocol.js'
 import { describeChange, type SdkRequest, withLocalResults } from './changes.js'
 import { ChatError, createAbortError } from './errors.js'
@@ -33,16 +33,18 @@ export interface SendRequest extends SdkRequest {
 export const repeatStopMs = 10_000
 
 /** What the user sees, as far as a change depends on it. The version is undefined until the saved chat is shown. */
-interface Shown {
+interface VisibleState {
   readonly version: Version | undefined
   readonly lastId: string | undefined
 }
 
 export class Tab {
   readonly #saved: SavedCopy
-  #shown: Shown
+  #visibleState: VisibleState
   #followers = 0
-  /** The end of the queue of sends and stops. They run in the user's order, so a question waits for a stop before it. */
+  /**
+   * The end of the queue of sends and stops. They run in the user's order, so a question waits for a stop before it.
+   */
   #queue: Promise<unknown> = Promise.resolve()
   /** The number of sends that the route has not responded to. Meanwhile the chat shows the user's change. */
   #sending = 0
@@ -56,7 +58,7 @@ export class Tab {
   /** True if the next rendering must drop the tab's tool results, because they will not be sent. */
   #dropsLocalResults = false
   /** Is called after each load, while a stop waits for the end of its turn. */
-  #onLoaded = (): void => {}
+  #wakeStop = (): void => {}
 
   constructor(
     readonly chat: SdkChat,
@@ -64,11 +66,11 @@ export class Tab {
     private readonly route: RouteClient,
     private readonly onUnsent: (message: UIMessage) => void,
   ) {
-    this.#shown = { version: undefined, lastId: chat.messages.at(-1)?.id }
+    this.#visibleState = { version: undefined, lastId: chat.messages.at(-1)?.id }
     this.#saved = new SavedCopy(bus, route, {
-      loaded: () => this.#loaded(),
-      notSaved: (turn) => this.#notSaved(turn),
-      refused: (error) => this.#refused(error),
+      onLoaded: () => this.#onLoaded(),
+      onNotSaved: (turn) => this.#onNotSaved(turn),
+      onRefused: (error) => this.#onRefused(error),
     })
   }
 
@@ -100,7 +102,7 @@ export class Tab {
     // The SDK owns the status now, and goes on changing its array of messages.
     this.#showsStreaming = false
     const frozen = { ...request, messages: [...request.messages] }
-    const shown = this.#shown
+    const shown = this.#visibleState
     const followsStop = this.#stops > 0
 
     this.#sending++
@@ -122,14 +124,18 @@ export class Tab {
     return result
   }
 
-  async #begin(request: SendRequest, shown: Shown, followsStop: boolean): Promise<ReadableStream<UIMessageChunk>> {
-    const state = await this.#currentState()
+  async #begin(
+    request: SendRequest,
+    shown: VisibleState,
+    followsStop: boolean,
+  ): Promise<ReadableStream<UIMessageChunk>> {
+    const state = await this.#getCurrentState()
     const change = describeChange(request, state.messages)
-    if (!change || this.#isNeedless(change, state)) throw createAbortError()
+    if (!change || this.#isRedundant(change, state)) throw createAbortError()
 
     // The user cannot have seen the current version just after opening the chat, or just after stopping its turn. It
     // stands in for the version on the screen if it ends with the same message.
-    const lastId = followsStop ? this.#shown.lastId : shown.lastId
+    const lastId = followsStop ? this.#visibleState.lastId : shown.lastId
     const mayAdopt = shown.version === undefined || followsStop
     const adopts = mayAdopt && state.messages.at(-1)?.id === lastId
     const version = adopts ? state.version : shown.version
@@ -140,7 +146,7 @@ export class Tab {
     return this.#readOwnTurn(response, request.abortSignal)
   }
 
-  async #currentState(): Promise<ChatState> {
+  async #getCurrentState(): Promise<ChatState> {
     while (!this.#saved.state) await this.#saved.reload()
     return this.#saved.state
   }
@@ -149,10 +155,10 @@ export class Tab {
    * True for a continuation without results that must not be sent. The SDK asks for one whenever the last step has only
    * finished tool calls. That is right only in the tab that has begun the turn, and only if the turn is complete.
    */
-  #isNeedless(change: ChatChange, { messages }: ChatState): boolean {
+  #isRedundant(change: ChatChange, { messages }: ChatState): boolean {
     if (change.type !== 'continue' || change.results.length > 0) return false
     const last = messages.at(-1)
-    return last?.id !== this.#ownMessageId || turnOf(last) !== undefined
+    return last?.id !== this.#ownMessageId || getTurn(last) !== undefined
   }
 
   #readOwnTurn({ channel, message }: TurnResponse, signal: AbortSignal | undefined): ReadableStream<UIMessageChunk> {
@@ -160,12 +166,12 @@ export class Tab {
     if (!start) throw new ChatError('refused', 'The server has not started a response.')
     this.#own?.end(createAbortError())
     this.#watch(undefined)
-    this.#shown = { version: undefined, lastId: message.id }
+    this.#visibleState = { version: undefined, lastId: message.id }
     this.#ownMessageId = message.id
 
     const own = new OwnTurn(this.bus, turnChannel(channel, start.turn.id), start, {
-      streamEnded: () => this.#saved.reloadSoon(),
-      released: (turn) => this.#released(turn),
+      onStreamEnded: () => this.#saved.reloadSoon(),
+      onReleased: (turn) => this.#onReleased(turn),
     })
     this.#own = own
     this.#saved.invalidate()
@@ -177,7 +183,7 @@ export class Tab {
     return own.chunks
   }
 
-  #released(turn: OwnTurn): void {
+  #onReleased(turn: OwnTurn): void {
     if (this.#own !== turn) return
     this.#own = undefined
     // The SDK sends automatically only after a normal end. Otherwise results of browser tools would never be saved.
@@ -201,7 +207,9 @@ export class Tab {
     this.onUnsent(message)
   }
 
-  /** Stops the running turn, and resolves when its partial answer is saved and shown. A failure is shown in the chat. */
+  /**
+   * Stops the running turn, and resolves when its partial answer is saved and shown. A failure is shown in the chat.
+   */
   async stop(): Promise<void> {
     // Only the turn that the user sees or has just requested is stopped, and no turn that another tab begins later.
     const seen = this.#watched?.start.turn.id
@@ -224,7 +232,7 @@ export class Tab {
 
   async #stopTurn(seen: string | undefined, hasOwn: boolean): Promise<void> {
     const findTurn = async (): Promise<string | undefined> => {
-      const { messages } = await this.#currentState()
+      const { messages } = await this.#getCurrentState()
       const running = findRunningTurn(messages)
       const isOwn = hasOwn && running?.message.id === this.#ownMessageId
       return isOwn || running?.turn.id === seen ? running?.turn.id : undefined
@@ -232,7 +240,7 @@ export class Tab {
 
     let requestedMs = Number.NEGATIVE_INFINITY
     for (let turn = await findTurn(); turn !== undefined; turn = await findTurn()) {
-      const nextLoad = this.#nextLoad()
+      const nextLoad = this.#waitForLoad()
       if (performance.now() >= requestedMs + repeatStopMs) {
         requestedMs = performance.now()
         await this.route.stop(turn)
@@ -242,20 +250,20 @@ export class Tab {
   }
 
   /** Resolves after the next load of the chat, or after `repeatStopMs`. */
-  #nextLoad(): Promise<void> {
+  #waitForLoad(): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, repeatStopMs)
-      this.#onLoaded = () => {
+      this.#wakeStop = () => {
         clearTimeout(timer)
         resolve()
       }
     })
   }
 
-  #loaded(): void {
+  #onLoaded(): void {
     if (this.#own) this.#checkOwnTurn(this.#own, this.#saved.state?.messages ?? [])
     this.#render()
-    this.#onLoaded()
+    this.#wakeStop()
   }
 
   /** Ends the SDK's request if the saved chat shows that its turn is over, or that the application has intervened. */
@@ -263,7 +271,7 @@ export class Tab {
     const message = messages.find(({ id }) => id === own.start.message.id)
     if (message && hasSameContent(message, own.start.message)) return
 
-    const turn = turnOf(message)
+    const turn = getTurn(message)
     const isSameTurn = turn?.id === own.start.turn.id
     if (message && !turn) own.end(undefined)
     else if (isSameTurn && turn.status === 'failed') own.end(new ChatError('failed', turn.errorText ?? lostText))
@@ -271,14 +279,14 @@ export class Tab {
     else own.end(createAbortError())
   }
 
-  #notSaved(turn: string): void {
+  #onNotSaved(turn: string): void {
     const error = new ChatError('not_saved', 'The response could not be saved.')
     if (this.#own?.start.turn.id === turn) this.#own.end(error)
     else if (this.#watched?.start.turn.id === turn) this.#fail(error)
   }
 
   /** Ends the watched turn, because this tab would never learn how it has ended. */
-  #refused(error: Error): void {
+  #onRefused(error: Error): void {
     this.#watch(undefined)
     this.#showsStreaming = false
     this.#fail(error)
@@ -315,8 +323,8 @@ export class Tab {
     if (!running || !channel) return
 
     this.#watched = new WatchedTurn(this.bus, turnChannel(channel, running.turn.id), running, {
-      grew: () => this.#renderMessages(),
-      streamEnded: () => this.#saved.reloadSoon(),
+      onUpdate: () => this.#renderMessages(),
+      onStreamEnded: () => this.#saved.reloadSoon(),
     })
   }
 
@@ -325,17 +333,17 @@ export class Tab {
     if (!state || this.#sending > 0) return
 
     const last = state.messages.at(-1)
-    this.chat.messages = state.messages.map((message) => this.#toShown(message, message === last))
+    this.chat.messages = state.messages.map((message) => this.#toVisibleMessage(message, message === last))
     // The SDK sends no decision that the user makes during a turn that it does not read. The user must decide again.
-    this.#dropsLocalResults = !this.#own && turnOf(last)?.status === 'running'
-    this.#shown = { version: state.version, lastId: last?.id }
+    this.#dropsLocalResults = !this.#own && getTurn(last)?.status === 'running'
+    this.#visibleState = { version: state.version, lastId: last?.id }
   }
 
   /** Returns what the chat shows in the place of a saved message. */
-  #toShown(saved: UIMessage, isLast: boolean): UIMessage {
+  #toVisibleMessage(saved: UIMessage, isLast: boolean): UIMessage {
     if (saved.id === this.#watched?.message.id) return this.#watched.message
     const isOwn = saved.id === this.#own?.start.message.id
-    const isRunning = turnOf(saved)?.status === 'running'
+    const isRunning = getTurn(saved)?.status === 'running'
     if (!isOwn && !isRunning && !isLast) return saved
 
     // The SDK may change the last message in place, so it gets a copy.

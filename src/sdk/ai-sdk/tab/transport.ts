@@ -19,8 +19,8 @@ export interface ChatTransportOptions<Message extends UIMessage = UIMessage> {
 }
 
 /**
- * Connects one `Chat` object of the AI SDK to a route of `createChatRoute`. Pass the transport to the chat, and the chat
- * to `follow`. In React, `useCarillonChat` of `carillon/ai-sdk/react` does both.
+ * Connects one `Chat` object of the AI SDK to a route of `createChatRoute`. Pass the transport to the chat, and the
+ * chat to `follow`. In React, `useCarillonChat` of `carillon/ai-sdk/react` does both.
  */
 export class CarillonChatTransport<Message extends UIMessage = UIMessage> implements ChatTransport<Message> {
   readonly #options: ChatTransportOptions<Message>
@@ -52,8 +52,9 @@ export class CarillonChatTransport<Message extends UIMessage = UIMessage> implem
   }
 
   /**
-   * Stops the running response in all tabs, and resolves when its partial answer is saved. If that fails, the chat shows
-   * the error. The chat's own `stop` does not stop the response, because the SDK also calls it when a page is left.
+   * Stops the running response in all tabs, and resolves when its partial answer is saved. If that fails, the chat
+   * shows the error. The chat's own `stop` does not stop the response, because the SDK also calls it when a page is
+   * left.
    */
   readonly stop = async (): Promise<void> => {
     await this.#requireTab().stop()

@@ -1,5 +1,5 @@
-// A turn that another tab has begun, or this tab before a reload. Its message is assembled apart from the SDK's chat, so
-// that no browser tool runs again, no callback repeats, and nothing is sent automatically.
+// A turn that another tab has begun, or this tab before a reload. Its message is assembled apart from the SDK's chat,
+// so that no browser tool runs again, no callback repeats, and nothing is sent automatically.
 import { readUIMessageStream, type UIMessage, type UIMessageChunk } from 'ai'
 import type { Bus } from '../../client/public.js'
 import { readStream } from '../../streams/read.js'
@@ -8,9 +8,9 @@ import { type RunningTurn, withTurn } from '../messages.js'
 
 export interface WatchedTurnListener {
   /** The message has grown. */
-  grew(): void
+  onUpdate(): void
   /** The resumable stream has ended or failed, so the saved chat has probably changed. */
-  streamEnded(): void
+  onStreamEnded(): void
 }
 
 export class WatchedTurn {
@@ -45,8 +45,8 @@ export class WatchedTurn {
     const snapshots = readUIMessageStream({ message: structuredClone(this.message), stream }).getReader()
     for (let next = await snapshots.read(); !next.done && !signal.aborted; next = await snapshots.read()) {
       this.message = next.value
-      this.listener.grew()
+      this.listener.onUpdate()
     }
-    if (!signal.aborted) this.listener.streamEnded()
+    if (!signal.aborted) this.listener.onStreamEnded()
   }
 }

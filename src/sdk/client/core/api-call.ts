@@ -28,7 +28,7 @@ export interface ApiRequest {
  * The short timeout for a request that a node can serve immediately from memory. It applies only if there is another
  * healthy node to try, and no earlier attempt has timed out or lost its connection.
  */
-const immediateMs = 1000
+const immediateTimeoutMs = 1000
 
 /** One call with all its attempts. `ClientMachine` calls `evaluate` in each step until the call `isOver`. */
 export class ApiCall {
@@ -57,18 +57,18 @@ export class ApiCall {
 
   /**
    * Ends the call if it was aborted or has timed out, and otherwise sends the request when an attempt is due.
-   * `earlierBans` is shared by all calls in one step. See `#takeTurn`.
+   * `earlierBans` is shared by all calls in one step. See `#tryAcquireTurn`.
    */
   evaluate(earlierBans: Map<string, unknown>): void {
     if (this.request.signal?.aborted) this.cancel()
-    if (!this.isOver && this.network.isDue(this.#endMs)) this.cancel(this.#failover.timedOut(false))
+    if (!this.isOver && this.network.isDue(this.#endMs)) this.cancel(this.#failover.createTimeoutError(false))
     if (this.isOver) return
 
-    const maySend = !this.#isWrite || this.#takeTurn(earlierBans)
+    const maySend = !this.#isWrite || this.#tryAcquireTurn(earlierBans)
     if (!maySend || this.#exchange) return
     const isAboutToTimeOut = this.#endMs - this.network.now.ms < computeMinAttemptMs(this.request.timeoutMs)
     if (this.#isWrite && isAboutToTimeOut && !this.#inDoubt) return
-    const attempt = this.#failover.next()
+    const attempt = this.#failover.nextAttempt()
     if (attempt) this.#send(attempt)
   }
 
@@ -80,7 +80,7 @@ export class ApiCall {
    * `earlierBans` maps each user to the `ban` of those earlier writes. Once two writes differ, the call object is
    * stored in its place. That equals no `ban`, so all later writes for the user wait.
    */
-  #takeTurn(earlierBans: Map<string, unknown>): boolean {
+  #tryAcquireTurn(earlierBans: Map<string, unknown>): boolean {
     const { user, ban } = this.request.fields
     const userId = `${user}`
     const maySend = !earlierBans.has(userId) || earlierBans.get(userId) === ban
@@ -103,18 +103,18 @@ export class ApiCall {
       // A retry after a timeout normally draws on the retry budget. Failing over from a hung node to a healthy node is
       // free, however many calls the hung node has blocked, so hide the timeout in that case.
       const reported = hasOtherNode ? { ...failure, isTimeout: false } : failure
-      const refusal = this.#failover.failed(attempt, reported, this.#endMs)
+      const refusal = this.#failover.recordFailure(attempt, reported, this.#endMs)
       if (refusal) this.cancel(refusal)
     }
 
     const isImmediate = waitMs === 0 && hasOtherNode && !this.#inDoubt
-    const limitMs = isImmediate ? immediateMs : network.options.attemptTimeoutMs + waitMs
+    const limitMs = isImmediate ? immediateTimeoutMs : network.options.attemptTimeoutMs + waitMs
     this.#exchange = network.fetch(attempt, { path, body: this.#body }, limitMs, {
-      failed,
-      answered: (reply) => {
+      onFailure: failed,
+      onResponse: (reply) => {
         const result = parseJson(reply.text) as ApiRequest['fields'] | undefined
         if (!result?.[expects]) return failed(parseErrorReply(path, reply))
-        this.#failover.worked(attempt.server)
+        this.#failover.recordSuccess(attempt.server)
         this.#end(() => this.request.resolve(result as never))
       },
     })
@@ -123,7 +123,7 @@ export class ApiCall {
   /** Rejects the call with `error`, or with UnknownOutcomeError if a node may have executed a write. */
   cancel(error: CarillonError = new ClosedError()): void {
     const inDoubt = this.#inDoubt || (this.#exchange !== undefined && mayHaveArrived(this.#exchange))
-    const reason = this.#isWrite && inDoubt ? this.#failover.timedOut(true) : error
+    const reason = this.#isWrite && inDoubt ? this.#failover.createTimeoutError(true) : error
     this.#end(() => this.request.reject(reason))
   }
 

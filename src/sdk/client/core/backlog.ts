@@ -36,7 +36,7 @@ export class Backlog {
    * How many replayed events the application must still process before it has caught up. Infinity until the node has
    * signalled that the replay is complete.
    */
-  #behind = Number.POSITIVE_INFINITY
+  #replayedLeft = Number.POSITIVE_INFINITY
 
   constructor(
     from: string,
@@ -60,21 +60,21 @@ export class Backlog {
    * True once the replay is complete: the subscription has received all messages that the node already had when it
    * accepted the subscription.
    */
-  get hasReachedPresent(): boolean {
-    return this.#behind !== Number.POSITIVE_INFINITY
+  get hasReplayEnded(): boolean {
+    return this.#replayedLeft !== Number.POSITIVE_INFINITY
   }
 
   /** True once the application has processed all replayed (historical) events, so that only live events remain. */
   get isCaughtUp(): boolean {
-    return this.#behind <= 0
+    return this.#replayedLeft <= 0
   }
 
   /**
    * Records that the replay of historical events is complete, so that all further events are live. Only the first call
    * has an effect.
    */
-  reachPresent(): void {
-    if (!this.hasReachedPresent) this.#behind = this.#entries.length - this.#first
+  endReplay(): void {
+    if (!this.hasReplayEnded) this.#replayedLeft = this.#entries.length - this.#first
   }
 
   add(event: BusEvent, cursor: string, size: number): void {
@@ -96,12 +96,12 @@ export class Backlog {
   }
 
   /** Marks the next event as processed. */
-  processed(): void {
+  markProcessed(): void {
     const entry = this.#entries[this.#first]
     if (!entry) return
     this.cursor = entry.cursor
     this.#size -= entry.size
-    this.#behind--
+    this.#replayedLeft--
     this.#first++
 
     // Remove processed entries in bulk, because `Array.shift` for each entry would be slow.

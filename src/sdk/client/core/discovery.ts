@@ -4,7 +4,7 @@
 import { parseJson } from '../../../shared/parse-json.js'
 import type { Failure } from './failure.js'
 import type { Feed } from './feed.js'
-import { answerMs } from './feed-connection.js'
+import { responseTimeoutMs } from './feed-connection.js'
 import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -38,14 +38,14 @@ export class Discovery {
 
     // Probe each discovered node before using it, because its address may be unreachable from this client.
     for (const server of pool.toProbe) {
-      this.#ask({ server, token: '' }, '/readyz', (_, failure) => {
-        if (!failure) pool.worked(server)
+      this.#sendRequest({ server, token: '' }, '/readyz', (_, failure) => {
+        if (!failure) pool.recordSuccess(server)
       })
     }
     pool.toProbe.clear()
 
     const isIdle = feed.isEmpty && !isPublishing
-    const limitMs = isIdle ? idleTimeoutMs : answerMs * network.timeoutMultiplier
+    const limitMs = isIdle ? idleTimeoutMs : responseTimeoutMs * network.timeoutMultiplier
     for (const exchange of this.#open.values()) exchange.limitMs = limitMs
 
     const onlyPublishes = isPublishing && feed.server === undefined
@@ -65,11 +65,11 @@ export class Discovery {
     const server = feed.server ?? pool.pick(now.ms)
     // Tell the node which URL the client uses to reach it, so that it can detect a proxy. If access control is on, a
     // node does not reveal the list of nodes to clients that come through a proxy.
-    this.#ask({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {
-      if (failure) return this.#failed(server, failure)
+    this.#sendRequest({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {
+      if (failure) return this.#onListFailed(server, failure)
       // Stop requesting the list of nodes if the node has sent an empty list. An empty list means that the client is
       // behind a proxy, and so cannot choose another node.
-      const isBehindProxy = pool.takeList(parseJson(text) ?? {})
+      const isBehindProxy = pool.handleNodeList(parseJson(text) ?? {})
       if (isBehindProxy && pool.size === 1) this.#nextMs = Number.POSITIVE_INFINITY
       if (pool.hasObserverFor(server, network.now.ms)) feed.leave(server)
     })
@@ -83,16 +83,16 @@ export class Discovery {
    * Sends one GET request, unless a request for the same URL is in progress. Calls `then` with the response's text, or
    * with an empty text and the failure.
    */
-  #ask(attempt: Attempt, path: string, then: (text: string, failure?: Failure) => unknown): void {
+  #sendRequest(attempt: Attempt, path: string, then: (text: string, failure?: Failure) => unknown): void {
     const url = attempt.server + path
     if (this.#open.has(url)) return
     const end = (text: string, failure?: Failure): void => {
       this.#open.delete(url)
       then(text, failure)
     }
-    const exchange = this.network.fetch(attempt, { path }, answerMs, {
-      answered: ({ text }) => end(text),
-      failed: (failure) => end('', failure),
+    const exchange = this.network.fetch(attempt, { path }, responseTimeoutMs, {
+      onResponse: ({ text }) => end(text),
+      onFailure: (failure) => end('', failure),
     })
     this.#open.set(url, exchange)
   }
@@ -101,7 +101,7 @@ export class Discovery {
    * Handles a failed request to `/cluster` by failing over to another node. If the client knows no other node, it keeps
    * its connection, which may still work.
    */
-  #failed(server: string, failure: Failure): void {
+  #onListFailed(server: string, failure: Failure): void {
     // Fail over only if the failed request to `/cluster` suggests that the node is down. A status below 500 does not:
     // it means that a proxy blocks the path or that the token was refused. Nor does the error `overloaded`, because
     // such a node still serves its existing clients.

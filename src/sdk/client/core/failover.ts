@@ -1,6 +1,6 @@
 // Decides at which node, and after what delay, the client retries a failed request.
 import { type CarillonError, RefusedError, UnknownOutcomeError, UnreachableError } from './errors.js'
-import { type Failure, tooFast } from './failure.js'
+import { type Failure, rateLimitCode } from './failure.js'
 import { type Attempt, type Network, retryBudget } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -87,7 +87,7 @@ export class Failover {
    * not cleared when another server succeeds.
    */
   readonly #retryAfterMs = new Map<string, number>()
-  /** The time from which the current connection has lasted long enough to reset the back-off. See `connected`. */
+  /** The time from which the current connection has lasted long enough to reset the back-off. See `recordConnect`. */
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** True once a refused token has been replaced, since the last success. */
   #hasRenewed = false
@@ -109,7 +109,7 @@ export class Failover {
   /**
    * Returns the node and token for the next attempt, or undefined while the back-off lasts or a token is being fetched.
    */
-  next(): Attempt | undefined {
+  nextAttempt(): Attempt | undefined {
     const { network } = this
     // End the back-off if the user has come back to the page, or the device to the network. A server's `Retry-After`
     // still applies.
@@ -121,7 +121,7 @@ export class Failover {
     if (!network.isDue(this.retryMs)) return undefined
 
     const token = this.tokens.getForAttempt()
-    const awaitsNewerToken = this.tokens.settled < this.#awaitedCall
+    const awaitsNewerToken = this.tokens.settledCall < this.#awaitedCall
     if (token === undefined || awaitsNewerToken) return undefined
 
     const excluded = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
@@ -150,7 +150,7 @@ export class Failover {
     if (code !== 'forbidden' || !this.tokens.canRenew) return false
     if (refused.every(({ hasRenewed }) => hasRenewed)) return false
     for (const each of refused) each.hasRenewed = true
-    this.#awaitedCall = this.tokens.askForNewer()
+    this.#awaitedCall = this.tokens.requestNewer()
     return true
   }
 
@@ -167,27 +167,27 @@ export class Failover {
 
   /** Delays the next attempt as if all nodes had failed at `fromMs`. */
   backOff(fromMs: number): void {
-    this.retryMs = fromMs + this.network.backoffMs(this.rounds)
+    this.retryMs = fromMs + this.network.computeBackoffMs(this.rounds)
     this.rounds++
   }
 
   /** Records that a node has served a request. */
-  worked(server: string): void {
-    this.connected(server, 0)
-    this.disconnected()
+  recordSuccess(server: string): void {
+    this.recordConnect(server, 0)
+    this.recordDisconnect()
   }
 
   /**
    * Records that a node has accepted a connection. The back-off is reset only if the connection lasts for `steadyMs`.
    * Otherwise a node that accepts connections and then fails immediately would be retried without a pause.
    */
-  connected(server: string, steadyMs: number): void {
+  recordConnect(server: string, steadyMs: number): void {
     const { network } = this
-    network.pool.worked(server)
+    network.pool.recordSuccess(server)
     network.budgetMs -= retryBudget.perSuccess * retryBudget.refillMs
     this.tokens.wasAccepted = true
     this.tokenRefusal = undefined
-    this.#forgetFailures()
+    this.#clearFailures()
     this.#steadyFromMs = Math.min(this.#steadyFromMs, network.now.ms + steadyMs)
   }
 
@@ -200,8 +200,10 @@ export class Failover {
     return this.network.now.ms >= this.#steadyFromMs
   }
 
-  /** Records the end of a connection, and resets the back-off if it lasted for the `steadyMs` given to `connected`. */
-  disconnected(): void {
+  /**
+   * Records the end of a connection, and resets the back-off if it lasted for the `steadyMs` given to `recordConnect`.
+   */
+  recordDisconnect(): void {
     if (this.isSteady) this.rounds = 0
     this.#steadyFromMs = Number.POSITIVE_INFINITY
   }
@@ -209,11 +211,11 @@ export class Failover {
   /** Clears the recorded failures and resets the back-off. */
   reset(): void {
     this.rounds = 0
-    this.#forgetFailures()
+    this.#clearFailures()
   }
 
   /** Forgets which servers have failed or denied access, so that each may be tried again. */
-  #forgetFailures(): void {
+  #clearFailures(): void {
     this.isOverloaded = false
     this.#refusals = 0
     this.#hasRenewed = false
@@ -226,9 +228,13 @@ export class Failover {
    * Records a failed attempt and schedules the next attempt. Returns an error if the failure is final. `endMs` is the
    * request's deadline.
    */
-  failed({ server, token }: Attempt, failure: Failure, endMs = Number.POSITIVE_INFINITY): RefusedError | undefined {
+  recordFailure(
+    { server, token }: Attempt,
+    failure: Failure,
+    endMs = Number.POSITIVE_INFINITY,
+  ): RefusedError | undefined {
     const { network, tokens } = this
-    const { reason, code = 'refused', status = 0, hintMs = 0, isFromNode } = failure
+    const { reason, code = 'refused', status = 0, retryAfterMs = 0, isFromNode } = failure
     if (failure.banned) {
       // A ban is final immediately, because every node knows the ban. The application may also never issue another
       // token to a banned user, so waiting for a new token would hide the error.
@@ -247,7 +253,7 @@ export class Failover {
 
     this.#failures.set(server, failure)
     const isAboutAccess = isFromNode && accessStatuses.has(status)
-    if (isAboutAccess && this.#asksAnotherNode(server, isAboutToken)) return undefined
+    if (isAboutAccess && this.#tryAnotherNode(server, isAboutToken)) return undefined
 
     if (this.#isFinalRefusal(failure)) {
       if (isAboutToken) tokens.wasAccepted = false
@@ -258,9 +264,9 @@ export class Failover {
 
     // If the client is being rate-limited, wait and retry at the same node. That node is healthy, and other nodes would
     // apply the same limit.
-    if (code === tooFast && hintMs > 0) {
+    if (code === rateLimitCode && retryAfterMs > 0) {
       this.rounds++
-      this.retryMs = network.now.ms + hintMs + network.backoffMs(0)
+      this.retryMs = network.now.ms + retryAfterMs + network.computeBackoffMs(0)
       return undefined
     }
 
@@ -276,17 +282,17 @@ export class Failover {
   }
 
   /** Marks `server` as failed, and sets the time of the next attempt. `endMs` is the request's deadline. */
-  #scheduleAtNextNode(server: string, { code = '', hintMs = 0, isTimeout }: Failure, endMs: number): void {
+  #scheduleAtNextNode(server: string, { code = '', retryAfterMs = 0, isTimeout }: Failure, endMs: number): void {
     const { network } = this
     const { pool, now } = network
-    pool.failed(server, now.ms, hintMs)
+    pool.recordFailure(server, now.ms, retryAfterMs)
     this.#tried.add(server)
-    if (hintMs > 0 && !restartCodes.test(code))
-      this.#retryAfterMs.set(server, now.ms + hintMs + network.backoffMs(0, hintMs))
+    if (retryAfterMs > 0 && !restartCodes.test(code))
+      this.#retryAfterMs.set(server, now.ms + retryAfterMs + network.computeBackoffMs(0, retryAfterMs))
 
     // The delay grows only when all servers have failed, and a new round of attempts begins.
     const haveAllFailed = pool.urls.every((url) => this.#isExcluded(url))
-    const waitMs = haveAllFailed ? network.backoffMs(this.rounds, hintMs) : network.backoffMs(0)
+    const waitMs = haveAllFailed ? network.computeBackoffMs(this.rounds, retryAfterMs) : network.computeBackoffMs(0)
     if (haveAllFailed) {
       this.#tried.clear()
       this.rounds++
@@ -303,10 +309,10 @@ export class Failover {
   }
 
   /** Records that a node has refused access. Returns false if the refusal is final, and otherwise schedules a retry. */
-  #asksAnotherNode(server: string, isAboutToken: boolean): boolean {
+  #tryAnotherNode(server: string, isAboutToken: boolean): boolean {
     const { network } = this
     const { pool, now } = network
-    pool.denied(server, now.ms)
+    pool.recordDenial(server, now.ms)
     this.#tried.add(server)
     this.#refusals++
 
@@ -320,7 +326,7 @@ export class Failover {
 
     // Pause before retrying a server that has already denied access, so that a proxy's health check has time to take
     // the misconfigured node out of rotation.
-    if (kind === 'servedClient' && !hasUntriedNode) this.retryMs = now.ms + network.backoffMs(0)
+    if (kind === 'servedClient' && !hasUntriedNode) this.retryMs = now.ms + network.computeBackoffMs(0)
     return true
   }
 
@@ -334,7 +340,7 @@ export class Failover {
    * Returns the error for a request whose deadline has passed: UnknownOutcomeError if it may have been executed, else
    * UnreachableError.
    */
-  timedOut(inDoubt: boolean, key?: string): CarillonError {
+  createTimeoutError(inDoubt: boolean, key?: string): CarillonError {
     const reason = this.reason || (inDoubt ? 'no response in time' : 'it could not be sent in time')
     if (inDoubt) return new UnknownOutcomeError(reason, key)
     const isTooFew = [...this.#failures.values()].some(({ code }) => code === 'too_few_replicas')

@@ -20,7 +20,7 @@ export interface Failure {
   readonly code?: string
   readonly status?: number
   /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */
-  readonly hintMs?: number
+  readonly retryAfterMs?: number
   /** If a node has refused a batch, the errors of the individual messages that caused the refusal. */
   readonly errors?: readonly BatchError[]
   /**
@@ -46,7 +46,7 @@ export interface HttpReply {
   readonly redirectedTo?: string | undefined
 }
 
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+export const getErrorMessage = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /**
  * True if an error code looks like Carillon's. Cloud gateways return errors of the same shape, but with numeric or
@@ -54,10 +54,10 @@ export const messageOf = (error: unknown): string => (error instanceof Error ? e
  */
 const isNodeCode = (code: unknown): code is string => typeof code === 'string' && /^[a-z_]+$/.test(code)
 
-export const tooFast = 'too_many_requests'
+export const rateLimitCode = 'too_many_requests'
 
 /** The longest `Retry-After` delay that the client honors. Longer delays are reduced to this value. */
-const maxHintMs = 3_600_000
+const maxRetryAfterMs = 3_600_000
 
 interface ErrorBody {
   readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown }>
@@ -70,13 +70,13 @@ interface ErrorBody {
 }
 
 /** Returns how many milliseconds the server asks the client to wait, from `Retry-After` or else from the body. */
-const readRetryHint = (body: ErrorBody, header?: string | null): number => {
+const readRetryAfterMs = (body: ErrorBody, header?: string | null): number => {
   const seconds = Number(header) || Number(body.retry_after) || 0
-  return Math.min(maxHintMs, Math.max(0, seconds) * 1000)
+  return Math.min(maxRetryAfterMs, Math.max(0, seconds) * 1000)
 }
 
 /** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */
-const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
+const transientCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
 
 /** An error frame has no HTTP status. This supplies the status for the errors that failover tells apart by status. */
 const inferStatus = (code: string): Pick<Failure, 'status'> => {
@@ -95,20 +95,20 @@ export const parseErrorFrame = (frame: ErrorBody): Failure => {
     banned,
     ...inferStatus(code),
     isFromNode: true,
-    isRefusal: !passingCodes.test(code),
-    hintMs: readRetryHint(frame),
+    isRefusal: !transientCodes.test(code),
+    retryAfterMs: readRetryAfterMs(frame),
   }
 }
 
 /** The 4xx statuses after which a request is retried, because they describe a temporary condition. */
-const passingStatuses = new Set([408, 425, 429])
+const transientStatuses = new Set([408, 425, 429])
 
 /**
  * The HTTP statuses with which a proxy says that the request itself is invalid. The client gives up if every server
  * returns such a status. 403 and 404 are deliberately omitted, because a proxy may return them while the node behind it
  * is briefly unavailable.
  */
-const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
+const invalidRequestStatuses = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
 /** Tells the user which server URL to configure, given the URL to which a request for `path` was redirected. */
 const describeRedirect = (url: string, path: string): string => {
@@ -123,7 +123,7 @@ export const parseErrorReply = (
 ): Failure => {
   const body: ErrorBody = parseJson(text) ?? {}
   const { code, banned } = body.error ?? {}
-  const hintMs = readRetryHint(body, retryAfter)
+  const retryAfterMs = readRetryAfterMs(body, retryAfter)
   const redirectAdvice = url && describeRedirect(url, path)
 
   // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
@@ -133,12 +133,23 @@ export const parseErrorReply = (
     return { reason: redirectAdvice, code: 'redirected', status, isRefusal: true }
 
   if (isNodeCode(code) && status >= 400) {
-    const isRefusal = code === 'quota_exceeded' || (status < 500 && !passingStatuses.has(status))
+    const isRefusal = code === 'quota_exceeded' || (status < 500 && !transientStatuses.has(status))
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
     const reason = body.error?.message ?? `status ${status}`
     const errors = Array.isArray(body.error?.errors) ? body.error.errors.filter((each) => isNodeCode(each?.code)) : []
     const partial = body.outcome === 'partial' && { partial: body }
-    return { reason, code, banned, status, hintMs, inDoubt, isRefusal, isFromNode: true, errors, ...partial }
+    return {
+      reason,
+      code,
+      banned,
+      status,
+      retryAfterMs,
+      inDoubt,
+      isRefusal,
+      isFromNode: true,
+      errors,
+      ...partial,
+    }
   }
 
   // The response does not come from a node's client port.
@@ -148,12 +159,12 @@ export const parseErrorReply = (
     : `status ${status}, not from a node`
   return {
     reason: redirectAdvice || reason,
-    ...(status === 429 && { code: tooFast }),
+    ...(status === 429 && { code: rateLimitCode }),
     status,
-    hintMs,
+    retryAfterMs,
     // Treat a proxy's 5xx as an unknown outcome: Envoy and Varnish return even a 503 when the node failed after it had
     // received the request.
     inDoubt: status < 400 || status >= 500,
-    isRefusal: requestRefused.has(status) || isPeerPort,
+    isRefusal: invalidRequestStatuses.has(status) || isPeerPort,
   }
 }

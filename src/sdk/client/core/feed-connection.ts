@@ -6,10 +6,10 @@ import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
 import type { TransportName } from './options.js'
 
 /** The maximum number of messages per subscription in the response to one poll. */
-const pollLimit = 500
+const maxPollMessages = 500
 
 /** How late a ping, or the response of `/cluster`, may be before the client fails over to another node. */
-export const answerMs = 3000
+export const responseTimeoutMs = 3000
 
 export class FeedConnection implements Attempt {
   readonly server: string
@@ -35,7 +35,7 @@ export class FeedConnection implements Attempt {
     readonly transport: TransportName,
     { server, token, isReturn }: Attempt & { readonly isReturn: boolean },
     wanted: readonly FeedEntry[],
-    { opened, frames, answered, progress, failed }: Required<ExchangeListener>,
+    { onOpen, onFrames, onResponse, onProgress, onFailure }: Required<ExchangeListener>,
   ) {
     const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
     const discoveryQuery = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
@@ -45,19 +45,19 @@ export class FeedConnection implements Attempt {
     this.token = token
 
     if (transport === 'ws') {
-      this.exchange = network.connect(this, path, { opened, frames, failed })
+      this.exchange = network.connect(this, path, { onOpen, onFrames, onFailure })
     } else if (transport === 'sse') {
-      const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#request(entry)) })
-      this.exchange = network.fetch(this, { path, body }, attemptTimeoutMs, { frames, failed })
+      const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#createRequest(entry)) })
+      this.exchange = network.fetch(this, { path, body }, attemptTimeoutMs, { onFrames, onFailure })
     } else {
-      this.exchange = this.#poll(wanted, isReturn, { answered, progress, failed })
+      this.exchange = this.#poll(wanted, isReturn, { onResponse, onProgress, onFailure })
     }
   }
 
   /** Sends one long poll for all `wanted` subscriptions. */
   #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
-    const subscriptions = wanted.map((entry) => this.#request(entry, isReturn && entry.server === this.server))
+    const subscriptions = wanted.map((entry) => this.#createRequest(entry, isReturn && entry.server === this.server))
     // Check whether this server has already accepted every subscription. If not, the long poll must return without
     // waiting, so that a new subscription gets its starting cursor immediately and cannot miss messages if the poll
     // fails.
@@ -68,11 +68,9 @@ export class FeedConnection implements Attempt {
 
     // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise `onCaughtUp` would not be
     // called until the next message arrives.
-    const isCurrent = wanted.every(
-      ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
-    )
+    const isCurrent = wanted.every(({ subscriber, awaitsState }) => subscriber.backlog.hasReplayEnded && !awaitsState)
     const waitMs = areAllAccepted && isCurrent ? options.pollTimeoutMs : 0
-    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: waitMs / 1000, compact: 1 })
+    const body = JSON.stringify({ subscriptions, limit: maxPollMessages, timeout: waitMs / 1000, compact: 1 })
     return this.network.fetch(this, { path: `${path}/poll`, body }, waitMs + options.attemptTimeoutMs, listener)
   }
 
@@ -80,11 +78,11 @@ export class FeedConnection implements Attempt {
    * Builds the request for one subscription, and gives the subscription a new number, so that frames sent under its
    * previous number are ignored.
    */
-  #request(entry: FeedEntry, isNextPoll = false): object {
+  #createRequest(entry: FeedEntry, isNextPoll = false): object {
     this.drop(entry)
     const number = this.#nextNumber++
     this.entries.set(number, entry)
-    return entry.request(number, isNextPoll)
+    return entry.createRequest(number, isNextPoll)
   }
 
   /**
@@ -128,13 +126,13 @@ export class FeedConnection implements Attempt {
 
     for (const entry of wanted) {
       if (entry.state !== 'off' || token === undefined) continue
-      network.send(exchange, { type: 'subscribe', ...this.#request(entry) })
+      network.send(exchange, { type: 'subscribe', ...this.#createRequest(entry) })
       // The connection is about to get the short timeout for a response. If it had the long idle timeout, the short
       // timeout must count from now, and not from the last frame.
       const hadIdleTimeout = exchange.limitMs > network.options.attemptTimeoutMs * network.timeoutMultiplier
       if (hadIdleTimeout) exchange.sinceMs = network.now.ms
     }
-    this.limitSilence()
+    this.updateIdleTimeout()
   }
 
   /**
@@ -161,10 +159,11 @@ export class FeedConnection implements Attempt {
    * Sets the connection's inactivity timeout. The timeout is short while a subscription awaits the node's response, and
    * longer while the client only waits for messages and heartbeats.
    */
-  limitSilence(): void {
+  updateIdleTimeout(): void {
     const { options, pool, timeoutMultiplier } = this.network
     // Time out on a missing ping only if the client knows another node to fail over to.
-    const pingMs = this.isPinged && pool.size > 1 ? options.pingIntervalMs + answerMs : Number.POSITIVE_INFINITY
+    const pingMs =
+      this.isPinged && pool.size > 1 ? options.pingIntervalMs + responseTimeoutMs : Number.POSITIVE_INFINITY
     const states = [...this.entries.values()].map(({ state }) => state)
     const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
     const limitMs = states.includes('pending') ? options.attemptTimeoutMs : idleMs

@@ -22,7 +22,7 @@ export type SubscriptionStatus =
   | { readonly type: 'ended'; readonly error?: CarillonError }
 
 /** The channels, patterns and room membership that a subscription requests from a node. */
-export interface SubscriptionInterest {
+export interface SubscriptionTarget {
   readonly channels: readonly string[]
   readonly patterns?: readonly string[] | undefined
   /**
@@ -44,7 +44,7 @@ export interface SubscriptionInterest {
  * A subscription as `Client` passes it to the state machine: the requested channels, and the backlog that receives its
  * events.
  */
-export interface FeedSubscriber extends SubscriptionInterest {
+export interface FeedSubscriber extends SubscriptionTarget {
   readonly backlog: Backlog
   /** True if each message should also carry its raw JSON text. */
   readonly withText: boolean
@@ -53,8 +53,8 @@ export interface FeedSubscriber extends SubscriptionInterest {
    */
   readonly connectTimeoutMs: number | undefined
   /** Called when the backlog has received new events or a new cursor. */
-  received(): void
-  changed(status: SubscriptionStatus): void
+  onReceived(): void
+  onStatus(status: SubscriptionStatus): void
 }
 
 export class FeedEntry {
@@ -88,7 +88,7 @@ export class FeedEntry {
   /** True once any node has accepted the subscription. */
   wasServed = false
   /** True if a node refused the subscription as `forbidden`, and the client is retrying at a second node. */
-  hasAppealed = false
+  hasTriedSecondNode = false
   /**
    * Makes this subscription wait for a newer token before it is requested again. The client numbers its calls of the
    * application's token function, and this is the number of the call that must finish first.
@@ -123,7 +123,7 @@ export class FeedEntry {
    * Builds the request that asks a node to start this subscription, and assigns a new number by which frames refer to
    * the subscription. `isNextPoll` is true for a long poll to the server that also served the previous poll.
    */
-  request(subscription: number, isNextPoll: boolean): object {
+  createRequest(subscription: number, isNextPoll: boolean): object {
     const { channels, patterns, member, presenceSession, info, isState, backlog } = this.subscriber
     const { now, options } = this.network
     // Periodically ask again for the channel's newest message, if the subscription tracks only that message (as for a
@@ -151,18 +151,18 @@ export class FeedEntry {
    * Adds the event in a frame to the subscription's queue of unprocessed events. If the frame has no event, as with a
    * heartbeat, only the position from which the subscription resumes is advanced.
    */
-  take(frame: Frame, text: string, cursor: string, transport: TransportName): void {
+  handleFrame(frame: Frame, text: string, cursor: string, transport: TransportName): void {
     const { backlog, withText } = this.subscriber
-    const isPresent = showsPresent(frame, transport, backlog.end)
+    const isEndOfReplay = marksEndOfReplay(frame, transport, backlog.end)
     let event = createEvent(frame, withText ? text : undefined)
     // If the subscription has asked for the newest message and catches up without any, the channel is empty.
-    if (!event && isPresent && this.awaitsState) event = noState
+    if (!event && isEndOfReplay && this.awaitsState) event = emptyChannelGap
 
     if (frame.channel) {
       this.lastChannel = frame.channel
       this.lastId = cursor
     }
-    if (isPresent) backlog.reachPresent()
+    if (isEndOfReplay) backlog.endReplay()
     if (event) {
       this.awaitsState = false
       backlog.add(event, cursor, text.length)
@@ -170,9 +170,9 @@ export class FeedEntry {
   }
 
   /** Records that a node has accepted the subscription, and tells the application if the server has changed. */
-  accepted(server: string, transport: TransportName): void {
+  onAccepted(server: string, transport: TransportName): void {
     if (this.state === 'pending') this.state = 'on'
-    if (this.server !== server) this.tell({ type: 'connected', server, transport })
+    if (this.server !== server) this.notify({ type: 'connected', server, transport })
     this.server = server
     this.connectByMs = Number.POSITIVE_INFINITY
     this.wasServed = true
@@ -181,22 +181,22 @@ export class FeedEntry {
     this.reason = ''
     this.failures = 0
     this.hasRenewed = false
-    this.hasAppealed = false
+    this.hasTriedSecondNode = false
   }
 
   /** Tells the application that the subscription has failed at `server`, and will be retried in `ms` milliseconds. */
-  wait(server: string, reason: string, ms: number): void {
+  notifyWaiting(server: string, reason: string, ms: number): void {
     this.server = undefined
     this.reason = reason
-    this.tell({ type: 'waiting', server, reason, ms })
+    this.notify({ type: 'waiting', server, reason, ms })
   }
 
-  tell(status: SubscriptionStatus): void {
-    this.network.notify(() => this.subscriber.changed(status))
+  notify(status: SubscriptionStatus): void {
+    this.network.notify(() => this.subscriber.onStatus(status))
   }
 }
 
-const noState: Gap = { type: 'gap', reason: 'empty' }
+const emptyChannelGap: Gap = { type: 'gap', reason: 'empty' }
 
 export const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
 
@@ -204,7 +204,7 @@ export const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.membe
  * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
  * position before the frame. A subscription that starts from `now` is caught up from the beginning.
  */
-const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean => {
+const marksEndOfReplay = ({ type, more }: Frame, transport: TransportName, from: string): boolean => {
   if (from === 'now' || type === 'caught_up') return true
   // A poll has no `caught_up` frame. Its response ends with a heartbeat, which says whether more messages are waiting.
   return transport === 'poll' && type === 'heartbeat' && !more

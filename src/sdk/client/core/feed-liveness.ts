@@ -79,7 +79,7 @@ export class FeedLiveness {
    * have arrived promptly for the length of one full timeout. Promptly means that no pause was longer than half of the
    * timeout.
    */
-  received(connection: FeedConnection): void {
+  onFrames(connection: FeedConnection): void {
     const { limitMs } = connection.exchange
     const nowMs = this.network.now.ms
     const pauseMs = nowMs - this.receivedMs
@@ -89,7 +89,7 @@ export class FeedLiveness {
   }
 
   /** Updates `isBehindProxy` from a connection that has ended. */
-  closed({ transport, isLive, isPinged }: FeedConnection): void {
+  onClosed({ transport, isLive, isPinged }: FeedConnection): void {
     if (isLive && transport !== 'poll') this.isBehindProxy = !isPinged
   }
 
@@ -102,6 +102,6 @@ export class FeedLiveness {
     if (this.network.timeoutMultiplier === 1) return
     this.#promptSinceMs = this.receivedMs
     this.network.timeoutMultiplier /= 2
-    connection.limitSilence()
+    connection.updateIdleTimeout()
   }
 }

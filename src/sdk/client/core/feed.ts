@@ -6,7 +6,7 @@ import { parseJson } from '../../../shared/parse-json.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
-import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, tooFast } from './failure.js'
+import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLimitCode } from './failure.js'
 import { FeedConnection } from './feed-connection.js'
 import { FeedEntry, type FeedSubscriber, isMember } from './feed-entry.js'
 import { FeedLiveness, feedLimits } from './feed-liveness.js'
@@ -86,7 +86,7 @@ export class Feed {
 
   add(subscriber: FeedSubscriber): void {
     this.#entries.set(subscriber, new FeedEntry(this.network, subscriber, this.tokens.calls))
-    this.review()
+    this.scheduleReview()
   }
 
   remove(subscriber: FeedSubscriber): void {
@@ -94,14 +94,14 @@ export class Feed {
     if (entry) entry.isRemoved = true
     this.#entries.delete(subscriber)
     if (this.isEmpty) this.#failover.tokenRefusal = undefined
-    this.review()
+    this.scheduleReview()
   }
 
   /**
    * Makes the client recompute which subscriptions to request from the node, the next time its state machine runs.
    * Called, for example, when a paused subscription has room for events again.
    */
-  review(): void {
+  scheduleReview(): void {
     this.#reviewMs = 0
   }
 
@@ -123,7 +123,7 @@ export class Feed {
     // A WebSocket leaves its rooms by unsubscribing. The other transports can do so only by disconnecting.
     const needsDisconnectToLeave = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
     if (state === 'left' || (state === 'frozen' && needsDisconnectToLeave)) this.#disconnect(this.#server)
-    this.review()
+    this.scheduleReview()
   }
 
   /** Ends the back-off, and tests the connection, because the device may have slept or changed its network. */
@@ -155,7 +155,7 @@ export class Feed {
     network.pool.release(server)
     this.#disconnect(undefined)
     // Reconnect after a random delay, because a node asks many clients to move at the same moment.
-    this.#failover.retryMs = network.now.ms + network.backoffMs(0)
+    this.#failover.retryMs = network.now.ms + network.computeBackoffMs(0)
   }
 
   /** Opens, updates or closes the connection, so that it matches the current subscriptions and token. */
@@ -176,10 +176,10 @@ export class Feed {
     }
 
     const token = this.#connection?.isLive ? this.tokens.get() : this.tokens.getForAttempt()
-    const hasTokenNews = token !== this.#token || this.tokens.settled !== this.#settledCall
-    if (hasTokenNews) this.review()
+    const hasTokenNews = token !== this.#token || this.tokens.settledCall !== this.#settledCall
+    if (hasTokenNews) this.scheduleReview()
     this.#token = token
-    this.#settledCall = this.tokens.settled
+    this.#settledCall = this.tokens.settledCall
     if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
   }
 
@@ -188,7 +188,7 @@ export class Feed {
    * that are paused because their queue of unprocessed events is full.
    */
   #requestWanted(token: string | undefined): void {
-    const wanted = this.#wanted()
+    const wanted = this.#collectWanted()
     const connection = this.#connection
     const hasTokenFunctionFailed = token === undefined && this.tokens.reason !== ''
     if (hasTokenFunctionFailed) this.#reportTokenFailure(wanted)
@@ -204,7 +204,7 @@ export class Feed {
   #reportTokenFailure(entries: Iterable<FeedEntry>): void {
     const { reason } = this.tokens
     for (const entry of entries) {
-      if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
+      if (entry.state === 'off' && entry.reason !== reason) entry.notifyWaiting('', reason, 0)
     }
   }
 
@@ -212,7 +212,7 @@ export class Feed {
    * Returns the subscriptions that are ready to receive events, and ends the subscriptions whose connect timeout has
    * expired.
    */
-  #wanted(): ReadonlySet<FeedEntry> {
+  #collectWanted(): ReadonlySet<FeedEntry> {
     const nowMs = this.network.now.ms
     const wanted = new Set<FeedEntry>()
     this.#reviewMs = Number.POSITIVE_INFINITY
@@ -222,10 +222,10 @@ export class Feed {
       if (isSuspended) continue
 
       const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
-      const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settled && !subscriber.backlog.isFull
+      const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settledCall && !subscriber.backlog.isFull
       const isProven = server !== undefined
       if (connectByMs <= nowMs) {
-        this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.timedOut(false))
+        this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.createTimeoutError(false))
       } else if (isReady) {
         if (isProven || unproven < this.#maxUnproven) wanted.add(entry)
         if (!isProven) unproven++
@@ -243,32 +243,32 @@ export class Feed {
   /** Opens a connection for the `wanted` subscriptions, unless the client must still wait for a back-off or a token. */
   #connect(wanted: ReadonlySet<FeedEntry>): void {
     const { network } = this
-    const next = this.#failover.next()
+    const next = this.#failover.nextAttempt()
     if (!next) return
     const attempt = { server: this.#server ?? next.server, token: next.token, isReturn: this.#server !== undefined }
     const connection: FeedConnection = new FeedConnection(network, this.#transport.current, attempt, [...wanted], {
-      opened: () => {
+      onOpen: () => {
         connection.isOpen = true
-        this.review()
+        this.scheduleReview()
       },
-      progress: () => {
+      onProgress: () => {
         this.#liveness.receivedMs = network.now.ms
         // A large response is still arriving, so do not let the subscriptions' connect timeouts expire meanwhile.
         const earliestTimeoutMs = network.now.ms + network.options.attemptTimeoutMs
         for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, earliestTimeoutMs)
       },
-      frames: (texts) => this.#receive(connection, texts),
-      answered: (reply) => this.#polled(connection, reply),
-      failed: (failure) => this.#failed(connection, failure),
+      onFrames: (texts) => this.#receive(connection, texts),
+      onResponse: (reply) => this.#onPollResponse(connection, reply),
+      onFailure: (failure) => this.#onFailure(connection, failure),
     })
     this.#connection = connection
   }
 
   /** Handles the response to a long poll, and ends that poll so that the next one is sent. */
-  #polled(connection: FeedConnection, reply: HttpReply): void {
+  #onPollResponse(connection: FeedConnection, reply: HttpReply): void {
     const { frames, moved } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown; readonly moved?: true }
     if (!Array.isArray(frames) || frames.length === 0) {
-      this.#failed(connection, parseErrorReply(connection.exchange.path, reply))
+      this.#onFailure(connection, parseErrorReply(connection.exchange.path, reply))
       return
     }
     this.#receive(connection, extractElements(reply.text, 'frames'))
@@ -300,25 +300,25 @@ export class Feed {
     const updated = new Set<FeedEntry>()
     const { limitMs } = connection.exchange
     let messages = 0
-    this.#liveness.received(connection)
+    this.#liveness.onFrames(connection)
 
     for (const received of texts) {
       if (this.#connection !== connection) break
       const text = expandFrame(received, connection.entries)
       const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
-      if (!frame) this.#failed(connection, { reason: 'the response is not from a node', inDoubt: true })
-      else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
-      else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
+      if (!frame) this.#onFailure(connection, { reason: 'the response is not from a node', inDoubt: true })
+      else if (frame.error && frame.subscription === undefined) this.#onErrorFrame(connection, frame)
+      else if (frame.type === 'ping' || frame.type === 'nodes') this.#onPing(connection, frame)
       else if (frame.type === 'unsubscribed') this.#liveness.passCheck()
       else if (!entry || entry.isRemoved) continue
-      else if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
+      else if (frame.error) this.#onRefused(connection, entry, parseErrorFrame(frame))
       else if (this.#addToBacklog(connection, entry, frame, text)) {
         updated.add(entry)
         if (frame.type === 'message') messages++
       }
     }
-    for (const { subscriber } of updated) this.network.notify(() => subscriber.received())
+    for (const { subscriber } of updated) this.network.notify(() => subscriber.onReceived())
 
     const wereAllMessages = messages === texts.length
     const isTimeoutUnchanged = connection.exchange.limitMs === limitMs
@@ -327,12 +327,12 @@ export class Feed {
   }
 
   /** Handles a ping, or a list of nodes, which a node sends in place of a ping. */
-  #pinged(connection: FeedConnection, frame: Frame): void {
+  #onPing(connection: FeedConnection, frame: Frame): void {
     const { pool, now } = this.network
-    if (frame.type === 'nodes') pool.takeList(frame as object)
+    if (frame.type === 'nodes') pool.handleNodeList(frame as object)
     connection.isPinged = true
     if (!connection.isLive) return
-    connection.limitSilence()
+    connection.updateIdleTimeout()
     if (pool.hasObserverFor(connection.server, now.ms)) this.#move(connection.server)
   }
 
@@ -355,70 +355,70 @@ export class Feed {
     }
 
     if (frame.type === 'heartbeat') this.#liveness.shortenTimeouts(connection)
-    entry.take(frame, text, cursor, transport)
-    if (!connection.isLive) this.#worked(connection)
+    entry.handleFrame(frame, text, cursor, transport)
+    if (!connection.isLive) this.#recordSuccess(connection)
     if (entry.state === 'pending' || entry.server === undefined) {
-      entry.accepted(server, transport)
-      connection.limitSilence()
-      this.review()
+      entry.onAccepted(server, transport)
+      connection.updateIdleTimeout()
+      this.scheduleReview()
     }
-    if (backlog.isFull && entry.state !== 'off') this.review()
+    if (backlog.isFull && entry.state !== 'off') this.scheduleReview()
     return true
   }
 
   /** Records that the first frame of a subscription has arrived, which proves that the node and the transport work. */
-  #worked(connection: FeedConnection): void {
+  #recordSuccess(connection: FeedConnection): void {
     connection.isLive = true
     if (connection.transport !== 'poll') this.#liveness.passCheck()
-    this.#failover.connected(connection.server, feedLimits.steadyMs)
-    this.#transport.worked()
+    this.#failover.recordConnect(connection.server, feedLimits.steadyMs)
+    this.#transport.recordSuccess()
   }
 
   /**
    * Handles a node's refusal of one subscription. The subscription is retried later, with newer credentials or at
    * another node, or else ends with an error.
    */
-  #refused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
+  #onRefused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
     const { network, tokens } = this
-    const { reason, code = '', hintMs = 0 } = failure
+    const { reason, code = '', retryAfterMs = 0 } = failure
     const { server } = connection
     connection.drop(entry)
     entry.server = undefined
-    this.review()
+    this.scheduleReview()
 
-    const isBusy = code === 'overloaded' || code === tooFast
+    const isBusy = code === 'overloaded' || code === rateLimitCode
     // Check whether the connection is a WebSocket that authenticates by cookie. A WebSocket sends cookies only in its
     // handshake, so it must be reopened to pick up a login that has happened since.
     const hasOldCookies = connection.transport === 'ws' && connection.token === ''
     const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
     const isForbidden = code === 'forbidden'
     const mayGetNewerCredentials = (tokens.canRenew || hasOldCookies) && !entry.hasRenewed
-    const mayTryAnotherNode = !entry.hasAppealed && (entry.wasServed || !servesOthers)
+    const mayTryAnotherNode = !entry.hasTriedSecondNode && (entry.wasServed || !servesOthers)
 
     if (isForbidden && mayGetNewerCredentials) {
       entry.hasRenewed = true
-      entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
+      entry.awaitedCall = tokens.requestNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
     } else if (isForbidden && mayTryAnotherNode) {
       // Retry the forbidden subscription once at another node, where the API key may have different permissions. All
       // subscriptions share one connection and must move together. So a subscription that was never accepted gets this
       // retry only if the move disturbs no working subscription.
-      for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
-      network.pool.denied(server, network.now.ms)
+      for (const each of [entry, ...connection.entries.values()]) each.hasTriedSecondNode = true
+      network.pool.recordDenial(server, network.now.ms)
       this.#disconnect(undefined)
     } else if (failure.isRefusal) {
       this.#end(entry, new RefusedError(code, reason, isForbidden ? 403 : 400, server))
     } else if (isBusy && servesOthers) {
       // Keep the connection for the other subscriptions, and request this subscription again later.
-      const ms = hintMs + network.backoffMs(entry.failures, hintMs)
+      const ms = retryAfterMs + network.computeBackoffMs(entry.failures, retryAfterMs)
       entry.failures++
       entry.retryMs = network.now.ms + ms
-      entry.wait(server, reason, ms)
+      entry.notifyWaiting(server, reason, ms)
     } else this.#failOver(connection, failure)
   }
 
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
-  #endedByNode(connection: FeedConnection, frame: Frame): void {
+  #onErrorFrame(connection: FeedConnection, frame: Frame): void {
     const failure = parseErrorFrame(frame)
     // The client's only request with an `id` is `authenticate`.
     const refusesNewToken = frame.id !== undefined
@@ -431,13 +431,13 @@ export class Feed {
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && connection.endsRoutinely && this.#failover.isSteady) {
-      this.#failover.disconnected()
+      this.#failover.recordDisconnect()
       this.#disconnect(connection.server)
     } else this.#failOver(connection, failure)
   }
 
   /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
-  #failed(connection: FeedConnection, failure: Failure): void {
+  #onFailure(connection: FeedConnection, failure: Failure): void {
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
@@ -454,11 +454,11 @@ export class Feed {
     const carried = [...connection.entries.values()]
     this.#disconnect(undefined)
     this.#transport.restore()
-    failover.disconnected()
+    failover.recordDisconnect()
     const isLiveSocket = connection.isLive && connection.transport === 'ws'
     if (failure.isTimeout && isLiveSocket) this.#liveness.extendTimeouts()
 
-    const refusal = failover.failed(connection, failure)
+    const refusal = failover.recordFailure(connection, failure)
     // With a token function, the client keeps trying new tokens after a 401. A ban is the exception, because no token
     // can help until the ban is lifted.
     const mayNewTokenHelp = refusal?.status === 401 && tokens.canRenew && !failure.banned
@@ -482,7 +482,7 @@ export class Feed {
 
     if (refusal) failover.retryRefusedToken(refusal, token)
     const ms = Math.max(0, failover.retryMs - network.now.ms)
-    for (const entry of this.#entries.values()) entry.wait(server, failure.reason, ms)
+    for (const entry of this.#entries.values()) entry.notifyWaiting(server, failure.reason, ms)
   }
 
   /**
@@ -509,7 +509,7 @@ export class Feed {
    * chooses.
    */
   #disconnect(server: string | undefined): void {
-    if (this.#connection) this.#liveness.closed(this.#connection)
+    if (this.#connection) this.#liveness.onClosed(this.#connection)
     this.#connection?.close()
     this.#connection = undefined
     this.#server = server
@@ -517,6 +517,6 @@ export class Feed {
 
   #end(entry: FeedEntry, error: CarillonError): void {
     this.remove(entry.subscriber)
-    entry.tell({ type: 'ended', error })
+    entry.notify({ type: 'ended', error })
   }
 }

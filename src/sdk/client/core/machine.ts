@@ -98,21 +98,21 @@ export class ClientMachine {
       const wasRoutine = network.receive(input)
       if (!wasRoutine) this.#evaluate()
     } else if (input.type === 'token') {
-      this.#tokens.received(input.call, input.token)
+      this.#tokens.onResult(input.call, input.token)
       this.#evaluate()
     } else if (input.type === 'tokenFailed') {
-      this.#tokens.failed(input.call, input.error)
+      this.#tokens.onFailure(input.call, input.error)
       this.#evaluate()
     } else if (input.type === 'tick') {
       this.#evaluate()
     } else {
-      this.#takeFromUser(input)
+      this.#handleUserInput(input)
     }
     return network.effects.splice(0)
   }
 
   /** Records a call of the application, and requests an immediate `tick`, in which the call is acted on. */
-  #takeFromUser(input: UserInput): void {
+  #handleUserInput(input: UserInput): void {
     const network = this.#network
     switch (input.type) {
       case 'publish': {
@@ -130,7 +130,7 @@ export class ClientMachine {
         this.#feed.remove(input.subscriber)
         break
       case 'resume':
-        this.#feed.review()
+        this.#feed.scheduleReview()
         break
       case 'check':
         this.#feed.check()
@@ -174,6 +174,6 @@ export class ClientMachine {
     const isIdle =
       this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0
     if (isIdle) network.wakeAt = Number.POSITIVE_INFINITY
-    network.watch()
+    network.scheduleTimeouts()
   }
 }

@@ -80,12 +80,12 @@ export interface Attempt {
 
 export interface ExchangeListener {
   /** Called with the response if its status is 2xx. */
-  answered?(reply: HttpReply): void
-  opened?(): void
-  progress?(): void
+  onResponse?(reply: HttpReply): void
+  onOpen?(): void
+  onProgress?(): void
   /** Returns true if the frames were ordinary messages, after which the state machine has nothing to evaluate. */
-  frames?(texts: readonly string[]): boolean
-  failed(failure: Failure): void
+  onFrames?(texts: readonly string[]): boolean
+  onFailure(failure: Failure): void
 }
 
 /** An open HTTP request or WebSocket. */
@@ -190,10 +190,10 @@ export class Network {
   /**
    * Returns a random delay whose upper limit doubles with each failure, so that clients do not all reconnect together.
    */
-  backoffMs(failures: number, hintMs = 0): number {
+  computeBackoffMs(failures: number, retryAfterMs = 0): number {
     const { firstMs, maxMs } = this.options.backoff
     const exponentialMs = firstMs * 2 ** Math.min(failures, 30)
-    const limitMs = Math.min(maxMs, Math.max(hintMs, exponentialMs))
+    const limitMs = Math.min(maxMs, Math.max(retryAfterMs, exponentialMs))
     return this.random() * limitMs
   }
 
@@ -233,7 +233,7 @@ export class Network {
       ...(token !== '' && { authorization: `Bearer ${token}` }),
       ...(body !== undefined && { 'content-type': 'application/json' }),
     }
-    const isStream = listener.frames !== undefined
+    const isStream = listener.onFrames !== undefined
     const effect: ClientEffect = { type: 'fetch', io: exchange.io, url: server + path, method, headers, body, isStream }
     exchange.effect = effect
     this.effects.push(effect)
@@ -276,14 +276,14 @@ export class Network {
     if (!exchange) return false
     const { listener } = exchange
     exchange.sinceMs = this.now.ms
-    if (input.type === 'frames') return listener.frames?.(input.texts) ?? false
-    if (input.type === 'opened') listener.opened?.()
-    else if (input.type === 'progress') listener.progress?.()
+    if (input.type === 'frames') return listener.onFrames?.(input.texts) ?? false
+    if (input.type === 'opened') listener.onOpen?.()
+    else if (input.type === 'progress') listener.onProgress?.()
     else {
       this.abort(exchange)
-      if (input.type === 'failed') listener.failed(input.failure)
-      else if (input.reply.status < 300 && listener.answered) listener.answered(input.reply)
-      else listener.failed(parseErrorReply(exchange.path, input.reply))
+      if (input.type === 'failed') listener.onFailure(input.failure)
+      else if (input.reply.status < 300 && listener.onResponse) listener.onResponse(input.reply)
+      else listener.onFailure(parseErrorReply(exchange.path, input.reply))
     }
     return false
   }
@@ -318,7 +318,7 @@ export class Network {
         const halvedRate = Math.min(this.uploadRate, assumedUploadRate) / 2
         this.uploadRate = Math.max(1, halvedRate)
       }
-      exchange.listener.failed({
+      exchange.listener.onFailure({
         reason: `no response within ${exchange.limitMs / 1000} s`,
         inDoubt: mayHaveArrived(exchange),
         isTimeout: true,
@@ -327,7 +327,7 @@ export class Network {
   }
 
   /** Schedules the state machine to run again at the earliest timeout of any open request or socket. */
-  watch(): void {
+  scheduleTimeouts(): void {
     for (const { sinceMs, limitMs } of this.#open.values()) this.wakeAt = Math.min(this.wakeAt, sinceMs + limitMs)
   }
 }

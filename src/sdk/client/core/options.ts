@@ -99,7 +99,7 @@ export type ClientOptions = Readonly<typeof defaults> &
   Pick<ConnectOptions, 'servers' | 'token'> & { readonly isInPage?: boolean; readonly firstServer?: string | undefined }
 
 /** For each value of the `transport` option, the transports that the client tries, in order. */
-export const transportsFor: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {
+export const transportsByOption: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {
   auto: ['ws', 'sse', 'poll'],
   ws: ['ws', 'poll'],
   sse: ['sse', 'poll'],
@@ -107,14 +107,14 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
 }
 
 /**
- * Throws TypeError if `given` has an option that is not in `allowed`, so that a typo is not silently ignored. `what`
+ * Throws TypeError if `options` has an option that is not in `allowed`, so that a typo is not silently ignored. `what`
  * names the calling function in the error message. Options ending in `Ms` must be non-negative numbers, because `NaN`
  * would disable a timeout.
  */
-export const checkOptions = (what: string, given: object, allowed: readonly string[]): void => {
-  if (typeof given !== 'object') throw new TypeError(`the options of ${what} must be an object`)
-  for (const name in given) {
-    const value: unknown = given[name as keyof object]
+export const checkOptions = (what: string, options: object, allowed: readonly string[]): void => {
+  if (typeof options !== 'object') throw new TypeError(`the options of ${what} must be an object`)
+  for (const name in options) {
+    const value: unknown = options[name as keyof object]
     if (value === undefined) continue
     if (!allowed.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${allowed.join(', ')}`)
     const isDuration = typeof value === 'number' && value >= 0
@@ -128,14 +128,15 @@ const connectOptions = ['servers', 'token', ...Object.keys(defaults), 'onError',
  * Returns the options with the defaults filled in. An option that is `undefined` counts as missing. Throws TypeError
  * for invalid options.
  */
-export const withDefaults = (given: ConnectOptions): ClientOptions => {
-  if (!Array.isArray(given?.servers))
+export const withDefaults = (userOptions: ConnectOptions): ClientOptions => {
+  if (!Array.isArray(userOptions?.servers))
     throw new TypeError("servers must be a list of URLs: connect({ servers: ['http://127.0.0.1:7400'] })")
-  checkOptions('connect', given, connectOptions)
-  checkOptions('backoff', given.backoff ?? {}, Object.keys(defaults.backoff))
-  const entries = Object.entries(given).filter(([, value]) => value !== undefined)
-  const backoff = { ...defaults.backoff, ...given.backoff }
+  checkOptions('connect', userOptions, connectOptions)
+  checkOptions('backoff', userOptions.backoff ?? {}, Object.keys(defaults.backoff))
+  const entries = Object.entries(userOptions).filter(([, value]) => value !== undefined)
+  const backoff = { ...defaults.backoff, ...userOptions.backoff }
   const options = { ...defaults, ...Object.fromEntries(entries), backoff } as ClientOptions
-  if (!Object.hasOwn(transportsFor, options.transport)) throw new TypeError('transport must be auto, ws, sse or poll')
+  if (!Object.hasOwn(transportsByOption, options.transport))
+    throw new TypeError('transport must be auto, ws, sse or poll')
   return options
 }

@@ -5,7 +5,7 @@
 import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
-import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply } from './failure.js'
+import { type BatchError, type Failure, getErrorMessage, type HttpReply, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
@@ -122,7 +122,7 @@ class QueuedMessage {
      * The serialized options that apply to a whole request, such as `ack`. Only messages with identical options can
      * share a request.
      */
-    readonly terms: string,
+    readonly requestOptions: string,
     readonly endMs: number,
   ) {
     this.key = publish.options.key
@@ -196,7 +196,7 @@ interface PublishRequest {
 }
 
 /** The HTTP statuses with which a node may refuse a whole batch because of a single invalid message. */
-const causedByOne = new Set([400, 403, 409, 413])
+const singleMessageStatuses = new Set([400, 403, 409, 413])
 
 /**
  * Publishes messages in order and exactly once, however often a request is retried.
@@ -234,8 +234,8 @@ export class Outbox {
   /** Until this time, a forbidden message fails without a retry. See `outboxLimits.noRetryFactor`. */
   #noRetryUntilMs = 0
   /**
-   * The limit in bytes for which a node has last refused a large message, and the node's error. Until `untilMs`, a large
-   * message beyond that limit fails with the same error, and is not sent.
+   * The limit in bytes for which a node has last refused a large message, and the node's error. Until `untilMs`, a
+   * large message beyond that limit fails with the same error, and is not sent.
    */
   #tooLarge: { readonly maxBytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
   /** True once the application's `onPublishRetry` has been called for the current outage. */
@@ -298,8 +298,8 @@ export class Outbox {
     this.#addedWallMs = network.now.wall
 
     const text = encodeProperties(publish)
-    const hasTerms = (ack ?? minReplicas) !== undefined
-    const terms = hasTerms ? toMembers({ ack, min_replicas: minReplicas }) : ''
+    const hasRequestOptions = (ack ?? minReplicas) !== undefined
+    const terms = hasRequestOptions ? encodeFields({ ack, min_replicas: minReplicas }) : ''
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, new QueuedMessage(publish, text, terms, endMs))
     this.#size += text.length + publish.json.length
@@ -341,9 +341,9 @@ export class Outbox {
     // This makes the state machine run again when the next message may time out.
     network.isDue(this.#firstEndMs)
 
-    if (this.#maySendOldest() && !this.#lingers()) {
-      const attempt = failover.next()
-      if (attempt) this.#send(attempt, this.#nextBatch(0))
+    if (this.#maySendOldest() && !this.#shouldLinger()) {
+      const attempt = failover.nextAttempt()
+      if (attempt) this.#send(attempt, this.#selectBatch(0))
     }
     this.#pipelineSecondRequest()
   }
@@ -369,7 +369,7 @@ export class Outbox {
     const waitingCount = this.#items.size - first.open.size
     if (waitingCount < first.batch.length) return
 
-    const batch = this.#nextBatch(first.open.size)
+    const batch = this.#selectBatch(first.open.size)
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
   }
 
@@ -378,7 +378,7 @@ export class Outbox {
    * unless a batch is full, or a message would lose more than half of its remaining time. The intervals are aligned to
    * the wall clock, so that the requests of all publishers arrive together, and share a round of replication.
    */
-  #lingers(): boolean {
+  #shouldLinger(): boolean {
     const { network } = this
     const isFull = this.#items.size >= this.#batchCount || this.#size >= this.#batchSize
     const lingerLeftMs = this.#lingerEndMs - network.now.ms
@@ -414,13 +414,13 @@ export class Outbox {
       const start = item.key === undefined ? '{' : `{"key":${JSON.stringify(item.key)},`
       parts.push(start, item.text, item.publish.json, '}')
     }
-    parts.push(`]${batch[0]?.terms}`)
+    parts.push(`]${batch[0]?.requestOptions}`)
 
     const sequence = batch.find(isNumbered)?.number
     if (sequence !== undefined) {
       producer.id ||= this.#createProducerId()
       const ackedBelow = previous?.batch.find(isNumbered)?.number
-      parts.push(toMembers({ producer: producer.id, sequence, acked_below: ackedBelow }))
+      parts.push(encodeFields({ producer: producer.id, sequence, acked_below: ackedBelow }))
     }
     parts.push('}')
     return parts.join('')
@@ -450,7 +450,7 @@ export class Outbox {
 
     const failed = (failure: Failure): void => {
       if (failure.partial) this.#resolve(request, failure.partial as PublishResponse, failure.errors)
-      else this.#failed(request, failure)
+      else this.#onFailure(request, failure)
     }
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
@@ -463,7 +463,10 @@ export class Outbox {
       if (response && hasAllResults) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
     }
-    const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, { answered, failed })
+    const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, {
+      onResponse: answered,
+      onFailure: failed,
+    })
     const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange, follows: previous?.batch.at(-1) }
     this.#requests.push(request)
   }
@@ -488,7 +491,7 @@ export class Outbox {
    * message then needs `attemptTimeoutMs` or half of its total timeout. A message that an earlier attempt may have
    * stored is still sent, because its outcome is unknown already.
    */
-  #nextBatch(skip: number): readonly QueuedMessage[] {
+  #selectBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
     const { now, options } = this.network
     const maxSize = this.#batchSize
@@ -522,7 +525,7 @@ export class Outbox {
       if (first) {
         const exceedsLimit =
           batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > maxSize
-        if (exceedsLimit || item.terms !== first.terms) break
+        if (exceedsLimit || item.requestOptions !== first.requestOptions) break
         // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
         // too and get the batch refused again, so the older messages might never be stored.
         if (this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
@@ -556,7 +559,7 @@ export class Outbox {
   }
 
   /** Handles a failed request: its messages stay in the queue for a retry, unless their refusal is final. */
-  #failed(request: PublishRequest, failure: Failure): void {
+  #onFailure(request: PublishRequest, failure: Failure): void {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
@@ -570,16 +573,16 @@ export class Outbox {
     const { code, reason, errors } = failure
     const namesForbidden = code === 'forbidden' && errors !== undefined
     if (namesForbidden && nowMs < this.#noRetryUntilMs) {
-      this.#refused(batch, new RefusedError(code, reason, 403, attempt.server), failure)
+      this.#onRefused(batch, new RefusedError(code, reason, 403, attempt.server), failure)
       return
     }
     if (namesForbidden) this.#forbiddenMs = Math.min(this.#forbiddenMs, nowMs)
 
     const firstEndMs = Math.min(...batch.map(({ endMs }) => endMs))
-    const refusal = failover.failed(attempt, failure, firstEndMs)
+    const refusal = failover.recordFailure(attempt, failure, firstEndMs)
     if (refusal) {
       if (failover.retriesWithNewerToken(refusal, batch)) return
-      this.#refused(batch, refusal, failure)
+      this.#onRefused(batch, refusal, failure)
       const haveOthersWaited = namesForbidden && !this.isEmpty
       if (haveOthersWaited) this.#noRetryUntilMs = nowMs + outboxLimits.noRetryFactor * (nowMs - this.#forbiddenMs)
       this.#forbiddenMs = Number.POSITIVE_INFINITY
@@ -598,14 +601,14 @@ export class Outbox {
    * Handles a refused batch by rejecting the messages that the node has listed as errors. If the node has listed no
    * messages, halves the batch size until the invalid message is sent alone.
    */
-  #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
+  #onRefused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
     // Select the per-message errors that are final. A `forbidden` error is final only if it is also the error of the
     // whole batch, because only in that case has the client already retried with a newer token.
     const isFinal = (code: string): boolean => code !== 'forbidden' || code === refusal.code
     const named = errors.filter(({ index, code }) => batch[index] && isFinal(code))
     if (named.length > 0) {
       this.#refuseNamed(batch, named, refusal.server)
-    } else if (batch.length > 1 && causedByOne.has(refusal.status)) {
+    } else if (batch.length > 1 && singleMessageStatuses.has(refusal.status)) {
       this.#batchCount = Math.floor(batch.length / 2)
     } else {
       for (const item of batch) this.#refuseOne(item, refusal)
@@ -647,8 +650,8 @@ export class Outbox {
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
     // the error `key_conflict` means that another process has published a different message with this client's producer
     // id and sequence number.
-    const isTaken = refusal.code === 'key_conflict' && item.publish.options.key === undefined
-    if (isTaken && !item.inDoubt && !item.isRenumbered) {
+    const isUsedByClone = refusal.code === 'key_conflict' && item.publish.options.key === undefined
+    if (isUsedByClone && !item.inDoubt && !item.isRenumbered) {
       if (item.number !== undefined) this.#retireProducer()
       item.key = undefined
       item.isRenumbered = true
@@ -664,7 +667,7 @@ export class Outbox {
     const { message_ids: ids, versions, replicas, duplicates } = response
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
-    this.#failover.worked(attempt.server)
+    this.#failover.recordSuccess(attempt.server)
     this.#forbiddenMs = Number.POSITIVE_INFINITY
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
     // Turn off pipelining after a node has refused a batch, because more invalid messages may follow. A request that is
@@ -709,10 +712,11 @@ export class Outbox {
     request?.open.delete(item)
 
     if (request && mayHaveArrived(request.exchange)) item.inDoubt = true
-    else if (request) this.#withdraw(request, reason === undefined)
+    else if (request) this.#abortUnsentRequest(request, reason === undefined)
     const { inDoubt } = item
-    let error = reason ?? this.#failover.timedOut(inDoubt, key)
-    if (reason !== undefined && inDoubt) error = new UnknownOutcomeError(messageOf(reason), key, { cause: reason })
+    let error = reason ?? this.#failover.createTimeoutError(inDoubt, key)
+    if (reason !== undefined && inDoubt)
+      error = new UnknownOutcomeError(getErrorMessage(reason), key, { cause: reason })
     if (request?.open.size === 0) this.#end(request, true)
     this.network.notify(() => publish.reject(error))
   }
@@ -721,10 +725,10 @@ export class Outbox {
    * Aborts a request that is still waiting for its connection, because it would otherwise deliver a message that was
    * reported as not stored. The other messages of the request are sent again.
    */
-  #withdraw(request: PublishRequest, hasTimedOut: boolean): void {
+  #abortUnsentRequest(request: PublishRequest, hasTimedOut: boolean): void {
     this.#end(request, false)
     // Try another node next. Otherwise a steady flow of timeouts could keep the client at an unreachable node.
-    if (hasTimedOut) this.#failover.failed(request.attempt, { reason: 'no connection in time' })
+    if (hasTimedOut) this.#failover.recordFailure(request.attempt, { reason: 'no connection in time' })
   }
 
   /**
@@ -756,7 +760,7 @@ const encodeProperties = ({ channel, options, presence }: PublishCall): string =
   const channelField = Array.isArray(channel) ? '"channels":' : '"channel":'
   const target = `${channelField}${JSON.stringify(channel) ?? null}`
   const hasOptional = traceparent ?? ttlMs ?? presence
-  const optional = hasOptional ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member }) : ''
+  const optional = hasOptional ? encodeFields({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member }) : ''
   return `${target}${optional},"${field}":`
 }
 
@@ -778,7 +782,7 @@ const readByteLimit = ({ code, message }: RefusedError): number => {
   return stated ? Number(stated[1]) : Number.POSITIVE_INFINITY
 }
 
-const notJson = (what: string): RefusedError =>
+const createNotJsonError = (what: string): RefusedError =>
   new RefusedError('bad_message', `a message must be a JSON object, and this one ${what}`, 0, '')
 
 /**
@@ -799,7 +803,7 @@ function refuseLossyValue(this: { readonly [name: string]: unknown }, name: stri
   const subject = name === '' ? 'is' : `has "${name}", which is`
   const description = /Number|Date/.test(kind) ? judged : `of type ${kind}`
   const advice = /Array|View|Blob|File/.test(kind) ? ': send bytes as base64 text' : ''
-  throw notJson(`${subject} ${description}${advice}`)
+  throw createNotJsonError(`${subject} ${description}${advice}`)
 }
 
 /** How many levels of nesting `isPlain` inspects. A deeper or circular value counts as not plain. */
@@ -847,9 +851,11 @@ export const encodeMessage = (message: unknown): string => {
       if (json) checkDepth(json)
     }
   } catch (error) {
-    throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
+    throw error instanceof RefusedError
+      ? error
+      : createNotJsonError(`cannot be written as JSON: ${getErrorMessage(error)}`)
   }
-  if (!json?.startsWith('{')) throw notJson('is not an object: wrap the value in an object, as in { value }')
+  if (!json?.startsWith('{')) throw createNotJsonError('is not an object: wrap the value in an object, as in { value }')
   return json
 }
 
@@ -859,9 +865,9 @@ export const encodeMessage = (message: unknown): string => {
  */
 export const checkJson = (json: unknown): string => {
   const isObject = typeof json === 'string' && /^\s*\{/.test(json) && parseJson(json) !== undefined
-  if (!isObject) throw notJson('is not the JSON text of an object')
+  if (!isObject) throw createNotJsonError('is not the JSON text of an object')
   // Refuse a lone surrogate, because encoding it as UTF-8 would silently replace it.
-  if (/\p{Cs}/u.test(json)) throw notJson('is not valid Unicode')
+  if (/\p{Cs}/u.test(json)) throw createNotJsonError('is not valid Unicode')
   checkDepth(json)
   return json
 }
@@ -869,7 +875,7 @@ export const checkJson = (json: unknown): string => {
 const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
 
 /** Encodes the fields that are not undefined as JSON properties, each preceded by a comma. */
-const toMembers = (fields: { readonly [name: string]: unknown }): string => {
+const encodeFields = (fields: { readonly [name: string]: unknown }): string => {
   let members = ''
   for (const name in fields) {
     if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`

@@ -31,7 +31,7 @@ interface NodeList {
   readonly observers?: unknown
 }
 
-const nodesIn = (list: unknown): readonly ReportedMember[] =>
+const listNodes = (list: unknown): readonly ReportedMember[] =>
   Array.isArray(list) ? list.filter((each) => typeof each?.url === 'string') : []
 
 const isAvailable = ({ ready, state = '' }: ReportedMember): boolean =>
@@ -46,12 +46,12 @@ export const poolSettings = {
 interface PoolNode {
   readonly url: string
   /** True if the application listed this node in `servers`. Such a node is never removed from the pool. */
-  readonly given: boolean
+  readonly isConfigured: boolean
   /**
    * True if the client may use this node: the application listed the node, or the node has responded to this client. A
    * node that is known only from discovery may be unreachable from this client.
    */
-  proven: boolean
+  isVerified: boolean
   load: number | undefined
   /** True if the cluster considers this node ready. */
   available: boolean
@@ -65,7 +65,7 @@ interface PoolNode {
 const loopback = /^https?:\/\/(localhost|127\.\d+\.\d+\.\d+|\[::1\])(:|$)/
 
 /** Normalizes the URL of a node. Returns undefined if it is invalid. */
-export const normal = (url: string): string | undefined => {
+export const normalizeUrl = (url: string): string | undefined => {
   try {
     const { origin, pathname } = new URL(url)
     return /^https?:\/\//i.test(url) ? origin + pathname.replace(/\/+$/, '') : undefined
@@ -82,7 +82,7 @@ const narrow = (nodes: readonly PoolNode[], test: (node: PoolNode) => boolean): 
   nodes.some(test) ? nodes.filter(test) : nodes
 
 const isHealthy = (node: PoolNode, nowMs: number): boolean =>
-  node.proven && node.available && node.avoidUntilMs <= nowMs
+  node.isVerified && node.available && node.avoidUntilMs <= nowMs
 
 const isOpenObserver = ({ observes, wantsClients }: PoolNode): boolean => observes && wantsClients
 
@@ -102,17 +102,17 @@ export class Pool {
    * The client's current node. Staying with one node for as long as it works keeps connections open and published
    * messages in order.
    */
-  #home: string | undefined
+  #current: string | undefined
   /** The id of the cluster to which the discovered nodes belong. */
   #cluster: string | undefined
   /** The discovered nodes that `Discovery` should probe now. */
   readonly toProbe = new Set<string>()
 
   constructor(servers: readonly string[], random: () => number, firstServer?: string) {
-    this.#home = firstServer && normal(firstServer)
+    this.#current = firstServer && normalizeUrl(firstServer)
     this.#random = random
     for (const server of servers) {
-      const url = normal(server)
+      const url = normalizeUrl(server)
       if (url === undefined) throw new TypeError(`"${server}" is not a URL like http://127.0.0.1:7400`)
       this.#add(url, true)
     }
@@ -121,7 +121,7 @@ export class Pool {
 
   /** URLs of the nodes that the client may use. */
   get urls(): readonly string[] {
-    return [...this.#nodes.values()].filter(({ proven }) => proven).map(({ url }) => url)
+    return [...this.#nodes.values()].filter(({ isVerified }) => isVerified).map(({ url }) => url)
   }
 
   /** The number of known nodes, including discovered nodes that have not responded to this client yet. */
@@ -135,14 +135,14 @@ export class Pool {
    * with any cluster.
    */
   qualify(url: string, path: string): string {
-    if (this.#cluster === undefined || this.#nodes.get(url)?.given) return path
+    if (this.#cluster === undefined || this.#nodes.get(url)?.isConfigured) return path
     return `${path}${path.includes('?') ? '&' : '?'}cluster=${this.#cluster}`
   }
 
   /** Returns the URL of the node to use now. The nodes in `besides` are chosen only if there is no other node. */
   pick(nowMs: number, besides: ReadonlySet<string> = new Set()): string {
-    if (this.#home === undefined || besides.has(this.#home)) this.#home = this.#choose(nowMs, besides)
-    return this.#home
+    if (this.#current === undefined || besides.has(this.#current)) this.#current = this.#choose(nowMs, besides)
+    return this.#current
   }
 
   /**
@@ -151,7 +151,7 @@ export class Pool {
    * there.
    */
   release(url: string): void {
-    if (this.#home === url) this.#home = undefined
+    if (this.#current === url) this.#current = undefined
   }
 
   /**
@@ -159,12 +159,12 @@ export class Pool {
    * observer.
    */
   #choose(nowMs: number, besides: ReadonlySet<string>): string {
-    const proven = [...this.#nodes.values()].filter((node) => node.proven)
-    const nodes = narrow(proven, ({ url }) => !besides.has(url))
+    const verified = [...this.#nodes.values()].filter((node) => node.isVerified)
+    const nodes = narrow(verified, ({ url }) => !besides.has(url))
     const healthy = nodes.filter((node) => isHealthy(node, nowMs))
     const inRotation = narrow(healthy, ({ wantsClients }) => wantsClients)
     const preferred = narrow(inRotation, isOpenObserver)
-    if (preferred.length > 0) return this.#twoChoices(preferred).url
+    if (preferred.length > 0) return this.#pickBetterOfTwo(preferred).url
     // No node is healthy, so take the node whose back-off ends first.
     return nodes.reduce((best, node) => (node.avoidUntilMs < best.avoidUntilMs ? node : best)).url
   }
@@ -175,33 +175,33 @@ export class Pool {
   }
 
   /** Records that a node has responded, so that it counts as usable and its back-off ends. */
-  worked(url: string): void {
+  recordSuccess(url: string): void {
     const node = this.#nodes.get(url)
     if (!node) return
-    node.proven = true
+    node.isVerified = true
     node.available = true
     node.failures = 0
     node.avoidUntilMs = 0
   }
 
   /**
-   * Records that a node failed or is not ready, and avoids it for a while: at least for `hintMs`, the node's
+   * Records that a node failed or is not ready, and avoids it for a while: at least for `retryAfterMs`, the node's
    * `Retry-After` delay.
    */
-  failed(url: string, nowMs: number, hintMs = 0): void {
-    if (this.#home === url) this.#home = undefined
+  recordFailure(url: string, nowMs: number, retryAfterMs = 0): void {
+    if (this.#current === url) this.#current = undefined
     const node = this.#nodes.get(url)
     if (!node) return
     // Probe again all discovered nodes that have never responded to this client. The client needs another usable node,
     // because the failed node may have been its only source of the cluster's node list.
     for (const other of this.#nodes.values()) {
-      if (!other.proven) this.toProbe.add(other.url)
+      if (!other.isVerified) this.toProbe.add(other.url)
     }
 
     const { firstMs, maxMs } = poolSettings.avoid
     const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures)
     const jitteredMs = windowMs * (0.5 + this.#random() / 2)
-    node.avoidUntilMs = nowMs + Math.max(hintMs, jitteredMs)
+    node.avoidUntilMs = nowMs + Math.max(retryAfterMs, jitteredMs)
     node.failures++
   }
 
@@ -210,8 +210,8 @@ export class Pool {
    * that it retries at a voting member. Observers compare their auth configuration only with each other, so all of them
    * may have an outdated one.
    */
-  denied(url: string, nowMs: number): void {
-    this.failed(url, nowMs)
+  recordDenial(url: string, nowMs: number): void {
+    this.recordFailure(url, nowMs)
     const denier = this.#nodes.get(url)
     if (!denier?.observes) return
     // Put the other observers on a slightly shorter back-off than the observer that denied access. If no voting member
@@ -224,18 +224,18 @@ export class Pool {
    * Updates the client's known nodes from a node list that a node has sent. Returns true if the client appears to be
    * behind a proxy, which a ready node signals by sending an empty list.
    */
-  takeList({ ready, cluster, members, observers }: NodeList): boolean {
-    const observerNodes = nodesIn(observers).map((each) => ({ ...each, observes: true }))
-    const listed = [...nodesIn(members), ...observerNodes]
+  handleNodeList({ ready, cluster, members, observers }: NodeList): boolean {
+    const observerNodes = listNodes(observers).map((each) => ({ ...each, observes: true }))
+    const listed = [...listNodes(members), ...observerNodes]
     const isReady = ready !== false
     // A node that is not ready may not have joined its cluster yet, so its cluster id never replaces a known id.
-    const mayTakeId = isReady || !this.#cluster
-    if (typeof cluster === 'string' && mayTakeId) this.#cluster = cluster
+    const mayAdoptId = isReady || !this.#cluster
+    if (typeof cluster === 'string' && mayAdoptId) this.#cluster = cluster
 
     // Treat the list as complete only if it is non-empty and comes from a ready node. A node that is still joining
     // knows only part of its cluster, and a node behind a proxy lists no nodes.
     const isComplete = isReady && listed.length > 0
-    for (const url of this.learn(listed, isComplete)) this.toProbe.add(url)
+    for (const url of this.updateNodes(listed, isComplete)) this.toProbe.add(url)
     return isReady && listed.length === 0
   }
 
@@ -244,10 +244,10 @@ export class Pool {
    * discovered nodes that it lacks are forgotten. Returns the URLs of the nodes that must be probed for reachability
    * before use.
    */
-  learn(members: readonly ReportedMember[], isComplete = true): readonly string[] {
+  updateNodes(members: readonly ReportedMember[], isComplete = true): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
-      const url = normal(member.url)
+      const url = normalizeUrl(member.url)
       if (url === undefined) continue
       // If the cluster's node list has several entries with one URL, do not let an unavailable entry override an
       // earlier entry. A crashed node stays listed next to its replacement at the same URL, and must not make the
@@ -267,13 +267,13 @@ export class Pool {
     for (const node of this.#nodes.values()) {
       if (!isComplete || reported.has(node.url)) continue
       // Forget a discovered node that the cluster no longer lists, unless the client is currently using it.
-      if (!node.given && node.url !== this.#home) this.#nodes.delete(node.url)
+      if (!node.isConfigured && node.url !== this.#current) this.#nodes.delete(node.url)
       node.load = undefined
       node.available = true
       node.wantsClients = true
     }
 
-    const unprobed = [...this.#nodes.values()].filter((node) => !node.proven && node.available)
+    const unprobed = [...this.#nodes.values()].filter((node) => !node.isVerified && node.available)
     return unprobed.map(({ url }) => url)
   }
 
@@ -290,12 +290,12 @@ export class Pool {
   }
 
   /** Adds a node. Returns undefined for a discovered node if the pool is full. */
-  #add(url: string, given: boolean): PoolNode | undefined {
-    if (!given && this.#nodes.size >= poolSettings.maxNodes) return undefined
+  #add(url: string, isConfigured: boolean): PoolNode | undefined {
+    if (!isConfigured && this.#nodes.size >= poolSettings.maxNodes) return undefined
     const node: PoolNode = {
       url,
-      given,
-      proven: given,
+      isConfigured,
+      isVerified: isConfigured,
       wantsClients: true,
       load: undefined,
       available: true,
@@ -312,13 +312,13 @@ export class Pool {
    * server, and a plain HTTP URL only if the application listed a plain HTTP server.
    */
   #isAllowed(url: string): boolean {
-    const listed = [...this.#nodes.values()].filter((node) => node.given)
+    const listed = [...this.#nodes.values()].filter((node) => node.isConfigured)
     if (loopback.test(url) && !listed.some((node) => loopback.test(node.url))) return false
     return url.startsWith('https:') || listed.some((node) => node.url.startsWith('http:'))
   }
 
   /** Picks two random nodes and prefers the one with less load ("the power of two choices", Mitzenmacher, 2001). */
-  #twoChoices(nodes: readonly PoolNode[]): PoolNode {
+  #pickBetterOfTwo(nodes: readonly PoolNode[]): PoolNode {
     const first = Math.floor(this.#random() * nodes.length)
     // The offset makes the second node differ from the first, unless there is only one node.
     const offset = 1 + Math.floor(this.#random() * (nodes.length - 1))

@@ -3,7 +3,7 @@
 
 import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError } from './errors.js'
-import { messageOf } from './failure.js'
+import { getErrorMessage } from './failure.js'
 import type { Network } from './network.js'
 
 /**
@@ -66,7 +66,7 @@ export class Tokens {
    * The client numbers its calls of the application's token function. This is the number of the latest call that has
    * finished, successfully or not.
    */
-  settled = 0
+  settledCall = 0
   /**
    * True if the application gave a token function rather than a fixed token, so that a refused token can be replaced.
    */
@@ -83,14 +83,14 @@ export class Tokens {
    * Calls of the application's token function are numbered. This is the number of the call that returned the current
    * token.
    */
-  #givenBy = 0
+  #tokenCall = 0
   /**
    * Identifies the call of the application's token function that is expected to bring a newer token (calls are numbered
    * 1, 2, 3, …). Requests that were refused as `forbidden` are retried once that call has finished.
    */
-  #promised = 0
+  #awaitedCall = 0
   /** The deadline of the running call of the token function. Undefined if no call is running. */
-  #returnByMs: number | undefined
+  #callDeadlineMs: number | undefined
   #failures = 0
   /** When the token function may be called again after a failure. */
   retryMs = 0
@@ -110,10 +110,10 @@ export class Tokens {
    */
   get(): string | undefined {
     const { network } = this
-    const owesNewerToken = this.calls < this.#promised
-    const needsCall = this.#token === undefined || owesNewerToken || network.isDue(this.#refreshMs)
+    const needsNewerToken = this.calls < this.#awaitedCall
+    const needsCall = this.#token === undefined || needsNewerToken || network.isDue(this.#refreshMs)
     if (needsCall) this.#call()
-    else if (this.settled < this.#promised) this.#checkCallTimeout()
+    else if (this.settledCall < this.#awaitedCall) this.#checkCallTimeout()
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
@@ -151,12 +151,12 @@ export class Tokens {
    * Calls of the token function are numbered. Returns the number of the call to wait for, or 0 if there is no token
    * function. If a call with a number above `after` is already pending, no further call is made.
    */
-  askForNewer(after = this.calls): number {
-    const isAlreadyPending = this.#promised > Math.max(after, this.settled)
-    if (!this.canRenew || isAlreadyPending) return this.#promised
+  requestNewer(after = this.calls): number {
+    const isAlreadyPending = this.#awaitedCall > Math.max(after, this.settledCall)
+    if (!this.canRenew || isAlreadyPending) return this.#awaitedCall
     this.#isRefused = true
-    this.#promised = this.calls + 1
-    return this.#promised
+    this.#awaitedCall = this.calls + 1
+    return this.#awaitedCall
   }
 
   /**
@@ -165,31 +165,31 @@ export class Tokens {
    */
   #checkCallTimeout(): void {
     const { network } = this
-    if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))
-      this.failed(this.calls, `it has not returned within ${network.options.attemptTimeoutMs / 1000} s`)
+    if (this.#callDeadlineMs !== undefined && network.isDue(this.#callDeadlineMs))
+      this.onFailure(this.calls, `it has not returned within ${network.options.attemptTimeoutMs / 1000} s`)
   }
 
   /** Calls the token function, unless a call is running or the back-off after a failure has not ended. */
   #call(): void {
     const { network } = this
     this.#checkCallTimeout()
-    const isCalling = this.#returnByMs !== undefined
+    const isCalling = this.#callDeadlineMs !== undefined
     if (isCalling || !network.isDue(this.retryMs)) return
 
     this.calls++
-    this.#returnByMs = network.now.ms + network.options.attemptTimeoutMs
+    this.#callDeadlineMs = network.now.ms + network.options.attemptTimeoutMs
     // This makes the state machine run again at the call's deadline.
-    network.isDue(this.#returnByMs)
+    network.isDue(this.#callDeadlineMs)
     network.effects.push({ type: 'getToken', call: this.calls, isRefused: this.#isRefused })
   }
 
   /** Accepts the result of a call of the token function, even if that call has already timed out. */
-  received(call: number, value: unknown): void {
+  onResult(call: number, value: unknown): void {
     const { ms, wall } = this.network.now
     const token = typeof value === 'string' ? value.trim() : value
-    if (call <= this.#givenBy) return
+    if (call <= this.#tokenCall) return
     if (!isValid(token)) {
-      this.failed(call, 'it must return the token as a string without spaces')
+      this.onFailure(call, 'it must return the token as a string without spaces')
       return
     }
 
@@ -197,13 +197,13 @@ export class Tokens {
     const lifetimeMs = computeLifetimeMs(token, wall, isNew)
     const marginMs = Math.min(maxMarginMs, lifetimeMs / 4)
     this.#token = token
-    this.#givenBy = call
+    this.#tokenCall = call
     this.#expiresMs = ms + lifetimeMs
     this.#refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
 
-    this.settled = Math.max(this.settled, call)
-    this.#isRefused = this.calls < this.#promised
-    if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined
+    this.settledCall = Math.max(this.settledCall, call)
+    this.#isRefused = this.calls < this.#awaitedCall
+    if (call === this.calls || this.settledCall >= this.#awaitedCall) this.#callDeadlineMs = undefined
     this.#failures = 0
     this.reason = ''
   }
@@ -212,16 +212,16 @@ export class Tokens {
    * Records a failed call of the token function, and schedules a retry. Only the first failure in a row is reported to
    * the application.
    */
-  failed(call: number, cause: unknown): void {
+  onFailure(call: number, cause: unknown): void {
     const { network } = this
-    if (call !== this.calls || this.#returnByMs === undefined) return
-    this.#returnByMs = undefined
-    this.settled = call
+    if (call !== this.calls || this.#callDeadlineMs === undefined) return
+    this.#callDeadlineMs = undefined
+    this.settledCall = call
     this.#token ??= this.#discarded
-    this.reason = `the token function failed: ${messageOf(cause)}`
+    this.reason = `the token function failed: ${getErrorMessage(cause)}`
     if (this.#failures === 0)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
-    this.retryMs = network.now.ms + network.backoffMs(this.#failures)
+    this.retryMs = network.now.ms + network.computeBackoffMs(this.#failures)
     this.#failures++
   }
 }

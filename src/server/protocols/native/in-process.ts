@@ -5,7 +5,7 @@
 
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
-import type { Connect, FetchEffect, Io, Open, Tell } from '../../../sdk/client/io.js'
+import type { ConnectEffect, Emit, FetchEffect, Io, OpenIo } from '../../../sdk/client/io.js'
 import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
@@ -71,7 +71,7 @@ class InProcessRequest extends HttpRequest {
     connection: Connection,
     private readonly effect: Pick<FetchEffect, 'io' | 'url'> &
       Partial<Pick<FetchEffect, 'method' | 'headers' | 'body'>>,
-    private readonly tell: Tell,
+    private readonly tell: Emit,
   ) {
     const { url, method = 'GET', headers = {} } = effect
     const body = Buffer.from(effect.body ?? '')
@@ -103,7 +103,7 @@ class InProcessRequest extends HttpRequest {
 }
 
 /** Opens the in-process counterpart of a WebSocket. The client uses it only to add and remove subscriptions. */
-const openSocket = (server: HttpServer, context: RequestContext, effect: Connect, tell: Tell): Io => {
+const openSocket = (server: HttpServer, context: RequestContext, effect: ConnectEffect, tell: Emit): Io => {
   const { io, url } = effect
   const connection = connectionTo(server, (bytes) =>
     queueMicrotask(() => {
@@ -141,7 +141,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
  * Returns the function through which a client reaches a node that is embedded in the same program. That client is
  * trusted: it needs no token, and has no limits on its publish rate or subscriptions.
  */
-export const inProcess = (server: HttpServer): Open => {
+export const inProcess = (server: HttpServer): OpenIo => {
   const unlimited = Number.POSITIVE_INFINITY
   const limits: Partial<HttpOptions> = {
     publishRate: 0,

@@ -16,7 +16,7 @@ interface FaultPeriod extends Span {
  * How much of the test time was affected by faults, as fractions from 0 to 1. During that time, the correctness checks
  * tolerate certain anomalies, such as duplicates.
  */
-export interface ExcusedShares {
+export interface ToleratedShares {
   /**
    * The fraction of time in which the cluster may have been partitioned. During that time, the checks tolerate
    * out-of-order messages, duplicates, and presence members that are wrongly shown as having left.
@@ -47,7 +47,7 @@ const measureShare = (spans: readonly Span[], period: Span): number => {
 }
 
 /** Returns the periods in which all nodes were ready and reported the same view, with every node in it. */
-const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] => {
+const findConnectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] => {
   const latestViews = new Map<string, ViewEvent>()
   const spans: Span[] = []
   let since: number | undefined
@@ -79,21 +79,21 @@ export class ConnectedPeriods {
    * The periods of total outage, in which every node was killed before the cluster could recover. Each period lasts
    * from the first kill until the cluster is back. All messages published earlier are lost in such an outage.
    */
-  readonly wipes: readonly Span[]
+  readonly totalOutages: readonly Span[]
   /**
    * The periods of faults and of other membership changes, sorted by their start. A fault's period lasts until all
    * nodes have rejoined the cluster.
    */
   readonly disturbances: readonly Span[]
   readonly #completePeriods: readonly Span[]
-  readonly #splits: readonly Span[]
+  readonly #partitions: readonly Span[]
   readonly #hasMajority: boolean
   readonly #views: readonly ViewEvent[]
 
   /** Derives the periods of faults, membership changes and partitions from the history's view and fault records. */
   constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
-    this.#completePeriods = connectedSpans(nodes, views)
+    this.#completePeriods = findConnectedSpans(nodes, views)
     this.faults = this.#buildPeriods(lines.filter((line) => line.type === 'fault'))
 
     // A membership change is the time between two periods in which all nodes were in the cluster.
@@ -101,16 +101,16 @@ export class ConnectedPeriods {
       from: to,
       to: this.#completePeriods[i + 1]?.from ?? Number.POSITIVE_INFINITY,
     }))
-    this.wipes = changes
-      .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
-      .map(({ from, to }) => ({ from: this.deaths(from, to)[0]?.from ?? from, to }))
+    this.totalOutages = changes
+      .filter(({ from, to }) => nodes.every((node) => this.findCrashedNodes(from, to).has(node)))
+      .map(({ from, to }) => ({ from: this.findCrashes(from, to)[0]?.from ?? from, to }))
     this.disturbances = [...changes, ...this.faults.map(({ outage }) => outage)].sort((a, b) => a.from - b.from)
 
     const cuts = this.faults.filter(({ begin }) => {
       const isolatesNode = begin.fault === 'pause' || begin.fault === 'cut'
       return isolatesNode && !begin.mild
     })
-    this.#splits = [...cuts.map(({ outage }) => outage), ...this.#findObservedPartitions(nodes, views)]
+    this.#partitions = [...cuts.map(({ outage }) => outage), ...this.#findObservedPartitions(nodes, views)]
     this.#hasMajority = hasMajority === true
     this.#views = views
   }
@@ -120,7 +120,7 @@ export class ConnectedPeriods {
    * whose status is not recorded. Also always false if the cluster requires a majority, because the node may have lost
    * the majority between two status reports.
    */
-  hasWorked(node: string | undefined, { from, to }: Span): boolean {
+  wasServing(node: string | undefined, { from, to }: Span): boolean {
     const nodeViews = this.#views.filter((view) => view.node === node)
     const hasFault = this.faults.some((fault) => fault.begin.node === node && overlaps(fault, from, to))
     const wasUnready = nodeViews.some(({ ready, since, at }) => !ready && overlaps({ from: since, to: at }, from, to))
@@ -132,41 +132,41 @@ export class ConnectedPeriods {
    * configured so that only a majority keeps working.
    */
   isConnected(from: number, to: number): boolean {
-    return this.#hasMajority || !this.mayBeSplit(from, to)
+    return this.#hasMajority || !this.mayBePartitioned(from, to)
   }
 
-  mayBeSplit(from: number, to: number): boolean {
-    return this.#splits.some((span) => overlaps(span, from, to))
+  mayBePartitioned(from: number, to: number): boolean {
+    return this.#partitions.some((span) => overlaps(span, from, to))
   }
 
-  measureExcused(period: Span): ExcusedShares {
-    return { split: measureShare(this.#splits, period), disturbed: measureShare(this.disturbances, period) }
+  measureTolerated(period: Span): ToleratedShares {
+    return { split: measureShare(this.#partitions, period), disturbed: measureShare(this.disturbances, period) }
   }
 
   /** Returns the first time, at or after `at`, at which all nodes were in the cluster and agreed on its membership. */
-  connectedAfter(at: number): number {
+  findConnectedAfter(at: number): number {
     const span = this.#completePeriods.find(({ to }) => to >= at)
     return span ? Math.max(at, span.from) : Number.POSITIVE_INFINITY
   }
 
   /** Returns the nodes that were killed or crashed in this period. */
-  dead(from: number, to: number): ReadonlySet<string> {
-    return new Set(this.deaths(from, to).map(({ begin }) => begin.node))
+  findCrashedNodes(from: number, to: number): ReadonlySet<string> {
+    return new Set(this.findCrashes(from, to).map(({ begin }) => begin.node))
   }
 
   /** Returns the events in this period in which a node was killed or crashed. */
-  deaths(from: number, to: number): readonly FaultPeriod[] {
-    return this.#deaths.filter(({ begin }) => begin.at >= from && begin.at <= to)
+  findCrashes(from: number, to: number): readonly FaultPeriod[] {
+    return this.#crashes.filter(({ begin }) => begin.at >= from && begin.at <= to)
   }
 
   /** Returns the faults that occurred during or near this period, to show in the report of a violation. */
-  near(from: number, to: number): readonly FaultPeriod[] {
+  findFaultsNear(from: number, to: number): readonly FaultPeriod[] {
     const beforeMs = 5000
     const afterMs = 1000
     return this.faults.filter((fault) => overlaps(fault, from - beforeMs, to + afterMs))
   }
 
-  get #deaths(): readonly FaultPeriod[] {
+  get #crashes(): readonly FaultPeriod[] {
     return this.faults.filter(({ begin }) => begin.fault === 'kill' || begin.fault === 'crash')
   }
 
@@ -178,18 +178,18 @@ export class ConnectedPeriods {
       .filter(({ phase }) => phase === 'begin')
       .map((begin) => {
         const to = lines.find((line) => isEnd(begin, line))?.at ?? Number.POSITIVE_INFINITY
-        return { begin, from: begin.at, to, outage: { from: begin.at, to: this.connectedAfter(to) } }
+        return { begin, from: begin.at, to, outage: { from: begin.at, to: this.findConnectedAfter(to) } }
       })
   }
 
   /**
    * Returns the periods in which the cluster was partitioned: some node had dropped a still running node from its list
    * of members. Only partitions that an injected fault can explain are returned, so that a partition without such a
-   * cause never excuses an anomaly.
+   * cause never makes an anomaly tolerable.
    */
   #findObservedPartitions(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const isDead = (node: string, at: number): boolean =>
-      this.#deaths.some(({ begin, outage }) => begin.node === node && overlaps(outage, at, at))
+      this.#crashes.some(({ begin, outage }) => begin.node === node && overlaps(outage, at, at))
     const causes = this.faults.filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
     const isDuringFault = ({ at }: ViewEvent): boolean => causes.some(({ outage }) => overlaps(outage, at, at))
     const lacksRunningNode = ({ members, at }: ViewEvent): boolean =>
@@ -198,6 +198,6 @@ export class ConnectedPeriods {
     return views
       .filter(isDuringFault)
       .filter((view) => view.ready && lacksRunningNode(view))
-      .map(({ since, at }) => ({ from: since, to: this.connectedAfter(at) }))
+      .map(({ since, at }) => ({ from: since, to: this.findConnectedAfter(at) }))
   }
 }

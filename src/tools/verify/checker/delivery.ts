@@ -34,7 +34,7 @@ const check = (
  * Checks that every delivered message was really published to that channel, and that its publish was not refused. A
  * delivery must also list exactly those of the message's channels that the subscriber follows.
  */
-export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): Finding =>
+export const checkPhantoms = ({ messages, subscribers, deliveries }: HistoryIndex): Finding =>
   check('phantom', deliveries, ({ message: name, channel, channels = [channel], subscriber, at }) => {
     const message = messages.get(name)
     if (!message) return 'which was never published'
@@ -48,7 +48,7 @@ export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): F
   })
 
 /** Checks that every message arrives with exactly the bytes that were published. */
-export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => {
+export const checkContent = ({ messages, deliveries }: HistoryIndex): Finding => {
   const ofPublishedMessages = deliveries.filter(({ message }) => messages.has(message))
   return check('altered', ofPublishedMessages, ({ message, sum, text }) => {
     if (sum === messages.get(message)?.sum) return undefined
@@ -57,12 +57,12 @@ export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => 
 }
 
 /** Checks that no subscriber receives the same id twice, or the same message under two ids. */
-export const doubles = (index: HistoryIndex): Finding => {
+export const checkDuplicates = (index: HistoryIndex): Finding => {
   let checked = 0
-  let excusedCount = 0
+  let toleratedCount = 0
   const violations: Violation[] = []
   for (const subscriber of index.subscribers.values()) {
-    for (const [name, deliveries] of subscriber.of) {
+    for (const [name, deliveries] of subscriber.deliveriesByMessage) {
       checked += deliveries.length
       const first = deliveries[0]
       const last = deliveries.at(-1)
@@ -71,14 +71,14 @@ export const doubles = (index: HistoryIndex): Finding => {
       const message = index.messages.get(name)
       const distinctIds = new Set(deliveries.map(({ id }) => id))
       const repeatsId = distinctIds.size < deliveries.length
-      const isExcused = !repeatsId && message && index.mayHaveTwoIds(message)
-      const idsNote = repeatsId ? '' : 'under several ids, '
-      const how = `${deliveries.length} times, ${idsNote}first at ${formatSeconds(first.at)}`
-      if (isExcused) excusedCount++
+      const isTolerated = !repeatsId && message && index.mayHaveTwoIds(message)
+      const idsText = repeatsId ? '' : 'under several ids, '
+      const how = `${deliveries.length} times, ${idsText}first at ${formatSeconds(first.at)}`
+      if (isTolerated) toleratedCount++
       else violations.push(createViolation('duplicated', last, how))
     }
   }
-  return { checked, violations, excused: { 'accepted on both sides of a partition': excusedCount } }
+  return { checked, violations, tolerated: { 'accepted on both sides of a partition': toleratedCount } }
 }
 
 /** The ids of one message and the time at which each was first seen. */
@@ -105,7 +105,7 @@ const hasOneId = (index: HistoryIndex, { acknowledged, delivered }: Ids): boolea
 }
 
 /** Checks that all clients see the same id for a message, and that no two messages share an id. */
-export const identities = (index: HistoryIndex): Finding => {
+export const checkIds = (index: HistoryIndex): Finding => {
   const idsByMessage = collectIds(index)
   const messageById = new Map<string, string>()
   const violations: Violation[] = []
@@ -113,14 +113,14 @@ export const identities = (index: HistoryIndex): Finding => {
     violations.push({ kind: 'id mismatch', at, messages, what })
   }
 
-  let excusedCount = 0
+  let toleratedCount = 0
   for (const [name, messageIds] of idsByMessage) {
     const message = index.messages.get(name)
     const firstSeenById = new Map([...messageIds.delivered, ...messageIds.acknowledged])
     const at = Math.max(0, ...firstSeenById.values())
 
     if (!hasOneId(index, messageIds)) {
-      if (message && index.mayHaveTwoIds(message)) excusedCount++
+      if (message && index.mayHaveTwoIds(message)) toleratedCount++
       else addViolation(at, [name], `${name} has the ids ${[...firstSeenById.keys()].join(' and ')}`)
     }
 
@@ -130,7 +130,7 @@ export const identities = (index: HistoryIndex): Finding => {
       messageById.set(id, name)
     }
   }
-  return { checked: idsByMessage.size, violations, excused: { 'with two IDs after a partition': excusedCount } }
+  return { checked: idsByMessage.size, violations, tolerated: { 'with two IDs after a partition': toleratedCount } }
 }
 
 /**

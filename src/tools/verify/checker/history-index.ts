@@ -75,7 +75,7 @@ export class CheckedMessage {
   /**
    * The publish attempts that may have stored the message: all attempts except those that a node explicitly refused.
    */
-  get chances(): readonly PublishAttempt[] {
+  get possibleAttempts(): readonly PublishAttempt[] {
     return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
   }
 }
@@ -87,9 +87,9 @@ export class SubscriberHistory {
   readonly hasPattern: boolean
   readonly events: (Deliver | GapEvent)[] = []
   /** This subscriber's deliveries of each message, by message name. More than one delivery is a duplicate. */
-  readonly of = new Map<string, Deliver[]>()
+  readonly deliveriesByMessage = new Map<string, Deliver[]>()
   /** The subscriber must receive messages published from this time on. */
-  basedAt: number
+  subscribedAt: number
   /** True if the subscriber received the final message that the test publishes to each of its channels. */
   complete = false
   /** How often the subscriber has started to read at a node. */
@@ -105,7 +105,7 @@ export class SubscriberHistory {
     this.hasPattern = pattern !== undefined
     // A subscriber must receive all messages of the test only if it subscribes from `earliest` and the cluster has no
     // other users. Other users' traffic could evict the older messages.
-    this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
+    this.subscribedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
   }
 
   get deliveries(): readonly Deliver[] {
@@ -123,7 +123,7 @@ export class SubscriberHistory {
     if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
 
     // Each of the remaining events gives the subscriber a cursor.
-    if (this.basedAt === Number.POSITIVE_INFINITY) this.basedAt = line.at
+    if (this.subscribedAt === Number.POSITIVE_INFINITY) this.subscribedAt = line.at
     this.firstAt = Math.min(this.firstAt, line.at)
     if (line.type === 'position' && line.isEnd) this.ends.push(line)
     if (line.type === 'position') return
@@ -131,9 +131,9 @@ export class SubscriberHistory {
     this.events.push(line)
     if (line.type === 'gap') return
 
-    const before = this.of.get(line.message)
+    const before = this.deliveriesByMessage.get(line.message)
     if (before) before.push(line)
-    else this.of.set(line.message, [line])
+    else this.deliveriesByMessage.set(line.message, [line])
   }
 }
 
@@ -141,8 +141,8 @@ export class SubscriberHistory {
  * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
  * a network partition) are left out. All subscribers must agree on this order.
  */
-export const sequenceOf = (subscriber: SubscriberHistory): readonly Deliver[] =>
-  [...subscriber.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
+export const listFirstDeliveries = (subscriber: SubscriberHistory): readonly Deliver[] =>
+  [...subscriber.deliveriesByMessage.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
 
 interface DeliveryVertex {
   /** The first delivery that was added for this vertex. */
@@ -150,7 +150,7 @@ interface DeliveryVertex {
   /** The names of the vertices that some subscriber received directly after this one. */
   readonly next: Set<string>
   /** The number of remaining edges that lead to this vertex (its in-degree). */
-  before: number
+  inDegree: number
 }
 
 /**
@@ -164,7 +164,7 @@ class OrderGraph {
    * Evidence that subscribers received messages in contradictory orders: one delivery on a cycle such as A before B
    * before A. Undefined if all orders agree.
    */
-  readonly circle: Deliver | undefined
+  readonly cycle: Deliver | undefined
 
   /**
    * Builds a graph of "received before" edges from each subscriber's deliveries, and ranks the vertices by a
@@ -173,14 +173,14 @@ class OrderGraph {
    */
   constructor(subscribers: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
     const vertices = new Map<string, DeliveryVertex>()
-    for (const subscriber of subscribers) this.#addSequence(vertices, sequenceOf(subscriber), vertexOf)
+    for (const subscriber of subscribers) this.#addSequence(vertices, listFirstDeliveries(subscriber), vertexOf)
 
-    let ready = [...vertices].filter(([, { before }]) => before === 0).map(([name]) => name)
+    let ready = [...vertices].filter(([, { inDegree }]) => inDegree === 0).map(([name]) => name)
     while (vertices.size > 0) {
       if (ready.length === 0) {
         // Every remaining vertex has a predecessor, so the graph has a cycle. Continue with the earliest delivery.
         const [name, { first }] = [...vertices].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
-        this.circle ??= first
+        this.cycle ??= first
         ready = [name]
       }
       ready = ready.flatMap((name) => this.#removeVertex(vertices, name))
@@ -191,7 +191,7 @@ class OrderGraph {
    * Returns a message's position in the order obtained by merging all subscribers' delivery orders. Returns undefined
    * if the message was never delivered, or only with the `late` (out of order) flag.
    */
-  of(message: string): number | undefined {
+  getRank(message: string): number | undefined {
     const vertex = this.#vertices.get(message)
     return vertex === undefined ? undefined : this.#ranks.get(vertex)
   }
@@ -207,11 +207,11 @@ class OrderGraph {
       const name = this.#vertices.get(first.message) ?? vertexOf(first)
       if (name === undefined) continue
       this.#vertices.set(first.message, name)
-      const vertex = vertices.get(name) ?? { first, next: new Set<string>(), before: 0 }
+      const vertex = vertices.get(name) ?? { first, next: new Set<string>(), inDegree: 0 }
       vertices.set(name, vertex)
       if (last && last !== vertex && !last.next.has(name)) {
         last.next.add(name)
-        vertex.before++
+        vertex.inDegree++
       }
       last = vertex
     }
@@ -228,8 +228,8 @@ class OrderGraph {
     vertices.delete(name)
     return [...vertex.next].filter((next) => {
       const other = vertices.get(next)
-      if (other) other.before--
-      return other?.before === 0
+      if (other) other.inDegree--
+      return other?.inDegree === 0
     })
   }
 }
@@ -278,7 +278,7 @@ export class HistoryIndex {
   #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
     const partitionedTimes = new Set<number | undefined>()
-    for (const { message: name, id } of subscribers.flatMap(sequenceOf)) {
+    for (const { message: name, id } of subscribers.flatMap(listFirstDeliveries)) {
       const message = this.messages.get(name)
       if (!message || times.has(name) || this.mayHaveTwoIds(message)) continue
       const time = parseCursor(id, maxOrigins)?.time
@@ -296,13 +296,13 @@ export class HistoryIndex {
    * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
    */
   covers(id: string, other: string): boolean {
-    const mine = parseCursor(id, maxOrigins)
-    const theirs = parseCursor(other, maxOrigins)
-    if (!mine || !theirs || mine.time !== theirs.time) return id === other
-    return theirs.origins.every((origin, i) => {
-      const mySeq = mine.seqs[mine.origins.indexOf(origin)] ?? 0
-      const theirSeq = theirs.seqs[i] ?? missing()
-      return mySeq >= theirSeq
+    const cursor = parseCursor(id, maxOrigins)
+    const otherCursor = parseCursor(other, maxOrigins)
+    if (!cursor || !otherCursor || cursor.time !== otherCursor.time) return id === other
+    return otherCursor.origins.every((origin, i) => {
+      const seq = cursor.seqs[cursor.origins.indexOf(origin)] ?? 0
+      const otherSeq = otherCursor.seqs[i] ?? missing()
+      return seq >= otherSeq
     })
   }
 
@@ -311,7 +311,7 @@ export class HistoryIndex {
    * This requires at least two publish attempts that were not refused, and a possible partition between them.
    */
   mayHaveTwoIds(message: CheckedMessage): boolean {
-    return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
+    return message.possibleAttempts.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
   }
 
   /** Files one history record under the message or the subscriber that it concerns. Other records are ignored. */

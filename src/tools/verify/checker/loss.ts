@@ -1,7 +1,7 @@
 // The checker's rules about missing messages: a subscriber never misses a message without being told (by a gap event),
 // and a node never keeps serving clients for long while it lacks the other nodes' messages.
 import type { Deliver } from './history.js'
-import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
+import { type CheckedMessage, type HistoryIndex, listFirstDeliveries, type SubscriberHistory } from './history-index.js'
 import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
@@ -9,7 +9,7 @@ import { type Finding, formatSeconds, type Violation } from './violation.js'
  * per process that accepted messages, and its size is limited, so the messages of processes that died earlier may be
  * dropped.
  */
-const deadOriginsKept = 63
+const retainedDeadOrigins = 63
 
 /**
  * The order in which one subscriber received messages, as a map from message name to position. Messages flagged as
@@ -22,28 +22,29 @@ type Path = ReadonlyMap<string, number>
  * are not part of the merged order of all subscribers (`HistoryIndex.order`) are left out.
  */
 const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
-  [...chains.values()].map((chain) => {
-    const ranked = sequenceOf(chain).filter(({ message }) => ranks.of(message) !== undefined)
+  [...chains.values()].map((reader) => {
+    const ranked = listFirstDeliveries(reader).filter(({ message }) => ranks.getRank(message) !== undefined)
     return new Map(ranked.map(({ message }, i) => [message, i]))
   })
 
 /**
  * A snapshot of one subscriber's reading progress at time `at`. Progress is measured against the delivery order
- * (`Path`) of every subscriber: `far` holds, for each path, the highest position that this subscriber had reached.
+ * (`Path`) of every subscriber: `positions` holds, for each path, the highest position that this subscriber had
+ * reached.
  */
-interface Reached {
+interface ProgressSnapshot {
   readonly at: number
-  readonly far: readonly number[]
+  readonly positions: readonly number[]
 }
 
 /** Tracks how far one subscriber has read, and at which points it received gap events (notices of missed messages). */
 class SubscriberProgress {
-  readonly #gaps: Reached[] = []
+  readonly #gaps: ProgressSnapshot[] = []
   /**
    * This subscriber's reading progress. Every subscriber in the test has a list of the messages that it received; for
    * each such list, this array holds the highest index that this subscriber has reached.
    */
-  readonly #far: readonly number[]
+  readonly #positions: readonly number[]
 
   /**
    * Replays the subscriber's events to find how far it has read in each of the `paths` (the delivery orders of all
@@ -51,13 +52,14 @@ class SubscriberProgress {
    */
   constructor(
     private readonly index: HistoryIndex,
-    readonly chain: SubscriberHistory,
+    readonly reader: SubscriberHistory,
     private readonly paths: readonly Path[],
   ) {
-    this.#far = paths.map(() => -1)
-    for (const event of chain.events) {
-      if (event.type === 'gap') this.#gaps.push({ at: event.at, far: this.#far })
-      else if (!event.late) this.#far = this.#far.map((far, i) => Math.max(far, paths[i]?.get(event.message) ?? -1))
+    this.#positions = paths.map(() => -1)
+    for (const event of reader.events) {
+      if (event.type === 'gap') this.#gaps.push({ at: event.at, positions: this.#positions })
+      else if (!event.late)
+        this.#positions = this.#positions.map((positions, i) => Math.max(positions, paths[i]?.get(event.message) ?? -1))
     }
   }
 
@@ -66,10 +68,10 @@ class SubscriberProgress {
    * read past it.
    */
   covers(message: CheckedMessage): boolean {
-    const { channels, basedAt, complete } = this.chain
+    const { channels, subscribedAt, complete } = this.reader
     const isSubscribed = message.channels.some((channel) => channels.has(channel))
-    if (!isSubscribed || basedAt > message.sentAt) return false
-    return complete || this.#isPast(message, this.#far)
+    if (!isSubscribed || subscribedAt > message.sentAt) return false
+    return complete || this.#isPast(message, this.#positions)
   }
 
   /**
@@ -79,11 +81,11 @@ class SubscriberProgress {
    */
   hasGapFor(message: CheckedMessage): boolean {
     const { periods } = this.index
-    return this.#gaps.some(({ at, far }) => {
+    return this.#gaps.some(({ at, positions }) => {
       const wasPublished = message.sentAt <= at
       if (!wasPublished) return false
       // After a network partition, a message may belong before the position that the subscriber has already reached.
-      return !this.#isPast(message, far) || !periods.isConnected(message.sentAt, at)
+      return !this.#isPast(message, positions) || !periods.isConnected(message.sentAt, at)
     })
   }
 
@@ -92,24 +94,24 @@ class SubscriberProgress {
    * had no position from which a node could detect and report the loss, so the missing message is not a violation.
    */
   beganTooLate({ sentAt }: CheckedMessage): boolean {
-    const { basedAt, firstAt } = this.chain
+    const { subscribedAt, firstAt } = this.reader
     const { periods } = this.index
-    // Only a subscriber that reads from `earliest` (`basedAt` is -Infinity) expects messages from before its first
+    // Only a subscriber that reads from `earliest` (`subscribedAt` is -Infinity) expects messages from before its first
     // cursor.
-    if (Number.isFinite(basedAt)) return false
-    const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
-    return isWiped || periods.deaths(sentAt, firstAt).length >= deadOriginsKept
+    if (Number.isFinite(subscribedAt)) return false
+    const isWiped = periods.totalOutages.some(({ from, to }) => sentAt < to && from < firstAt)
+    return isWiped || periods.findCrashes(sentAt, firstAt).length >= retainedDeadOrigins
   }
 
   /**
-   * True if a subscriber whose reading progress is `far` has already read past this message. `far` holds one index into
-   * each subscriber's list of received messages. The message counts as passed if it comes before that index in at least
-   * one list.
+   * True if a subscriber whose reading progress is `positions` has already read past this message. `positions` holds
+   * one index into each subscriber's list of received messages. The message counts as passed if it comes before that
+   * index in at least one list.
    */
-  #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
+  #isPast({ name }: CheckedMessage, positions: readonly number[]): boolean {
     return this.paths.some((path, i) => {
       const position = path.get(name) ?? Number.POSITIVE_INFINITY
-      const reached = far[i] ?? -1
+      const reached = positions[i] ?? -1
       return position < reached
     })
   }
@@ -119,12 +121,12 @@ class SubscriberProgress {
  * True if all replicas of this acknowledged message may have been destroyed: before the cluster recovered, at least as
  * many nodes were killed as there were replicas, including the node that accepted the message.
  */
-export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boolean => {
+export const mayHaveLostAllReplicas = (index: HistoryIndex, message: CheckedMessage): boolean => {
   const { acknowledged } = message
   return (
     acknowledged.length > 0 &&
     acknowledged.every(({ sent, result }) => {
-      const dead = index.periods.dead(sent.at, index.periods.connectedAfter(result.at))
+      const dead = index.periods.findCrashedNodes(sent.at, index.periods.findConnectedAfter(result.at))
       return dead.has(sent.node) && dead.size >= (result.replicas ?? 1)
     })
   )
@@ -133,8 +135,8 @@ export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boole
 /**
  * True if every node that delivered this message was killed afterwards. Those nodes may have held the only replicas.
  */
-const diedWithItsNodes = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
-  delivered.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
+const haveDeliveringNodesCrashed = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
+  delivered.every(({ node, at }) => index.periods.findCrashedNodes(at, index.periods.findConnectedAfter(at)).has(node))
 
 /**
  * Creates the violation for a message that one subscriber missed without a gap event. `delivered` holds the message's
@@ -145,9 +147,9 @@ const describeLoss = (
   progress: SubscriberProgress,
   delivered: readonly Deliver[],
 ): Violation => {
-  const { name } = progress.chain
+  const { name } = progress.reader
   const [firstDelivery] = delivered
-  const deliveryNote = firstDelivery
+  const deliveryText = firstDelivery
     ? `, which ${firstDelivery.subscriber} got from ${firstDelivery.node} at ${formatSeconds(firstDelivery.at)}`
     : ''
   const [attempt] = message.acknowledged
@@ -157,7 +159,7 @@ const describeLoss = (
   return {
     kind: firstDelivery ? 'unreported gap' : 'lost',
     at: firstDelivery?.at ?? attempt?.result.at ?? message.sentAt,
-    what: `${name} never received ${message.name}${acknowledged}${deliveryNote}, and no gap was reported`,
+    what: `${name} never received ${message.name}${acknowledged}${deliveryText}, and no gap was reported`,
     messages: [message.name],
     subscriber: name,
   }
@@ -167,9 +169,9 @@ const describeLoss = (
  * Checks that every message that was acknowledged, or delivered to anyone, reaches each of its subscribers, unless that
  * subscriber gets a gap event.
  */
-export const losses = (index: HistoryIndex): Finding => {
+export const checkLosses = (index: HistoryIndex): Finding => {
   const paths = buildPaths(index)
-  const progresses = [...index.subscribers.values()].map((chain) => new SubscriberProgress(index, chain, paths))
+  const progresses = [...index.subscribers.values()].map((reader) => new SubscriberProgress(index, reader, paths))
   const violations: Violation[] = []
   let checked = 0
   let lostWithNodesCount = 0
@@ -177,33 +179,34 @@ export const losses = (index: HistoryIndex): Finding => {
   let evictedCount = 0
 
   for (const message of index.messages.values()) {
-    const delivered = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
+    const delivered = progresses.flatMap(({ reader }) => reader.deliveriesByMessage.get(message.name)?.[0] ?? [])
     const { acknowledged } = message
     if (acknowledged.length === 0 && delivered.length === 0) continue
 
-    // Narrow the subscribers down to those that should have received the message, and lack it without an excuse.
+    // Narrow the subscribers down to those that should have received the message, and lack it without an explanation.
     const expectedReceivers = progresses.filter((progress) => progress.covers(message))
     checked += expectedReceivers.length
-    const missing = expectedReceivers.filter(({ chain }) => !chain.of.has(message.name))
+    const missing = expectedReceivers.filter(({ reader }) => !reader.deliveriesByMessage.has(message.name))
     const unreported = missing.filter((progress) => !progress.hasGapFor(message))
-    const unexcused = unreported.filter((progress) => !progress.beganTooLate(message))
+    const unexplained = unreported.filter((progress) => !progress.beganTooLate(message))
     reportedCount += missing.length - unreported.length
-    evictedCount += unreported.length - unexcused.length
-    if (unexcused.length === 0) continue
+    evictedCount += unreported.length - unexplained.length
+    if (unexplained.length === 0) continue
 
-    const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
+    const hasDied =
+      acknowledged.length > 0 ? mayHaveLostAllReplicas(index, message) : haveDeliveringNodesCrashed(index, delivered)
     // Check whether all cluster members were down at once after the message was sent. Such an outage invalidates all
     // cursors, so every subscriber must receive a gap event. Losing the message without that notice is a violation.
-    const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
-    const isExcused = hasDied && !isWiped && !index.start.hasMajority
-    if (isExcused) lostWithNodesCount++
-    else violations.push(...unexcused.map((progress) => describeLoss(message, progress, delivered)))
+    const isWiped = index.periods.totalOutages.some(({ to }) => message.sentAt < to)
+    const isTolerated = hasDied && !isWiped && !index.start.hasMajority
+    if (isTolerated) lostWithNodesCount++
+    else violations.push(...unexplained.map((progress) => describeLoss(message, progress, delivered)))
   }
 
   return {
     checked,
     violations,
-    excused: {
+    tolerated: {
       'lost with all nodes that held it': lostWithNodesCount,
       'missing, but a gap was reported': reportedCount,
       'evicted by restarts before the first read': evictedCount,
@@ -221,7 +224,7 @@ const staleAfterMs = 10_000 + 4000 + 2500
  * Checks that a node does not return an empty poll response while it lacks a message that was acknowledged more than
  * `staleAfterMs` ago.
  */
-export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
+export const checkStalePolls = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
   const violations: Violation[] = []
   let checked = 0
   for (const { name: subscriber, ends, deliveries } of subscribers.values()) {

@@ -2,11 +2,11 @@
 // preserves the order of each publisher.
 import { missing } from '../../../shared/missing.js'
 import type { Deliver } from './history.js'
-import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
+import { type CheckedMessage, type HistoryIndex, listFirstDeliveries, type SubscriberHistory } from './history-index.js'
 import type { Finding, Violation } from './violation.js'
 
 interface Sequence {
-  readonly chain: SubscriberHistory
+  readonly reader: SubscriberHistory
   readonly deliveries: readonly Deliver[]
   /** The position of each message in this subscriber's order, by message name. */
   readonly indexes: ReadonlyMap<string, number>
@@ -31,8 +31,8 @@ function* findContradictions(index: HistoryIndex, one: Sequence, other: Sequence
   for (const [i, delivery] of receivedByBoth.entries()) {
     const previous = receivedByBoth[i - 1]
     if (!previous || positionInOne(delivery) >= positionInOne(previous)) continue
-    const what = `${other.chain.name} received ${previous.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`
-    if (index.order.of(previous.message) !== index.order.of(delivery.message))
+    const what = `${other.reader.name} received ${previous.message} before ${delivery.message}; ${one.reader.name} received them in reverse order`
+    if (index.order.getRank(previous.message) !== index.order.getRank(delivery.message))
       yield createOrderViolation(previous, delivery, what)
   }
 }
@@ -40,10 +40,10 @@ function* findContradictions(index: HistoryIndex, one: Sequence, other: Sequence
 /**
  * Checks that all subscribers receive messages in the same order, except for messages marked as late after a partition.
  */
-export const oneOrder = (index: HistoryIndex): Finding => {
-  const sequences = [...index.subscribers.values()].map((chain) => {
-    const deliveries = sequenceOf(chain).filter(({ message }) => index.order.of(message) !== undefined)
-    return { chain, deliveries, indexes: new Map(deliveries.map(({ message }, i) => [message, i])) }
+export const checkTotalOrder = (index: HistoryIndex): Finding => {
+  const sequences = [...index.subscribers.values()].map((reader) => {
+    const deliveries = listFirstDeliveries(reader).filter(({ message }) => index.order.getRank(message) !== undefined)
+    return { reader, deliveries, indexes: new Map(deliveries.map(({ message }, i) => [message, i])) }
   })
   const violations: Violation[] = []
   let checked = 0
@@ -52,15 +52,11 @@ export const oneOrder = (index: HistoryIndex): Finding => {
     for (const other of sequences.slice(i + 1)) violations.push(...findContradictions(index, one, other))
   })
 
-  const { circle } = index.order
+  const { cycle } = index.order
   // Also report a cycle in the combined order, because some contradictions appear only among three or more subscribers.
-  if (circle && violations.length === 0)
+  if (cycle && violations.length === 0)
     violations.push(
-      createOrderViolation(
-        circle,
-        circle,
-        `the orders of several subscribers contradict each other at ${circle.message}`,
-      ),
+      createOrderViolation(cycle, cycle, `the orders of several subscribers contradict each other at ${cycle.message}`),
     )
   violations.push(...findNeedlessLateFlags(index))
   return { checked, violations }
@@ -98,7 +94,7 @@ const isSameIncarnation = (index: HistoryIndex, a: CheckedMessage, b: CheckedMes
   const { node } = first.sent
   if (node !== second.sent.node) return false
   const isMember = index.start.nodes.includes(node)
-  return isMember && !index.periods.dead(a.sentAt, b.settledAt).has(node)
+  return isMember && !index.periods.findCrashedNodes(a.sentAt, b.settledAt).has(node)
 }
 
 /** True if message `a` was acknowledged before message `b` was sent, and no partition can have reordered them. */
@@ -109,19 +105,19 @@ const isBefore = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): bo
  * Checks that the messages of one publisher arrive in the order in which they were published. For messages that the
  * same cluster member accepted, this must hold even during a network partition.
  */
-export const publishersOrder = (index: HistoryIndex): Finding => {
+export const checkPublisherOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   const violations: Violation[] = []
-  for (const chain of index.subscribers.values()) {
+  for (const reader of index.subscribers.values()) {
     const newestByPublisher = new Map<string, { message: CheckedMessage; delivery: Deliver }>()
-    for (const [name, [delivery]] of chain.of) {
+    for (const [name, [delivery]] of reader.deliveriesByMessage) {
       const message = index.messages.get(name)
       if (!message || !delivery) continue
       checked++
       const last = newestByPublisher.get(message.publisher)
       if (!last || message.index > last.message.index) newestByPublisher.set(message.publisher, { message, delivery })
       else if (isBefore(index, message, last.message)) {
-        const what = `${chain.name} received ${last.message.name} before ${name}, which was acknowledged before the other was sent`
+        const what = `${reader.name} received ${last.message.name} before ${name}, which was acknowledged before the other was sent`
         violations.push(createOrderViolation(last.delivery, delivery, what))
       }
     }

@@ -1,7 +1,7 @@
 // The correctness checks of `carillon verify` that concern the results of publishes, and the state of nodes and
 // subscribers at the end of the test.
 import type { CheckedMessage, HistoryIndex, PublishAttempt } from './history-index.js'
-import { diedWithAll } from './loss.js'
+import { mayHaveLostAllReplicas } from './loss.js'
 import type { Finding, Violation } from './violation.js'
 
 /**
@@ -10,11 +10,11 @@ import type { Finding, Violation } from './violation.js'
  */
 const findAcceptanceTimes = (index: HistoryIndex): ReadonlyMap<string, number> => {
   const acceptedAtByMessage = new Map<string, number>()
-  const keepEarliest = (name: string, at: number): void => {
+  const recordEarliest = (name: string, at: number): void => {
     acceptedAtByMessage.set(name, Math.min(at, acceptedAtByMessage.get(name) ?? at))
   }
-  for (const message of index.messages.values()) keepEarliest(message.name, message.acknowledgedAt)
-  for (const { message, at } of index.deliveries) keepEarliest(message, at)
+  for (const message of index.messages.values()) recordEarliest(message.name, message.acknowledgedAt)
+  for (const { message, at } of index.deliveries) recordEarliest(message, at)
   return acceptedAtByMessage
 }
 
@@ -34,15 +34,15 @@ const findWrongOutcome = (
   if (replicas < (sent.minReplicas ?? 1)) return `with ${replicas} replicas, though ${sent.minReplicas} were requested`
   if (id === undefined) return 'without an id'
 
-  const earlierAttempts = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
+  const earlierAttempts = message.possibleAttempts.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && earlierAttempts.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || acceptedAt > sent.at) return undefined
 
   // A retried publish must normally be reported as a duplicate. Tolerate a missing duplicate flag if the cluster may
   // have been partitioned, or if all nodes that knew the original message were killed.
-  const isWiped = index.periods.wipes.some(({ from }) => from >= acceptedAt && from <= sent.at)
+  const isWiped = index.periods.totalOutages.some(({ from }) => from >= acceptedAt && from <= sent.at)
   const mayBePartitioned = !index.periods.isConnected(message.sentAt, result.at)
-  if (isWiped || mayBePartitioned || diedWithAll(index, message)) return undefined
+  if (isWiped || mayBePartitioned || mayHaveLostAllReplicas(index, message)) return undefined
   return 'as new, though its key or sequence number was used before'
 }
 
@@ -50,7 +50,7 @@ const findWrongOutcome = (
  * Checks that repeating a publish with the same idempotency key or sequence number yields the same message, and is
  * reported as a duplicate.
  */
-export const outcomes = (index: HistoryIndex): Finding => {
+export const checkOutcomes = (index: HistoryIndex): Finding => {
   const acceptedAtByMessage = findAcceptanceTimes(index)
   const violations: Violation[] = []
   let checked = 0
@@ -76,7 +76,7 @@ export const outcomes = (index: HistoryIndex): Finding => {
  * Checks that no node crashed unless the test killed it, and that every subscriber received the final message that the
  * test publishes to each channel.
  */
-export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
+export const checkCompletion = ({ subscribers, periods, end }: HistoryIndex): Finding => {
   const crashes = periods.faults.flatMap(({ begin }): readonly Violation[] =>
     begin.fault === 'crash'
       ? [{ kind: 'node failed', at: begin.at, messages: [], what: `${begin.node} crashed ${begin.how ?? ''}` }]

@@ -39,7 +39,7 @@ const { slack } = presenceTimes
 class RoomHistory {
   readonly violations: Violation[] = []
   checked = 0
-  excused = 0
+  tolerated = 0
   /** For each member that is currently in the presence room, the time at which it first connected. */
   readonly #present = new Map<string, number>()
   /** For each member that currently has no connection, the event that closed its last connection. */
@@ -48,12 +48,12 @@ class RoomHistory {
    * For each member of the presence room, the time by which all of its closed connections must have expired. After that
    * time, only an open connection justifies listing the member.
    */
-  readonly #goneAt = new Map<string, number>()
+  readonly #expiresAt = new Map<string, number>()
   /**
    * For each member, the time until which the member lists may correctly have dropped it: because it reconnected too
    * late, or because a fault may have delayed the leave request of one of its closed connections.
    */
-  readonly #absenceExcusedUntil = new Map<string, number>()
+  readonly #absenceToleratedUntil = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
 
@@ -63,18 +63,18 @@ class RoomHistory {
   ) {}
 
   /** Records that a member has connected, closed a connection or left, and updates the deadlines for that member. */
-  change(change: MemberChange): void {
+  handleMemberChange(change: MemberChange): void {
     const { member, phase, at } = change
     if (phase === 'connected') {
-      if (this.#hasMissedReconnect(member, at)) this.#excuseAbsenceUntil(member, at)
+      if (this.#hasMissedReconnect(member, at)) this.#tolerateAbsenceUntil(member, at)
       this.#closed.delete(member)
       if (!this.#present.has(member)) this.#present.set(member, at)
     } else {
       this.#closed.set(member, change)
-      const goneAt = this.#goneAt.get(member) ?? 0
-      this.#goneAt.set(member, Math.max(goneAt, this.#removalDeadlineOf(change)))
+      const expiresAt = this.#expiresAt.get(member) ?? 0
+      this.#expiresAt.set(member, Math.max(expiresAt, this.#computeRemovalDeadline(change)))
       if (change.sendsLeave && !this.isOccupancy) {
-        for (const { to } of this.#disturbancesAt(at)) this.#excuseAbsenceUntil(member, to)
+        for (const { to } of this.#findDisturbances(at)) this.#tolerateAbsenceUntil(member, to)
       }
     }
     if (phase === 'left') this.#present.delete(member)
@@ -84,7 +84,7 @@ class RoomHistory {
    * Handles a watcher's new member list. Checks the watcher's previous list for the time in which it was shown, and
    * checks that each member that the new list drops was allowed to be dropped.
    */
-  show(list: MemberList): void {
+  handleMemberList(list: MemberList): void {
     const before = this.#lists.get(list.watcher)
     this.#lists.set(list.watcher, list)
     if (!before) return
@@ -97,12 +97,12 @@ class RoomHistory {
     for (const list of this.#lists.values()) this.#checkUntil(list, at)
   }
 
-  #excuseAbsenceUntil(member: string, at: number): void {
-    this.#absenceExcusedUntil.set(member, Math.max(at, this.#absenceExcusedUntil.get(member) ?? at))
+  #tolerateAbsenceUntil(member: string, at: number): void {
+    this.#absenceToleratedUntil.set(member, Math.max(at, this.#absenceToleratedUntil.get(member) ?? at))
   }
 
   /** Returns the faults and membership changes that may have delayed a join or leave that was sent at time `at`. */
-  #disturbancesAt(at: number): readonly Span[] {
+  #findDisturbances(at: number): readonly Span[] {
     return this.periods.disturbances.filter(({ from, to }) => from <= at + presenceTimes.join && to >= at - slack)
   }
 
@@ -113,15 +113,15 @@ class RoomHistory {
 
   /**
    * Reports a violation (a "false leave") if a client's presence list has dropped a member that never left the room.
-   * Delayed updates are no excuse, because even an outdated list would still contain that member.
+   * Delayed updates are no explanation, because even an outdated list would still contain that member.
    */
   #checkLeave({ watcher, at }: MemberList, member: string): void {
     if (!this.#present.has(member)) return
     const from = at - presenceTimes.heal - slack
-    const excusedUntil = this.#absenceExcusedUntil.get(member) ?? Number.NEGATIVE_INFINITY
-    const wasAway = this.#hasMissedReconnect(member, at) || excusedUntil > from
-    const isWiped = this.periods.wipes.some((wipe) => wipe.from <= at && wipe.to >= from)
-    if (wasAway || isWiped || this.periods.mayBeSplit(from, at)) this.excused++
+    const toleratedUntil = this.#absenceToleratedUntil.get(member) ?? Number.NEGATIVE_INFINITY
+    const wasAway = this.#hasMissedReconnect(member, at) || toleratedUntil > from
+    const isWiped = this.periods.totalOutages.some((wipe) => wipe.from <= at && wipe.to >= from)
+    if (wasAway || isWiped || this.periods.mayBePartitioned(from, at)) this.tolerated++
     else this.#report('false leave', at, watcher, member, 'leave, although it was present')
   }
 
@@ -133,7 +133,7 @@ class RoomHistory {
     this.checked++
     for (const member of members) {
       const closed = this.#closed.get(member)
-      if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? missing(), at))
+      if (closed?.phase === 'left' && this.#isOverdue(this.#expiresAt.get(member) ?? missing(), at))
         this.#report('stale member', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
     }
 
@@ -149,18 +149,18 @@ class RoomHistory {
    * shortest after an explicit leave, unless a fault may have lost the leave request. It is longer after a plain
    * disconnect, and longest (the full expiry timeout) if the node may not have noticed the disconnect.
    */
-  #removalDeadlineOf({ at, transport, sendsLeave, node, sinceFailoverMs }: MemberChange): number {
+  #computeRemovalDeadline({ at, transport, sendsLeave, node, sinceFailoverMs }: MemberChange): number {
     if (this.isOccupancy) {
       // If a node fails before it has reported a channel as vacated, the channel stays occupied for the presence
       // timeout.
       const failures = this.periods.disturbances.filter(({ from }) => from <= at + presenceTimes.expire)
       return Math.max(at, ...failures.map(({ to }) => to)) + presenceTimes.expire
     }
-    const disturbances = this.#disturbancesAt(at)
+    const disturbances = this.#findDisturbances(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
     const followsFailover = sinceFailoverMs !== undefined && sinceFailoverMs <= presenceTimes.failover
     if (transport === 'poll' || node === undefined || followsFailover) return at + presenceTimes.expire
-    const isNoticed = disturbances.every((span) => this.periods.hasWorked(node, span))
+    const isNoticed = disturbances.every((span) => this.periods.wasServing(node, span))
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }
 
@@ -195,28 +195,28 @@ class RoomHistory {
  * stops seeing it soon after it has left. With `isOccupancy`, the watchers' lists of occupied channels are checked
  * instead of their member lists.
  */
-export const presence = ({ presenceLines, periods, end }: HistoryIndex, isOccupancy = false): Finding => {
+export const checkPresence = ({ presenceLines, periods, end }: HistoryIndex, isOccupancy = false): Finding => {
   const rooms = new RoomHistory(periods, isOccupancy)
   for (const line of presenceLines) {
-    if (line.type === 'member') rooms.change(line)
+    if (line.type === 'member') rooms.handleMemberChange(line)
     else {
       const listsOccupancy = line.isOccupancy ?? false
-      if (listsOccupancy === isOccupancy) rooms.show(line)
+      if (listsOccupancy === isOccupancy) rooms.handleMemberList(line)
     }
   }
   if (end?.complete) rooms.end(end.at)
-  const { violations, checked, excused } = rooms
+  const { violations, checked, tolerated } = rooms
   return {
     violations,
     checked,
-    excused: {
-      [`${isOccupancy ? 'vacated channels' : 'leaves'} during a partition, or a late reconnect or join`]: excused,
+    tolerated: {
+      [`${isOccupancy ? 'vacated channels' : 'leaves'} during a partition, or a late reconnect or join`]: tolerated,
     },
   }
 }
 
 /**
- * Applies the rules of `presence` to channel occupancy. Each member of the room also subscribes to a channel of its
- * own, and watchers must see that channel as occupied while the member is present.
+ * Applies the rules of `checkPresence` to channel occupancy. Each member of the room also subscribes to a channel of
+ * its own, and watchers must see that channel as occupied while the member is present.
  */
-export const occupancy = (index: HistoryIndex): Finding => presence(index, true)
+export const checkOccupancy = (index: HistoryIndex): Finding => checkPresence(index, true)

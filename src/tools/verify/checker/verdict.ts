@@ -1,13 +1,13 @@
 // Runs all correctness checks of `carillon verify` on the event log of a test run, and summarizes the violations and
 // the delivery delays.
-import type { ExcusedShares, Span } from './connected-periods.js'
-import { alterations, doubles, identities, phantoms } from './delivery.js'
+import type { Span, ToleratedShares } from './connected-periods.js'
+import { checkContent, checkDuplicates, checkIds, checkPhantoms } from './delivery.js'
 import { type FaultName, type HistoryRecord, notRecovered } from './history.js'
 import { type CheckedMessage, HistoryIndex } from './history-index.js'
-import { deafness, losses } from './loss.js'
-import { oneOrder, publishersOrder } from './order.js'
-import { ends, outcomes } from './outcomes.js'
-import { occupancy, presence } from './presence.js'
+import { checkLosses, checkStalePolls } from './loss.js'
+import { checkPublisherOrder, checkTotalOrder } from './order.js'
+import { checkCompletion, checkOutcomes } from './outcomes.js'
+import { checkOccupancy, checkPresence } from './presence.js'
 import { collectEvidence, type Finding, meanings, type Violation, type ViolationKind } from './violation.js'
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
@@ -38,11 +38,11 @@ const median = (values: readonly number[]): number => {
 const measureWaits = (index: HistoryIndex): readonly { readonly message: CheckedMessage; readonly ms: number }[] => {
   const waits = new Map<CheckedMessage, number>()
   for (const subscriber of index.subscribers.values()) {
-    for (const [name, [delivery]] of subscriber.of) {
+    for (const [name, [delivery]] of subscriber.deliveriesByMessage) {
       const message = index.messages.get(name)
       if (!message || !delivery) continue
       // Skip subscribers that started after the message was published, because they were not waiting for it.
-      if (subscriber.basedAt > message.sentAt || !Number.isFinite(subscriber.basedAt)) continue
+      if (subscriber.subscribedAt > message.sentAt || !Number.isFinite(subscriber.subscribedAt)) continue
       waits.set(message, Math.max(waits.get(message) ?? 0, delivery.at - message.sentAt))
     }
   }
@@ -98,7 +98,7 @@ export interface Verdict {
    * How much of the test was affected by faults, so that anomalies such as duplicates were tolerated. The values are
    * fractions of the time between the first and the last publish.
    */
-  readonly excusedShares: ExcusedShares
+  readonly excusedShares: ToleratedShares
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]
 }
@@ -106,18 +106,18 @@ export interface Verdict {
 const maxExamples = 3
 
 const rules: readonly ((index: HistoryIndex) => Finding)[] = [
-  losses,
-  deafness,
-  doubles,
-  oneOrder,
-  publishersOrder,
-  phantoms,
-  alterations,
-  identities,
-  outcomes,
-  presence,
-  occupancy,
-  ends,
+  checkLosses,
+  checkStalePolls,
+  checkDuplicates,
+  checkTotalOrder,
+  checkPublisherOrder,
+  checkPhantoms,
+  checkContent,
+  checkIds,
+  checkOutcomes,
+  checkPresence,
+  checkOccupancy,
+  checkCompletion,
 ]
 
 /** Creates the result row for one kind of violation: its count, and the earliest examples with their evidence. */
@@ -149,7 +149,7 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
     deliveries: deliveries.length,
     late: deliveries.filter(({ late }) => late).length,
     gaps: sum([...subscribers.values()].map(({ gaps }) => gaps.length)),
-    ...tally([...subscribers.values()].flatMap(({ gaps }) => gaps.map(({ reason }) => `gaps: ${reason}`))),
+    ...countOccurrences([...subscribers.values()].flatMap(({ gaps }) => gaps.map(({ reason }) => `gaps: ${reason}`))),
     hops: sum([...subscribers.values()].map(({ hops }) => hops)),
     memberConnections: presenceLines.filter((line) => line.type === 'member' && line.phase === 'connected').length,
     leaves: presenceLines.filter((line) => line.type === 'member' && line.phase === 'left').length,
@@ -169,7 +169,7 @@ const countCentrifugo = (lines: readonly HistoryRecord[]): Verdict['counts'] => 
 }
 
 /** Returns how often each name occurs in the list. */
-const tally = (names: readonly string[]): { readonly [name: string]: number } => {
+const countOccurrences = (names: readonly string[]): { readonly [name: string]: number } => {
   const counts: { [name: string]: number } = {}
   for (const name of names) counts[name] = (counts[name] ?? 0) + 1
   return counts
@@ -178,14 +178,14 @@ const tally = (names: readonly string[]): { readonly [name: string]: number } =>
 /**
  * Checks the event log of a test run against all of Carillon's guarantees. The same log always gives the same result.
  */
-export const judge = (lines: readonly HistoryRecord[]): Verdict => {
+export const checkHistory = (lines: readonly HistoryRecord[]): Verdict => {
   const index = new HistoryIndex(lines)
   const findings = rules.map((rule) => rule(index))
   const violations = findings.flatMap((finding) => finding.violations)
 
   const excused: { [name: string]: number } = {}
   for (const finding of findings) {
-    for (const [name, count] of Object.entries(finding.excused ?? {})) {
+    for (const [name, count] of Object.entries(finding.tolerated ?? {})) {
       if (count > 0) excused[name] = count
     }
   }
@@ -199,8 +199,8 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     rows: (Object.keys(meanings) as ViolationKind[]).map((kind) => createRow(index, kind, violations)),
     counts: { ...countEvents(index), ...countCentrifugo(lines), checks: sum(findings.map(({ checked }) => checked)) },
     excused,
-    excusedShares: index.periods.measureExcused({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
-    faults: tally(index.periods.faults.map(({ begin }) => begin.fault)),
+    excusedShares: index.periods.measureTolerated({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
+    faults: countOccurrences(index.periods.faults.map(({ begin }) => begin.fault)),
     waits: summarizeWaits(index),
   }
 }

@@ -43,7 +43,7 @@ export interface Finding {
    * The number of tolerated anomalies that this check has found, by kind. A tolerated anomaly, such as a duplicate
    * during a network partition, does not violate a guarantee.
    */
-  readonly excused?: { readonly [name: string]: number }
+  readonly tolerated?: { readonly [name: string]: number }
   /** How many items, such as messages or deliveries, this correctness check has examined. */
   readonly checked: number
 }
@@ -54,17 +54,17 @@ const maxLines = 12
 const describeOutcome = ({ result }: PublishAttempt): string => {
   if (!result) return 'no outcome'
   const { outcome, at, id, replicas, duplicate, why } = result
-  const duplicateNote = duplicate ? ', duplicate' : ''
-  const words = outcome === 'acknowledged' ? `${replicas} replicas${duplicateNote}, id ${id}` : why
+  const duplicateText = duplicate ? ', duplicate' : ''
+  const words = outcome === 'acknowledged' ? `${replicas} replicas${duplicateText}, id ${id}` : why
   return `${outcome} at ${formatSeconds(at)}${words ? ` (${words})` : ''}`
 }
 
-const attemptText = (attempt: PublishAttempt): string => {
+const describeAttempt = (attempt: PublishAttempt): string => {
   const { sent } = attempt
   return `${formatSeconds(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} via ${sent.by}: ${describeOutcome(attempt)}`
 }
 
-const deliveryText = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
+const describeDelivery = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
   `${formatSeconds(at)}  ${subscriber} receives ${message} from ${node} via ${transport}${late ? ', late' : ''}, id ${id}`
 
 /**
@@ -74,19 +74,19 @@ const deliveryText = ({ at, subscriber, message, node, transport, id, late }: De
 export const collectEvidence = (index: HistoryIndex, violation: Violation): readonly string[] => {
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
-  const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: attemptText(attempt) }))
+  const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: describeAttempt(attempt) }))
 
   // In the evidence for a violation, list the deliveries to the affected subscriber before those to other subscribers.
   const subscribers = [...index.subscribers.values()].toSorted(
     (a, b) => Number(b.name === violation.subscriber) - Number(a.name === violation.subscriber),
   )
   const received = names.flatMap((name) => {
-    const deliveries = subscribers.flatMap((subscriber) => subscriber.of.get(name) ?? [])
-    return deliveries.slice(0, maxLines / 2).map((delivery) => ({ at: delivery.at, text: deliveryText(delivery) }))
+    const deliveries = subscribers.flatMap((subscriber) => subscriber.deliveriesByMessage.get(name) ?? [])
+    return deliveries.slice(0, maxLines / 2).map((delivery) => ({ at: delivery.at, text: describeDelivery(delivery) }))
   })
 
   const from = Math.min(violation.at, ...publishes.map(({ at }) => at))
-  const faults = index.periods.near(from, violation.at).map(({ begin, to }) => ({
+  const faults = index.periods.findFaultsNear(from, violation.at).map(({ begin, to }) => ({
     at: begin.at,
     text: `${formatSeconds(begin.at)}  ${begin.fault} ${begin.node}${begin.how ? ` (${begin.how})` : ''}, until ${formatSeconds(to)}`,
   }))

@@ -3,10 +3,10 @@ import type { UIMessageChunk } from 'ai'
 import { test } from 'tap'
 import { signToken } from '../../../../src/index.js'
 import { createChatRoute, notifyChatChanged, turnStatusOf } from '../../../../src/sdk/ai-sdk/index.js'
-import { turnOf, turnPartType } from '../../../../src/sdk/ai-sdk/messages.js'
+import { getTurn, turnPartType } from '../../../../src/sdk/ai-sdk/messages.js'
 import type { TurnResponse } from '../../../../src/sdk/ai-sdk/protocol.js'
 import { chatLimits } from '../../../../src/sdk/ai-sdk/route/chat-size.js'
-import { maxChatId } from '../../../../src/sdk/ai-sdk/route/names.js'
+import { maxChatIdLength } from '../../../../src/sdk/ai-sdk/route/names.js'
 import { requestLimits } from '../../../../src/sdk/ai-sdk/route/parse-request.js'
 import { userLimits } from '../../../../src/sdk/ai-sdk/route/route.js'
 import { type Bus, connect } from '../../../../src/sdk/client/index.js'
@@ -16,7 +16,7 @@ import { question, startApp, streamOf, textChunks } from './app.js'
 
 const ask = (message: unknown) => ({ type: 'question', message })
 const endless = () => new ReadableStream<UIMessageChunk>()
-const turnIdOf = async (response: Response) => turnOf(((await response.json()) as TurnResponse).message)?.id
+const turnIdOf = async (response: Response) => getTurn(((await response.json()) as TurnResponse).message)?.id
 
 test('a bad request is refused, and neither saves nor publishes anything', async (t) => {
   const { bus, rows, request, post } = await startApp(t)
@@ -25,7 +25,7 @@ test('a bad request is refused, and neither saves nor publishes anything', async
   for (const method of ['GET', 'POST', 'DELETE'] as const) {
     t.equal((await request(method, '', 'id=c')).status, 401)
     for (const user of ['ann:c', '*']) await t.rejects(request(method, user, 'id=c'), /without : and \*/)
-    for (const id of ['', 'c:d', 'c'.repeat(maxChatId + 1)])
+    for (const id of ['', 'c:d', 'c'.repeat(maxChatIdLength + 1)])
       t.equal((await request(method, 'ann', `id=${id}`)).status, 400)
   }
 
@@ -203,10 +203,10 @@ test('each way in which a response fails is saved with the text so far', async (
     respond = each
     await chat.sendMessage({ text: name })
     // The SDK fails on an invalid chunk itself, and so does not wait for the save.
-    if (name === 'an invalid chunk') await until('the saved answer', () => turnOf(chat.messages.at(-1)))
+    if (name === 'an invalid chunk') await until('the saved answer', () => getTurn(chat.messages.at(-1)))
     else t.match(chat.error, { code: 'failed' }, name)
     const saved = (await load()).messages.at(-1)
-    t.equal(turnOf(saved)?.status, 'failed', name)
+    t.equal(getTurn(saved)?.status, 'failed', name)
     t.equal(JSON.stringify(saved).includes('Half'), index < 6, name)
     t.notMatch(JSON.stringify(saved), 'secret', name)
     t.strictSame(chat.messages.at(-1), saved, name)
@@ -251,10 +251,10 @@ test('with keepOpen, the response names the turn immediately, and ends after the
   const { request, post, rows } = await startApp(t, { respond: endless, keepOpen: true })
   const reader = (await post(ask(question('q')))).body?.getReader()
   const { message } = JSON.parse(new TextDecoder().decode((await reader?.read())?.value))
-  await request('DELETE', 'ann', `id=c&turn=${turnOf(message)?.id}`)
+  await request('DELETE', 'ann', `id=c&turn=${getTurn(message)?.id}`)
   let next = await reader?.read()
   while (next && !next.done) next = await reader?.read()
-  t.equal(turnOf(rows.get('c')?.messages[1])?.status, 'stopped')
+  t.equal(getTurn(rows.get('c')?.messages[1])?.status, 'stopped')
 })
 
 test("an application's wrong functions fail with advice, before the model is called", async (t) => {

@@ -4,7 +4,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import type { NetworkInput } from '../../../../src/sdk/client/core/network.js'
-import { maxResponse } from '../../../../src/sdk/client/io.js'
+import { maxResponseSize } from '../../../../src/sdk/client/io.js'
 import { withDispatcher } from '../../../../src/sdk/client/node-request.js'
 import { until } from '../../../support/until.js'
 
@@ -163,7 +163,7 @@ test('an endless response is aborted', async (t) => {
   const flood = (socket: Socket): void => {
     const part = Buffer.alloc(2 ** 20, 'x')
     socket.write('HTTP/1.1 502 No\r\n\r\n')
-    for (let sent = 0; sent <= maxResponse; sent += part.length) socket.write(part)
+    for (let sent = 0; sent <= maxResponseSize; sent += part.length) socket.write(part)
   }
   t.equal(await ask(flood), 'in doubt')
 })

@@ -13,7 +13,7 @@ import { WebSocket } from 'ws'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../../../src/index.js'
 import { Client } from '../../../../src/sdk/client/client.js'
 import { type ConnectOptions, connect } from '../../../../src/sdk/client/index.js'
-import { overNetwork } from '../../../../src/sdk/client/io.js'
+import { createNetworkIo } from '../../../../src/sdk/client/io.js'
 import { describeNetworkError } from '../../../../src/sdk/client/node-errors.js'
 import { advanceClocks } from '../../../support/clock.js'
 import { Inbox } from '../../../support/push-clients.js'
@@ -226,7 +226,7 @@ test('a web app that logs in without a reload gets the channels of its user', as
   const openSocket = (to: string, protocols: string[]) => new WebSocket(to, protocols, { headers: { cookie } }) as never
   const bus = new Client(
     { ...unhurried, servers: [url], onError: () => {} },
-    overNetwork({ openSocket, failureOf: describeNetworkError }),
+    createNetworkIo({ openSocket, describeFailure: describeNetworkError }),
   )
   t.teardown(() => bus.close())
   const statuses: string[] = []

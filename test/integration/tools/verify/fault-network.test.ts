@@ -15,7 +15,7 @@ test('a connection that cannot finish closing causes no warning, however many fa
   await once(server.listen(0, host), 'listening')
   const network = new ProxyNetwork([{ name: 'a', peerPort: (server.address() as AddressInfo).port }])
   await network.open()
-  const near = connect(network.portOf('a'), host).resume()
+  const near = connect(network.getPort('a'), host).resume()
   const closed = once(near.end(`GET / HTTP/1.1\r\n\r\n${'x'.repeat(2 ** 24)}`), 'close')
   const [far] = (await once(server, 'connection')) as [Socket]
   await closed

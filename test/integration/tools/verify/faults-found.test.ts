@@ -1,7 +1,7 @@
 // `carillon verify` finds each bug that is planted in real nodes, and reports nothing for correct nodes.
 import { type Test, test } from 'tap'
 import type { Options } from '../../../../src/server/config/options.js'
-import { verdictLines } from '../../../../src/tools/cli/verify.js'
+import { formatVerdict } from '../../../../src/tools/cli/verify.js'
 import type { Verdict } from '../../../../src/tools/verify/checker/verdict.js'
 import type { ViolationKind } from '../../../../src/tools/verify/checker/violation.js'
 import { verify } from '../../../../src/tools/verify/run.js'
@@ -54,7 +54,7 @@ test('no violation is reported for correct nodes', async (t) => {
 
 test('evictions with a reported gap are not a violation', async (t) => {
   const verdict = await run(t, 'nothing', { retentionCount: 2 })
-  t.strictSame(foundIn(verdict), {}, verdictLines(verdict).join('\n'))
+  t.strictSame(foundIn(verdict), {}, formatVerdict(verdict).join('\n'))
   t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps reported`)
 })
 

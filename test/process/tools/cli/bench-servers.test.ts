@@ -1,6 +1,6 @@
 // `carillon bench` on nodes that are already running, and that fail in various ways.
 import { type Test, test } from 'tap'
-import { noFaults } from '../../../../bench/message.js'
+import { createFaultCounts } from '../../../../bench/message.js'
 import type { BenchReport } from '../../../../bench/result.js'
 import { signToken } from '../../../../src/index.js'
 import { version } from '../../../../src/server/runtime/version.js'
@@ -56,7 +56,11 @@ test('--overload offers a multiple and then half, takes shed requests as back-pr
     const { code, stderr, results } = await measure(workload, await startShedder(t, url, 2))
     t.equal(code, 0, stderr)
     const { overload, faults, checked } = results[0]?.runs[0] ?? {}
-    t.match({ overload, faults }, { overload: { capacity: 20, rate: 60, rejected: 0 }, faults: noFaults() }, workload)
+    t.match(
+      { overload, faults },
+      { overload: { capacity: 20, rate: 60, rejected: 0 }, faults: createFaultCounts() },
+      workload,
+    )
     if (workload === 'app') t.equal((checked ?? 0) + (overload?.skipped ?? 0), 10 + 30 + 5)
   }
   const dropped = await measure('app', await startDropper(t, url, (n) => n === 20))
@@ -127,7 +131,7 @@ const runDisturbed = async (t: Test, cluster: ProcessCluster, workload: string, 
   const { code, stdout, stderr } = await cli.ended
   t.equal(code, 0, stderr)
   const { results }: BenchReport = JSON.parse(stdout)
-  t.match(results, [{ runs: [{ checked: 300, faults: noFaults() }] }])
+  t.match(results, [{ runs: [{ checked: 300, faults: createFaultCounts() }] }])
   return results[0]?.runs[0]
 }
 

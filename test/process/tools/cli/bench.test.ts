@@ -2,7 +2,7 @@
 import { link, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { noFaults } from '../../../../bench/message.js'
+import { createFaultCounts } from '../../../../bench/message.js'
 import { workloads } from '../../../../bench/plan.js'
 import { brief, runBench, unwrap } from '../../../support/bench.js'
 import { Cli, run } from '../../../support/cli.js'
@@ -29,7 +29,7 @@ test('every workload runs, with two generators, and claims only what it has read
   for (const { settings, runs } of results) {
     const { workload } = settings
     t.match(settings, { transport: workload === 'catch-up' ? 'poll' : 'ws', tokens: true, server: { length: 0 } })
-    t.match(runs, [{ faults: noFaults() }], workload)
+    t.match(runs, [{ faults: createFaultCounts() }], workload)
     t.ok((runs[0]?.checked ?? 0) >= checked[workload] && (runs[0]?.steps[0]?.latency?.max ?? 0) > 0, workload)
     t.equal((runs[0]?.unchecked ?? 0) > 0, workload === 'publish' || workload === 'mixed', workload)
   }

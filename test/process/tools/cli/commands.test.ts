@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { parseOption } from '../../../../src/server/config/validate.js'
-import { exitFor, program } from '../../../../src/tools/cli/program.js'
+import { createProgram, describeExit } from '../../../../src/tools/cli/program.js'
 import { formatTable } from '../../../../src/tools/cli/terminal.js'
 import { run } from '../../../support/cli.js'
 import { compare } from '../../../support/compare.js'
@@ -36,9 +36,9 @@ const inside = async (args: readonly string[]): Promise<{ code: number; out: str
     errors += text
   }
   try {
-    await (await program(undefined, { writeOut, writeErr })).parseAsync([...args], { from: 'user' })
+    await (await createProgram(undefined, { writeOut, writeErr })).parseAsync([...args], { from: 'user' })
   } catch (error) {
-    const verdict = exitFor(error)
+    const verdict = describeExit(error)
     errors += verdict.message
     code = verdict.exitCode
   }

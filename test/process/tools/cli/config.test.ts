@@ -6,8 +6,13 @@ import { type Test, test } from 'tap'
 import { defaults, type Options, optionNames, specOf } from '../../../../src/server/config/options.js'
 import { givenOptions, listSources, readConfig } from '../../../../src/server/config/sources.js'
 import { didYouMean, resolveOptions } from '../../../../src/server/config/validate.js'
-import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../../src/tools/cli/config.js'
-import { asFailure } from '../../../../src/tools/cli/start.js'
+import {
+  formatDefaultConfig,
+  formatEffectiveConfig,
+  formatOptionReference,
+  listProductionProblems,
+} from '../../../../src/tools/cli/config.js'
+import { toCommandError } from '../../../../src/tools/cli/start.js'
 import { Authority } from '../../../support/certificates.js'
 import { run } from '../../../support/cli.js'
 import { expectGeneratedPart } from '../../../support/recorded.js'
@@ -99,7 +104,7 @@ test('flags override variables, the file and the defaults in this order, and eac
     secret: 'CARILLON_SECRET',
     apiKeyFile: '--api-key-file',
   })
-  const text = effectiveConfig({ ...defaults, ...given }, sources)
+  const text = formatEffectiveConfig({ ...defaults, ...given }, sources)
   t.match(text, /^retention-count = 10 # --retention-count$/m)
   t.match(text, /^max-channels = 1000000$/m)
   t.match(text, /^# secret: set, CARILLON_SECRET$/m)
@@ -109,7 +114,7 @@ test('flags override variables, the file and the defaults in this order, and eac
 })
 
 test('the defaults as a file change nothing, and name every option', (t) => {
-  const text = defaultConfig()
+  const text = formatDefaultConfig()
   t.strictSame(Object.keys(parse(text)), [])
   const all = readConfig(fileWith(t, 'all.toml', text.replace(/^# ([a-z-]+ = )/gm, '$1')))
   const open = optionNames.filter((name) => !specOf(name).secret)
@@ -120,7 +125,7 @@ test('the defaults as a file change nothing, and name every option', (t) => {
 
 test('the documents have the table of options', (t) => {
   const markers = { start: '<!-- carillon config default --markdown -->\n', end: '\n<!-- end -->' }
-  expectGeneratedPart(t, 'docs/reference/configuration.md', markers, optionTable().trim())
+  expectGeneratedPart(t, 'docs/reference/configuration.md', markers, formatOptionReference().trim())
   t.end()
 })
 
@@ -138,7 +143,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   const folder = t.testdir({ open: 'x', key: 'x' })
   chmodSync(join(folder, 'open'), 0o644)
   chmodSync(join(folder, 'key'), 0o600)
-  const remediesFor = (given: Partial<Options>): string => missingForProduction({ ...defaults, ...given }).join('\n')
+  const remediesFor = (given: Partial<Options>): string => listProductionProblems({ ...defaults, ...given }).join('\n')
   const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file']
   for (const option of wanted) t.match(remediesFor({}), option)
   const cases: readonly (readonly [Partial<Options>, string])[] = [
@@ -185,7 +190,7 @@ test('for production, a cluster that may have three or more nodes needs a majori
     [{}, undefined],
   ]
   for (const [given, expected] of cases) {
-    const found = missingForProduction({ ...defaults, ...given }).filter((text) => text.includes('--quorum'))
+    const found = listProductionProblems({ ...defaults, ...given }).filter((text) => text.includes('--quorum'))
     t.match(found.join(), expected ? new RegExp(expected) : /^$/, JSON.stringify(given))
   }
   t.end()
@@ -195,8 +200,8 @@ test('a file that this user may not read is named with the remedy, and is wrong 
   const error = Object.assign(new Error('denied'), { code: 'EACCES', syscall: 'open', path: '/etc/carillon/secret' })
   const { username } = userInfo()
   const message = `user ${username} may not read ${error.path}: chgrp ${username} ${error.path}; chmod 640 ${error.path}`
-  t.match(asFailure(error), { exitCode: 2, message })
-  t.match(asFailure(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /ENOENT/ })
+  t.match(toCommandError(error), { exitCode: 2, message })
+  t.match(toCommandError(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /ENOENT/ })
   t.end()
 })
 
@@ -218,14 +223,14 @@ test('carillon config checks, shows and prints configurations', async (t) => {
   })
   t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes/ })
   t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })
-  t.equal(byDefault.stdout, `${defaultConfig().trimEnd()}\n`)
-  t.equal(table.stdout, `${optionTable().trimEnd()}\n`)
+  t.equal(byDefault.stdout, `${formatDefaultConfig().trimEnd()}\n`)
+  t.equal(table.stdout, `${formatOptionReference().trimEnd()}\n`)
   t.match(production, { code: 1, stdout: /^- .*--auth jwt/, stderr: /production/ })
   t.match(unread, { code: 2, stderr: /\/nowhere/ })
 })
 
 test('for production, workers with tokens need no secret, and an observer needs no --join', (t) => {
   const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
-  t.notMatch(missingForProduction(resolveOptions(given)).join(), /--secret-file|--join|--state-file/)
+  t.notMatch(listProductionProblems(resolveOptions(given)).join(), /--secret-file|--join|--state-file/)
   t.end()
 })

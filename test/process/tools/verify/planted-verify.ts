@@ -1,6 +1,6 @@
 import { fileURLToPath } from 'node:url'
-import { exitFor } from '../../../../src/tools/cli/program.js'
-import { say } from '../../../../src/tools/cli/terminal.js'
+import { describeExit } from '../../../../src/tools/cli/program.js'
+import { printMessage } from '../../../../src/tools/cli/terminal.js'
 import { type VerifyFlags, verify } from '../../../../src/tools/cli/verify.js'
 
 // `carillon verify` for nodes with a planted fault, which the command itself can't start. The first argument names the
@@ -22,7 +22,7 @@ const program = [...process.execArgv, fileURLToPath(import.meta.url.replace('pla
 try {
   await verify({ ...usual, ...JSON.parse(flags) }, program)
 } catch (error) {
-  const { exitCode, message } = exitFor(error)
-  say(message)
+  const { exitCode, message } = describeExit(error)
+  printMessage(message)
   process.exitCode = exitCode
 }

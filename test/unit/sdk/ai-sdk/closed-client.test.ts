@@ -10,9 +10,9 @@ test('a tab whose client is closed shows the chat and an error, instead of loadi
   const route = new RouteClient('/api/chat', () => Promise.resolve(Response.json(state)), 'support')
   const events: unknown[] = []
   const copy = new SavedCopy(bus, route, {
-    loaded: () => events.push('loaded'),
-    notSaved: () => {},
-    refused: (error) => events.push(error instanceof ClosedError ? 'closed' : error),
+    onLoaded: () => events.push('loaded'),
+    onNotSaved: () => {},
+    onRefused: (error) => events.push(error instanceof ClosedError ? 'closed' : error),
   })
   t.teardown(() => copy.setActive(false))
 

@@ -1,9 +1,9 @@
 // How the client uses `fetch` and WebSockets. The tests replace both.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
-import { askAnyNode, askNode } from '../../../../src/sdk/client/ask-node.js'
+import { requestAnyNode, requestNode } from '../../../../src/sdk/client/ask-node.js'
 import type { NetworkInput } from '../../../../src/sdk/client/core/network.js'
-import { overNetwork, type WebSocketLike } from '../../../../src/sdk/client/io.js'
+import { createNetworkIo, type WebSocketLike } from '../../../../src/sdk/client/io.js'
 import { describeNetworkError } from '../../../../src/sdk/client/node-errors.js'
 import { Inbox } from '../../../support/push-clients.js'
 import { errorReply } from './world.js'
@@ -12,7 +12,10 @@ const openSocket = (more: Partial<WebSocketLike> = {}) => {
   const seen: unknown[] = []
   const listeners = { onopen: null, onmessage: null, onclose: null, onerror: null }
   const socket: WebSocketLike = { ...listeners, send: () => {}, close: () => seen.push('close'), ...more }
-  const open = overNetwork({ openSocket: () => socket, failureOf: (_url, reason) => ({ reason: String(reason) }) })
+  const open = createNetworkIo({
+    openSocket: () => socket,
+    describeFailure: (_url, reason) => ({ reason: String(reason) }),
+  })
   const io = open({ type: 'connect', io: 1, url: 'ws://a', token: '' }, (input) => seen.push(input))
   return { socket, seen, io }
 }
@@ -28,7 +31,7 @@ const replaceFetch = (t: Test, ...responses: Response[]) => {
 
 const request = async (url: string, isStream = false) => {
   const inputs = new Inbox<NetworkInput>()
-  const open = overNetwork({ openSocket: () => Promise.reject(), failureOf: describeNetworkError })
+  const open = createNetworkIo({ openSocket: () => Promise.reject(), describeFailure: describeNetworkError })
   const io = open({ type: 'fetch', io: 1, url, method: 'POST', headers: {}, body: '{}', isStream }, (input) =>
     inputs.put(input),
   )
@@ -105,9 +108,9 @@ for (const [isStream, status, type, inputs] of [
 test('a query goes to the next node after an unexpected response, but not after a refusal', async (t) => {
   const refusal = new Response(errorReply(403, 'forbidden').text, { status: 403 })
   const calls = replaceFetch(t, new Response('{}'), new Response('[]', { status: 502 }), new Response('[]'), refusal)
-  const question = { path: '/cluster', timeoutMs: 600_000, isAnswer: Array.isArray }
-  t.strictSame(await askAnyNode(['a', 'b', 'c/'], question), { server: 'c', text: '[]' })
-  await t.rejects(askAnyNode(['a', 'b'], { ...question, body: '{}', token: 'key' }), { name: 'RefusedError' })
+  const question = { path: '/cluster', timeoutMs: 600_000, isValidResponse: Array.isArray }
+  t.strictSame(await requestAnyNode(['a', 'b', 'c/'], question), { server: 'c', text: '[]' })
+  await t.rejects(requestAnyNode(['a', 'b'], { ...question, body: '{}', token: 'key' }), { name: 'RefusedError' })
   t.strictSame(
     calls.map(({ method }) => method),
     ['GET', 'GET', 'GET', 'POST'],
@@ -118,11 +121,11 @@ test('a query goes to the next node after an unexpected response, but not after 
 
 test('a query that fails says why', async (t) => {
   const question = { path: '/cluster', timeoutMs: 600_000, signal: AbortSignal.abort(new Error('enough')) }
-  await t.rejects(askNode('http://127.0.0.1:2', question), {
+  await t.rejects(requestNode('http://127.0.0.1:2', question), {
     code: 'unreachable',
     reason: 'http://127.0.0.1:2: enough',
   })
-  await t.rejects(askAnyNode(['http://127.0.0.1:2'], question), {
+  await t.rejects(requestAnyNode(['http://127.0.0.1:2'], question), {
     code: 'unreachable',
     reason: 'http://127.0.0.1:2: enough',
   })

@@ -4,7 +4,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { Client } from '../../../../src/sdk/client/client.js'
 import type { CarillonError, ConnectOptions } from '../../../../src/sdk/client/index.js'
-import type { Open } from '../../../../src/sdk/client/io.js'
+import type { OpenIo } from '../../../../src/sdk/client/io.js'
 import { stopClock } from '../../../support/clock.js'
 import { unhurried } from '../../../support/unhurried.js'
 
@@ -15,8 +15,8 @@ export const openOffline = (t: Test, options: Partial<ConnectOptions> = {}) => {
   const errors: CarillonError[] = []
   /** The frames that the client has sent, and the messages that it has published. */
   const [sent, published]: [Json[], Json[]] = [[], []]
-  const sockets = new Map<number, { url: string; tell: Parameters<Open>[1] }>()
-  const open: Open = (effect, tell) => {
+  const sockets = new Map<number, { url: string; tell: Parameters<OpenIo>[1] }>()
+  const open: OpenIo = (effect, tell) => {
     const { io, url } = effect
     if (effect.type === 'connect') sockets.set(io, { url, tell })
     queueMicrotask(() => {

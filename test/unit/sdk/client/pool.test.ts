@@ -13,14 +13,14 @@ const members = (...subscribers: readonly number[]): readonly ReportedMember[] =
 
 const knowing = (random: () => number, ...subscribers: readonly number[]): Pool => {
   const pool = new Pool(urls.slice(0, subscribers.length), random)
-  pool.learn(members(...subscribers))
+  pool.updateNodes(members(...subscribers))
   return pool
 }
 
 test('a client that is told where to start does so, and still knows the other servers', (t) => {
   const pool = new Pool([a, b], () => 0, `${b}/`)
   t.equal(pool.pick(0), b)
-  pool.failed(b, 0)
+  pool.recordFailure(b, 0)
   t.equal(pool.pick(0), a)
   t.end()
 })
@@ -41,22 +41,22 @@ test('the first server is random, and the client stays there', (t) => {
 test('a node that has failed is avoided for a while, and there is always a node to choose', (t) => {
   const pool = new Pool([`${a}/`, b], () => 0)
   t.equal(pool.pick(0), a)
-  pool.failed(a, 0)
+  pool.recordFailure(a, 0)
   t.equal(pool.pick(0), b)
-  pool.failed(b, 0, 5000)
+  pool.recordFailure(b, 0, 5000)
   t.equal(pool.pick(0), a, 'the first whose turn comes')
-  pool.worked(a)
+  pool.recordSuccess(a)
   t.equal(pool.pick(0, new Set([a])), b)
   t.equal(pool.pick(0, new Set([a, b])), a, 'b asked to be left alone')
-  pool.failed('http://nobody', 0)
-  pool.worked('http://nobody')
+  pool.recordFailure('http://nobody', 0)
+  pool.recordSuccess('http://nobody')
   t.end()
 })
 
 test('a node is avoided for longer after each further failure, up to a limit', (t) => {
   const isBack = (failures: number, nowMs: number): boolean => {
     const pool = new Pool([a, b], () => 0)
-    for (let i = 0; i < failures; i++) pool.failed(a, 0)
+    for (let i = 0; i < failures; i++) pool.recordFailure(a, 0)
     return pool.pick(nowMs) === a
   }
   const spans: readonly (readonly [failures: number, ms: number])[] = [
@@ -75,15 +75,15 @@ test('a node is avoided for longer after each further failure, up to a limit', (
 test('a discovered server is used after its first answer', (t) => {
   const pool = new Pool([a], prng())
   const told = [...members(5, 0), { url: c, state: 'down', ready: false, subscribers: 0 }]
-  t.strictSame(pool.learn(told), [b], 'who is down need not be asked')
+  t.strictSame(pool.updateNodes(told), [b], 'who is down need not be asked')
   t.strictSame(pool.urls, [a])
   t.equal(pool.pick(0), a)
-  pool.worked(b)
+  pool.recordSuccess(b)
   t.strictSame(pool.urls, [a, b])
-  t.strictSame(pool.learn(told), [])
-  t.strictSame(pool.learn(members(5)), [])
+  t.strictSame(pool.updateNodes(told), [])
+  t.strictSame(pool.updateNodes(members(5)), [])
   t.strictSame(pool.urls, [a], 'who is gone from the cluster is forgotten')
-  t.strictSame(pool.learn([]), [])
+  t.strictSame(pool.updateNodes([]), [])
   t.strictSame(pool.urls, [a], 'but for those that were given')
   t.end()
 })
@@ -91,7 +91,7 @@ test('a discovered server is used after its first answer', (t) => {
 test('discovery never leads to the client’s own machine, from TLS to plain text, or to an invalid URL', (t) => {
   const strange = ['http://127.0.0.1:9', 'http://localhost:9', 'http://[::1]:9', 'ftp://x', 'http://', '', 'x']
   const learn = (given: string, ...told: readonly string[]): readonly string[] =>
-    new Pool([given], prng()).learn(told.map((url) => ({ url })))
+    new Pool([given], prng()).updateNodes(told.map((url) => ({ url })))
   t.strictSame(learn('http://bus.example', ...strange), [])
   t.strictSame(learn('https://bus.example', 'http://node.example', 'https://node.example/x/'), [
     'https://node.example/x',
@@ -121,10 +121,10 @@ test('the less loaded of two random nodes is usually chosen, but not always, bec
 
 test('a node that others report as unavailable is not chosen', (t) => {
   const pool = new Pool(urls, prng())
-  pool.learn([{ url: a }, { url: b, ready: false }, { url: c, state: 'suspect' }])
+  pool.updateNodes([{ url: a }, { url: b, ready: false }, { url: c, state: 'suspect' }])
   for (let i = 0; i < 50; i++) {
     t.equal(pool.pick(0), a)
-    pool.failed(a, -1e6)
+    pool.recordFailure(a, -1e6)
   }
   t.end()
 })
@@ -135,9 +135,9 @@ test('a client that is moved chooses again, by the subscribers for each worker',
     { url: a, subscribers: 100 },
     { url: b, subscribers: 400, weight },
   ]
-  pool.learn(report(1))
+  pool.updateNodes(report(1))
   t.equal(pool.pick(0), a)
-  pool.learn(report(8))
+  pool.updateNodes(report(8))
   t.equal(pool.pick(0), a, 'it stays until its node asks it to move')
   pool.release(a)
   t.equal(pool.pick(0), b)
@@ -148,8 +148,8 @@ test('subscribers leave members for observers, and spread over these', (t) => {
   const knowingObservers = (random: () => number): Pool => {
     const pool = new Pool([a], random)
     const [member, ...others] = members(0, 10, 2)
-    pool.learn([...(member ? [member] : []), ...others.map((other) => ({ ...other, observes: true }))])
-    for (const url of [b, c]) pool.worked(url)
+    pool.updateNodes([...(member ? [member] : []), ...others.map((other) => ({ ...other, observes: true }))])
+    for (const url of [b, c]) pool.recordSuccess(url)
     return pool
   }
   const pool = knowingObservers(() => 0)
@@ -158,7 +158,7 @@ test('subscribers leave members for observers, and spread over these', (t) => {
     [true, false, false],
   )
   t.not(pool.pick(0), a, 'the member has no clients, and still gets none')
-  for (const url of [b, c]) pool.failed(url, 0)
+  for (const url of [b, c]) pool.recordFailure(url, 0)
   t.equal(pool.pick(0), a, 'without observers, the member serves')
   t.end()
 })
@@ -168,29 +168,29 @@ test('a dead node does not hide its successor at the same URL', (t) => {
     { url: b, state: 'down' },
     { url: b, state: 'alive' },
   ]
-  for (const order of [listed, listed.toReversed()]) t.strictSame(new Pool([a], prng()).learn(order), [b])
+  for (const order of [listed, listed.toReversed()]) t.strictSame(new Pool([a], prng()).updateNodes(order), [b])
   t.end()
 })
 
 test('a node of weight 0 is chosen last, even if it is an empty observer', (t) => {
   const pool = new Pool([a, b], () => 0.5)
-  pool.learn([
+  pool.updateNodes([
     { url: a, subscribers: 1000, weight: 1 },
     { url: b, subscribers: 0, weight: 0 },
   ])
   t.equal(pool.pick(0), a)
-  pool.learn([{ url: a }, { url: b, weight: 0, observes: true }])
+  pool.updateNodes([{ url: a }, { url: b, weight: 0, observes: true }])
   t.equal(pool.hasObserverFor(a, 0), false)
-  pool.failed(a, 0)
+  pool.recordFailure(a, 0)
   t.equal(pool.pick(0), b)
   t.end()
 })
 
 test('the partial list of a joining node, or an empty one, makes the client forget nothing', (t) => {
   const pool = new Pool([a], prng())
-  pool.takeList({ ready: true, cluster: '1', members: members(0, 0, 0) })
-  pool.takeList({ ready: false, cluster: '2', members: members(0) })
-  pool.takeList({ ready: true, members: [] })
+  pool.handleNodeList({ ready: true, cluster: '1', members: members(0, 0, 0) })
+  pool.handleNodeList({ ready: false, cluster: '2', members: members(0) })
+  pool.handleNodeList({ ready: true, members: [] })
   t.equal(pool.size, 3)
   t.equal(pool.qualify(b, '/readyz'), '/readyz?cluster=1')
   t.equal(pool.qualify(a, '/readyz'), '/readyz')
@@ -200,14 +200,14 @@ test('the partial list of a joining node, or an empty one, makes the client forg
 test('a client stays at its node when another fails or is released', (t) => {
   const pool = new Pool(urls, () => 0, c)
   pool.release(a)
-  pool.failed(b, 0)
+  pool.recordFailure(b, 0)
   t.equal(pool.pick(0), c)
   t.end()
 })
 
 test('a node is avoided for as long as it has asked', (t) => {
   const pool = new Pool([a], () => 0)
-  pool.failed(a, 0, 5000)
+  pool.recordFailure(a, 0, 5000)
   t.equal(pool.hasHealthy(4999, new Set()), false)
   t.equal(pool.hasHealthy(5000, new Set()), true)
   t.end()
@@ -215,24 +215,24 @@ test('a node is avoided for as long as it has asked', (t) => {
 
 test('after an observer has denied access, a member is asked, and then another observer', (t) => {
   const pool = new Pool(urls, () => 0)
-  pool.takeList({ members: [{ url: c }], observers: [{ url: a }, { url: b }] })
-  pool.denied(a, 0)
+  pool.handleNodeList({ members: [{ url: c }], observers: [{ url: a }, { url: b }] })
+  pool.recordDenial(a, 0)
   t.equal(pool.pick(0), c)
-  pool.failed(c, 0)
+  pool.recordFailure(c, 0)
   t.equal(pool.pick(0), b)
-  pool.denied(c, 10_000)
+  pool.recordDenial(c, 10_000)
   t.equal(pool.hasHealthy(10_000, new Set()), true, "a member's denial says nothing about observers")
-  pool.failed(b, 10_000, 60_000)
-  pool.denied(a, 10_000)
+  pool.recordFailure(b, 10_000, 60_000)
+  pool.recordDenial(a, 10_000)
   t.equal(pool.hasHealthy(30_000, new Set([a, c])), false, 'a denial shortens no pause')
   t.end()
 })
 
 test('a client leaves neither a proxy for an observer, nor a member for an observer that has not answered', (t) => {
   const pool = new Pool([a, b], prng())
-  pool.takeList({ members: [{ url: b }], observers: [{ url: c }] })
+  pool.handleNodeList({ members: [{ url: b }], observers: [{ url: c }] })
   t.equal(pool.hasObserverFor(b, 0), false)
-  pool.worked(c)
+  pool.recordSuccess(c)
   t.equal(pool.hasObserverFor(b, 0), true)
   t.equal(pool.hasObserverFor(a, 0), false)
   t.end()
@@ -240,10 +240,10 @@ test('a client leaves neither a proxy for an observer, nor a member for an obser
 
 test('a node that is no longer listed is kept if it was given, or is in use', (t) => {
   const pool = new Pool([a], prng())
-  pool.learn(members(0, 0, 0))
-  for (const url of urls) pool.worked(url)
+  pool.updateNodes(members(0, 0, 0))
+  for (const url of urls) pool.recordSuccess(url)
   pool.pick(0, new Set([a, c]))
-  pool.learn([])
+  pool.updateNodes([])
   t.strictSame(pool.urls, [a, b])
   t.end()
 })
@@ -254,7 +254,7 @@ test("a joining node's name for its cluster counts until a ready node gives anot
     [false, '1'],
     [true, '2'],
   ]) {
-    pool.takeList({ ready, cluster })
+    pool.handleNodeList({ ready, cluster })
     t.equal(pool.qualify(b, '/socket?resumes=1'), `/socket?resumes=1&cluster=${cluster}`)
   }
   t.end()

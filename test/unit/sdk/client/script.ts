@@ -8,7 +8,7 @@ import type { FeedSubscriber, SubscriptionStatus } from '../../../../src/sdk/cli
 import { type ClientInput, ClientMachine } from '../../../../src/sdk/client/core/machine.js'
 import { type ConnectOptions, withDefaults } from '../../../../src/sdk/client/core/options.js'
 import type { PublishCall, PublishOptions } from '../../../../src/sdk/client/core/outbox.js'
-import type { Connect, FetchEffect } from '../../../../src/sdk/client/io.js'
+import type { ConnectEffect, FetchEffect } from '../../../../src/sdk/client/io.js'
 
 export const [a, b, c] = ['http://a', 'http://b', 'http://c'] as const
 
@@ -50,7 +50,7 @@ export class Call {
 
   constructor(
     private readonly script: Script,
-    readonly effect: FetchEffect | Connect,
+    readonly effect: FetchEffect | ConnectEffect,
   ) {
     const { host, pathname } = new URL(effect.url)
     this.server = `http://${host}`
@@ -220,14 +220,14 @@ export class Script {
       backlog,
       withText: false,
       connectTimeoutMs: undefined,
-      received: () => {},
-      changed: (status) => statuses.push(status),
+      onReceived: () => {},
+      onStatus: (status) => statuses.push(status),
       ...more,
     }
     /** Processes all events that have arrived, and returns them. */
     const take = (): BusEvent[] => {
       const events: BusEvent[] = []
-      for (; backlog.next; backlog.processed()) events.push(backlog.next)
+      for (; backlog.next; backlog.markProcessed()) events.push(backlog.next)
       this.step({ type: 'resume' })
       return events
     }

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.js'
 import { extractElements, extractProperty } from '../../../../src/sdk/client/core/event.js'
-import { answerMs } from '../../../../src/sdk/client/core/feed-connection.js'
+import { responseTimeoutMs } from '../../../../src/sdk/client/core/feed-connection.js'
 import { upgradeDelay } from '../../../../src/sdk/client/core/transport-choice.js'
 import { type Consumer, errorReply, servers, World } from './world.js'
 
@@ -299,13 +299,13 @@ test('a backlog has caught up when the events before the first mark are processe
   const add = (cursor: string): void => backlog.add({ type: 'gap', reason: 'evicted' }, cursor, 1)
   add('c1')
   add('c2')
-  backlog.processed()
-  backlog.reachPresent()
+  backlog.markProcessed()
+  backlog.endReplay()
   add('c3')
-  backlog.reachPresent()
-  t.equal(backlog.hasReachedPresent, true)
+  backlog.endReplay()
+  t.equal(backlog.hasReplayEnded, true)
   t.equal(backlog.isCaughtUp, false)
-  backlog.processed()
+  backlog.markProcessed()
   t.equal(backlog.isCaughtUp, true)
   t.equal(backlog.cursor, 'c2')
   t.end()
@@ -337,7 +337,7 @@ for (const transport of transports) {
     if (transport !== 'poll') t.equal(world.wires.length, 2, 'an idle client has made one connection and one probe')
     world.set('http://a', 'paused')
     tick(world, 1)
-    world.run((transport === 'poll' ? 15_500 : 10_500) + answerMs)
+    world.run((transport === 'poll' ? 15_500 : 10_500) + responseTimeoutMs)
     t.strictSame(consumer.numbers, [0])
     t.end()
   })

@@ -5,7 +5,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import { promiseHooks } from 'node:v8'
 import { test } from 'tap'
 import type { Subscription } from '../../../../src/sdk/client/index.js'
-import { deferred } from '../../../../src/sdk/client/subscription.js'
+import { createDeferred } from '../../../../src/sdk/client/subscription.js'
 import { compare } from '../../../support/compare.js'
 import { message, openOffline, refusal, stateOf } from './offline.js'
 
@@ -14,7 +14,7 @@ const countTimers = (): number => process.getActiveResourcesInfo().filter((name)
 
 test('close waits for the running handler, also without a time limit, and the handler may still publish', async (t) => {
   const { bus, send, published } = openOffline(t)
-  const work = deferred()
+  const work = createDeferred()
   const subscription = bus.subscribe('a', () => work.promise.then(() => bus.publish('b', {})))
   await send(message('c1'), message('c2'))
   const closed = bus.close()
@@ -35,7 +35,7 @@ test('a handler may await the close of its own subscription', async (t) => {
 
 test('close gives up on a handler that hangs', async (t) => {
   const { bus, send } = openOffline(t, { attemptTimeoutMs: 50, transport: 'ws' })
-  bus.subscribe('a', () => deferred().promise)
+  bus.subscribe('a', () => createDeferred().promise)
   await send(message('c1'))
   await t.resolves(bus.close())
 })
@@ -101,10 +101,10 @@ test('a refusal that no loop receives is logged', async (t) => {
 test('a store saves one cursor at a time, skips to the latest, and gets another chance at close', async (t) => {
   const { bus, send, sent, errors } = openOffline(t)
   const saved: string[] = []
-  let saving = deferred()
+  let saving = createDeferred()
   const save = (cursor: string): Promise<void> => {
     saved.push(cursor)
-    saving = deferred()
+    saving = createDeferred()
     return saving.promise
   }
   const subscription = bus.subscribe('a', () => {}, { store: { load: () => 'c0', save } })

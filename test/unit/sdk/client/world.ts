@@ -81,11 +81,11 @@ export class Consumer implements FeedSubscriber {
     return this.events.map((event) => event.message?.['n'] ?? 'gap')
   }
 
-  changed(status: SubscriptionStatus): void {
+  onStatus(status: SubscriptionStatus): void {
     this.statuses.push(status)
   }
 
-  received(): void {
+  onReceived(): void {
     const event = this.backlog.next
     if (this.#isBusy || !event) return
     this.#isBusy = true
@@ -94,9 +94,9 @@ export class Consumer implements FeedSubscriber {
       if (this.isClosed) return
       const wasFull = this.backlog.isFull
       this.events.push(event)
-      this.backlog.processed()
+      this.backlog.markProcessed()
       if (wasFull && !this.backlog.isFull) this.world.step({ type: 'resume' })
-      this.received()
+      this.onReceived()
     })
   }
 

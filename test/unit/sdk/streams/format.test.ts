@@ -13,7 +13,7 @@ test('messages hold all chunks in order, stay within their size, and never split
     fc.property(fc.array(fc.array(chunk)), (bursts) => {
       const pending = new PendingChunks()
       const messages: Chunk[][] = []
-      const send = () => messages.push(JSON.parse(`[${pending.take(maxSize)}]`))
+      const send = () => messages.push(JSON.parse(`[${pending.dequeue(maxSize)}]`))
       for (const burst of bursts) {
         for (const each of burst) pending.add(each)
         send()
@@ -22,7 +22,7 @@ test('messages hold all chunks in order, stay within their size, and never split
       const contentOf = (each: Chunk): string => (Array.isArray(each) ? each[1] : textOf([each]))
       const fits = (chunks: Chunk[]): boolean => chunks.map(contentOf).join('').length <= maxSize
       const sequence = new Sequence()
-      const received = messages.flatMap((chunks, seq) => sequence.take({ writer: 'w', seq, chunks }) ?? [])
+      const received = messages.flatMap((chunks, seq) => sequence.handleMessage({ writer: 'w', seq, chunks }) ?? [])
       const isWhole = JSON.stringify(joinTexts(received)) === JSON.stringify(joinTexts(bursts.flat()))
       return isWhole && messages.every(fits) && !messages.flat().some((each) => /\p{Cs}/u.test(contentOf(each)))
     }),
@@ -37,15 +37,15 @@ test('a chunk is a string or a JSON object, and later changes to an object are n
   const object = { n: 1 }
   for (const each of ['a', 'b', object]) pending.add(each)
   object.n++
-  t.equal(pending.take(100), '"ab",{"n":1}')
+  t.equal(pending.dequeue(100), '"ab",{"n":1}')
   t.end()
 })
 
 test('a reader assembles no object beyond the size of a stream', (t) => {
   const sequence = new Sequence()
-  sequence.take({ writer: 'w', seq: 0, chunks: [['more', 'x'.repeat(maxStreamSize)]] })
+  sequence.handleMessage({ writer: 'w', seq: 0, chunks: [['more', 'x'.repeat(maxStreamSize)]] })
   t.equal(sequence.outcome, undefined)
-  sequence.take({ writer: 'w', seq: 1, chunks: [['more', 'x']] })
+  sequence.handleMessage({ writer: 'w', seq: 1, chunks: [['more', 'x']] })
   t.equal(sequence.outcome, 'stream_too_large')
   t.end()
 })
@@ -57,8 +57,8 @@ for (const { title, events, text, outcome, cause } of readerCases)
     const chunks: Chunk[] = []
     for (const event of events) {
       if (sequence.outcome) break
-      if ('gap' in event) sequence.takeGap(event.gap)
-      else chunks.push(...(sequence.take(event.message) ?? []))
+      if ('gap' in event) sequence.handleGap(event.gap)
+      else chunks.push(...(sequence.handleMessage(event.message) ?? []))
     }
     t.strictSame([textOf(chunks), sequence.outcome ?? sequence.silence], [text, outcome])
     if (cause) t.match(sequence.createError('stream_incomplete', 'channel').message, cause)

@@ -1,7 +1,7 @@
 // What a port does with the identity of a request: who is charged, who may act as a member, and how a refusal is
 // reported.
 import { type Test, test } from 'tap'
-import { deferred } from '../../../../src/sdk/client/subscription.js'
+import { createDeferred } from '../../../../src/sdk/client/subscription.js'
 import { invalidToken, refusing } from '../../../../src/server/auth/bearer.js'
 import { secretKeys } from '../../../../src/server/auth/keys.js'
 import { signToken } from '../../../../src/server/auth/sign-token.js'
@@ -166,7 +166,7 @@ test('a batch that has lost a race for a key is told which of its messages are s
 
 test('a request waits for a slow check of its client, and is dropped if that client has gone meanwhile', async (t) => {
   const { node, connect, guard } = openGuarded(t)
-  const check = deferred()
+  const check = createDeferred()
   guard.admit = () => check.promise.then(() => anonymous)
   const [patient, gone] = [await connect().send(publish()), await connect().send(publish())]
   gone.destroy()

@@ -3,8 +3,8 @@ import { test } from 'tap'
 import { Histogram } from '../../../../src/core/results.js'
 import type { Status } from '../../../../src/core/status.js'
 import type { NodeStatus } from '../../../../src/server/node/node.js'
-import { statusLines } from '../../../../src/tools/cli/status.js'
-import { redrawn } from '../../../../src/tools/cli/terminal.js'
+import { formatStatus } from '../../../../src/tools/cli/status.js'
+import { formatRedraw } from '../../../../src/tools/cli/terminal.js'
 
 const status: Status = {
   id: 'a' as Status['id'],
@@ -39,7 +39,7 @@ const status: Status = {
 }
 
 test('the status lists each node with its subscribers, and what is wrong', (t) => {
-  const textOf = (more: Partial<NodeStatus> = {}): string => statusLines({ ...status, ...more }, 'http://a').join('\n')
+  const textOf = (more: Partial<NodeStatus> = {}): string => formatStatus({ ...status, ...more }, 'http://a').join('\n')
   t.match(textOf(), /^node-1 \* +ready +1\.2\.3 +2 h +3 +1,500 +20 +http:/m)
   t.match(textOf({ ready: false, unready: 'why' }), /^node-1 at http:..a is not ready: why$/m)
   t.match(textOf({ skew: 'uneven' }), /^uneven$/m)
@@ -59,7 +59,7 @@ test('the status says how far another node is behind', (t) => {
       { ...own, ready: false, catch_up: 'far behind' },
       { ...other, ...more },
     ]
-    return statusLines({ ...status, members }, 'http://a').filter((line) => line.includes('far behind'))
+    return formatStatus({ ...status, members }, 'http://a').filter((line) => line.includes('far behind'))
   }
   t.strictSame(linesWith({ state: 'partitioned' }), ['node-2 is far behind'])
   t.strictSame(linesWith({ state: 'down' }), [], 'a dead node copies nothing')
@@ -69,7 +69,7 @@ test('the status says how far another node is behind', (t) => {
 
 test('a watched status fits the terminal, with its first lines', (t) => {
   const lines = Array.from({ length: 60 }, (_, i) => `${i} ${'x'.repeat(200)}`)
-  const text = stripVTControlCharacters(redrawn(lines, 24, 80)).split('\n')
+  const text = stripVTControlCharacters(formatRedraw(lines, 24, 80)).split('\n')
   t.equal(text.length, 24)
   t.match(text[0], /^0 x+…$/)
   t.ok(text.every((line) => line.length <= 80))
@@ -81,7 +81,7 @@ const other = { ...own, id: 'b' as Status['id'], name: 'node-2', self: false }
 
 /** Returns the lines that are not empty, with a bar between the cells of tables. */
 const show = (more: object): string[] =>
-  statusLines({ ...status, ...more }, 'http://a').flatMap(
+  formatStatus({ ...status, ...more }, 'http://a').flatMap(
     (line) => stripVTControlCharacters(line).replace(/ {2,}/g, '|') || [],
   )
 

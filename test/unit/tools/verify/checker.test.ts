@@ -1,9 +1,9 @@
 import { test } from 'tap'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import { makeNodeId } from '../../../../src/core/log/node-id.js'
-import { verdictLines } from '../../../../src/tools/cli/verify.js'
+import { formatVerdict } from '../../../../src/tools/cli/verify.js'
 import { readHistory } from '../../../../src/tools/verify/checker/history.js'
-import { judge } from '../../../../src/tools/verify/checker/verdict.js'
+import { checkHistory } from '../../../../src/tools/verify/checker/verdict.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { fc } from '../../../support/seed.js'
 import { corruptions, randomStory } from './random-story.js'
@@ -240,7 +240,7 @@ test('the verdict says which share of the run was excused', (t) => {
   paused.fault('pause', 'node-1', 'end').whole().view('election', 'node-1').wait(10_000).whole().wait(10_000)
   t.strictSame(percentOf(paused), [20, 30], 'periods that overlap count once')
   t.match(
-    verdictLines(paused.judge()).join(' '),
+    formatVerdict(paused.judge()).join(' '),
     /Relaxed checks: 2[01]% of the run for a possible network partition,\s+3[01]%/,
   )
   t.end()
@@ -344,11 +344,11 @@ test('a random correct history is accepted, and each corruption of it is detecte
     fc.property(fc.integer(), (seed) => {
       const prng = new Prng(`${seed}`)
       const lines = randomStory(prng)
-      const found = foundIn(judge(lines))
+      const found = foundIn(checkHistory(lines))
       if (Object.keys(found).length > 0) throw new Error(`a good course: ${JSON.stringify(found)}`)
       for (const [name, corrupt] of Object.entries(corruptions)) {
         const spoilt = corrupt(lines, prng)
-        if (spoilt && judge(spoilt).ok) throw new Error(`${name} is not noticed`)
+        if (spoilt && checkHistory(spoilt).ok) throw new Error(`${name} is not noticed`)
       }
     }),
     { numRuns: 300 },

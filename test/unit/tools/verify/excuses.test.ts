@@ -2,7 +2,7 @@
 // that is too narrow fails a correct one.
 import { test } from 'tap'
 import { readHistory } from '../../../../src/tools/verify/checker/history.js'
-import { judge } from '../../../../src/tools/verify/checker/verdict.js'
+import { checkHistory } from '../../../../src/tools/verify/checker/verdict.js'
 import { foundIn, nodes, Story } from './story.js'
 
 const one = (...channels: string[]): Story => new Story().whole().subscriber('r', 'a', ...channels)
@@ -85,7 +85,7 @@ test('a message may be late only while the cluster can be partitioned', (t) => {
   }
   for (const [why, story] of Object.entries(unexcused)) t.strictSame(story.found, { 'out of order': 1 }, why)
   const lines = withLate(split()).lines.map((line) => (line.type === 'start' ? { ...line, hasMajority: true } : line))
-  t.strictSame(foundIn(judge(lines)), { 'out of order': 1 }, 'a majority has one order even in a partition')
+  t.strictSame(foundIn(checkHistory(lines)), { 'out of order': 1 }, 'a majority has one order even in a partition')
   t.end()
 })
 

@@ -5,7 +5,7 @@ import type {
   MemberChange,
   ResultEvent,
 } from '../../../../src/tools/verify/checker/history.js'
-import { judge, type Verdict } from '../../../../src/tools/verify/checker/verdict.js'
+import { checkHistory, type Verdict } from '../../../../src/tools/verify/checker/verdict.js'
 import type { ViolationKind } from '../../../../src/tools/verify/checker/violation.js'
 
 export const nodes = ['node-1', 'node-2', 'node-3'] as const
@@ -126,7 +126,7 @@ export class Story {
   }
 
   judge(): Verdict {
-    return judge(this.lines)
+    return checkHistory(this.lines)
   }
 
   /** The findings, by kind. */
