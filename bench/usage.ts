@@ -1,7 +1,7 @@
 // Reads the CPU time, memory and load of the measured nodes: from /metrics, and for local processes from /proc.
 
 import { existsSync, readFileSync } from 'node:fs'
-import { AttemptError, requestNode } from '../src/sdk/client/ask-node.js'
+import { AttemptError, requestNode } from '../src/sdk/client/direct-request.js'
 import { readUserToken } from '../src/tools/cli/client.js'
 import { sum } from './plan.js'
 

@@ -1,9 +1,9 @@
 // The entry point of the client library in Node.js.
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
+import { hasCustomDispatcher, isFetchReplaced, withDispatcher } from './dispatcher.js'
 import { createNetworkIo, type Platform, type WebSocketLike } from './io.js'
 import { describeNetworkError, isConnectionRefused } from './node-errors.js'
-import { hasCustomDispatcher, isFetchReplaced, withDispatcher } from './node-request.js'
 
 export * from './public.js'
 

@@ -1,7 +1,7 @@
 // Helpers for the commands that connect to running nodes: they create a client, and convert its errors to messages and
 // exit codes.
 
-import { type NodeResponse, requestAnyNode } from '../../sdk/client/ask-node.js'
+import { type NodeResponse, requestAnyNode } from '../../sdk/client/direct-request.js'
 import {
   CarillonError,
   type Client,

@@ -3,7 +3,7 @@
 // reports of nodes that it cannot reach itself. It also opens an SSE connection, to test any proxy in between. Each
 // finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
 import type { Command } from 'commander'
-import { createAuthHeaders, requestNode } from '../../sdk/client/ask-node.js'
+import { createAuthHeaders, requestNode } from '../../sdk/client/direct-request.js'
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
 import { examineTryton, NoAnswerError } from '../../server/protocols/tryton/index.js'

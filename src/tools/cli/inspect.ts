@@ -1,6 +1,6 @@
 // Helpers for `carillon clients`, `top` and `history`: they request an admin route, and print the response.
 import { type Command, Option } from 'commander'
-import { requestAnyNode } from '../../sdk/client/ask-node.js'
+import { requestAnyNode } from '../../sdk/client/direct-request.js'
 import { describeMissing, type PageTable } from '../../server/admin/page/tables.js'
 import type { Coverage } from '../../shared/inspection.js'
 import { awaitOutcome, readUserToken } from './client.js'

@@ -1,7 +1,7 @@
 // `carillon remove`: makes a cluster forget nodes that have crashed and will not return.
 import type { Command } from 'commander'
 import type { Status } from '../../core/status.js'
-import { requestAnyNode } from '../../sdk/client/ask-node.js'
+import { requestAnyNode } from '../../sdk/client/direct-request.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, print } from './terminal.js'

@@ -2,8 +2,8 @@
 // nodes, and record every attempt before it is sent, so that the checker knows of each message that a subscriber could
 // receive.
 import { randomUUID } from 'node:crypto'
-import { AttemptError, requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
+import { AttemptError, requestNode } from '../../sdk/client/direct-request.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ResultEvent } from './checker/history.js'
 import { attemptTimeoutMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'

@@ -3,8 +3,8 @@
 // command and the tests call `verify`.
 import { randomBytes } from 'node:crypto'
 import type { Status } from '../../core/status.js'
-import { requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
+import { requestNode } from '../../sdk/client/direct-request.js'
 import { LocalCluster, type NodePlan } from '../../server/node/local-cluster.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ProcessEvents } from '../../server/runtime/supervised-process.js'

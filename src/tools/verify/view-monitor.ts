@@ -1,8 +1,8 @@
 // Records the view that each node reports during a `carillon verify` run.
 
 import type { Status } from '../../core/status.js'
-import { requestNode } from '../../sdk/client/ask-node.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
+import { requestNode } from '../../sdk/client/direct-request.js'
 import type { ViewEvent } from './checker/history.js'
 import { type RunContext, sleep, type VerifiedNode } from './context.js'
 

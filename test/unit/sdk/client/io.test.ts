@@ -1,8 +1,8 @@
 // How the client uses `fetch` and WebSockets. The tests replace both.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
-import { requestAnyNode, requestNode } from '../../../../src/sdk/client/ask-node.js'
 import type { NetworkInput } from '../../../../src/sdk/client/core/network.js'
+import { requestAnyNode, requestNode } from '../../../../src/sdk/client/direct-request.js'
 import { createNetworkIo, type WebSocketLike } from '../../../../src/sdk/client/io.js'
 import { describeNetworkError } from '../../../../src/sdk/client/node-errors.js'
 import { Inbox } from '../../../support/push-clients.js'
