@@ -1,6 +1,6 @@
 // Admission control: decides whether a publish is refused, queued or appended to the log.
 //
-// The mesh and JetStream each own a `Publishing` object, and pass it their log as a `PublishLog`. `Publishing` checks
+// The mesh and JetStream each own a `Admission` object, and pass it their log as a `PublishLog`. `Admission` checks
 // limits, responds to duplicates with the id of the original message, keeps the requests of a producer in order, and
 // tracks accepted publishes until they have a result. Every publisher gets exactly one outcome, at the latest after
 // `publishTimeoutMs`.
@@ -16,7 +16,7 @@ import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
 import type { Results } from './results.js'
 import type { Channels } from './retention/channels.js'
-import { findConflicts, type Repeat } from './retention/dedup-keys.js'
+import { type Duplicate, findConflicts } from './retention/dedup-keys.js'
 import type { Outcome, Publish, Publisher, Subscribe, Subscriber } from './step.js'
 
 /** A publish that this node has accepted, and whose messages are not all committed yet. */
@@ -47,7 +47,7 @@ export class PendingPublish {
     { publisher, minReplicas, messages }: Publish,
     readonly sinceMs: number,
     /** For each message, the stored message that it duplicates, if there is one. */
-    repeats: readonly (Repeat | undefined)[],
+    repeats: readonly (Duplicate | undefined)[],
   ) {
     this.publisher = publisher
     this.minReplicas = minReplicas
@@ -76,7 +76,7 @@ export class PendingPublish {
    * first message among the publish's new messages. If that message turned out to be a duplicate, `first` describes the
    * original.
    */
-  confirm(index: number, run: Run, first: Repeat | undefined): void {
+  confirm(index: number, run: Run, first: Duplicate | undefined): void {
     const message = this.fresh[index] ?? missing()
     const ids = first ? [first.id] : formatIds(run)
     for (let i = 0; i < ids.length; i++) {
@@ -137,7 +137,7 @@ export class PendingPublishes {
    * The publishes that are out of arrival order in the list of pending publishes. They had to wait for their producer's
    * previous request, so they were added after newer publishes.
    */
-  readonly #overtaken = new Set<PendingPublish>()
+  readonly #outOfOrder = new Set<PendingPublish>()
   #latestMs = Number.NEGATIVE_INFINITY
 
   constructor(private readonly context: PendingContext) {}
@@ -150,8 +150,8 @@ export class PendingPublishes {
   /** The pending publish that arrived first. It is the first in the list, unless an overtaken publish is older. */
   get #oldest(): PendingPublish | undefined {
     let oldest = this.first
-    if (this.#overtaken.size === 0) return oldest
-    for (const each of this.#overtaken) {
+    if (this.#outOfOrder.size === 0) return oldest
+    for (const each of this.#outOfOrder) {
       if (!oldest || each.sinceMs < oldest.sinceMs) oldest = each
     }
     return oldest
@@ -159,7 +159,7 @@ export class PendingPublishes {
 
   /** Appends a publish to the list, and notes whether it arrived before a publish that is already listed. */
   add(publish: PendingPublish): void {
-    if (publish.sinceMs < this.#latestMs) this.#overtaken.add(publish)
+    if (publish.sinceMs < this.#latestMs) this.#outOfOrder.add(publish)
     else this.#latestMs = publish.sinceMs
     publish.previous = this.#last
     if (this.#last) this.#last.next = publish
@@ -177,9 +177,9 @@ export class PendingPublishes {
     else this.#last = previous
     publish.next = undefined
     publish.previous = undefined
-    this.#overtaken.delete(publish)
+    this.#outOfOrder.delete(publish)
     this.size--
-    this.context.results.published(publish.publisher, outcome, publish.sinceMs)
+    this.context.results.settlePublish(publish.publisher, outcome, publish.sinceMs)
   }
 
   /** Ends each publish that has reached its time limit, with the outcome that `timedOut` returns. */
@@ -196,7 +196,7 @@ export class PendingPublishes {
 export interface PublishLog {
   readonly pending: PendingPublishes
   /** True if `append` must also be called for a publish that has only duplicates. */
-  readonly settlesRepeats?: true
+  readonly settlesDuplicates?: true
   /**
    * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads
    * are valid only during this call.
@@ -204,7 +204,7 @@ export interface PublishLog {
   append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack'], all: readonly Block[]): void
 }
 
-interface PublishingContext {
+interface AdmissionContext {
   readonly options: CoreOptions
   readonly results: Results
   readonly log: PublishLog
@@ -243,7 +243,7 @@ const outOfOrder = overloaded(
 
 /**
  * Limits for "early" requests, which arrive before the same producer's previous request is stored: how long each may
- * wait, how many may wait, and which share of `unacknowledgedBytes` they may take.
+ * wait, how many may wait, and which share of `maxUnacknowledgedBytes` they may take.
  */
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
 
@@ -251,7 +251,7 @@ export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
  * Handles a publish in one of three ways: refuses it, queues it until the log accepts writes again, or appends it to
  * the log.
  */
-export class Publishing {
+export class Admission {
   readonly queue: RequestQueue
   /**
    * Publish requests that arrived before the same producer's previous request was stored. They wait here until it is.
@@ -265,7 +265,7 @@ export class Publishing {
   readonly #queueHeadroom: Headroom
   readonly #earlyHeadroom = new Headroom(earlyLimits.count)
 
-  constructor(private readonly context: PublishingContext) {
+  constructor(private readonly context: AdmissionContext) {
     this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
     this.#queueHeadroom = new Headroom(context.options.maxQueue)
   }
@@ -288,7 +288,7 @@ export class Publishing {
   publish(publish: Publish, sinceMs = this.context.results.nowMs): void {
     const { results } = this.context
     const { dedupKeys } = this.context.channels()
-    let repeats: readonly (Repeat | undefined)[] = []
+    let repeats: readonly (Duplicate | undefined)[] = []
     let refusal: Refusal | undefined = internalError
     try {
       // Only a request with idempotency keys, or a producer's retry, has to be checked for duplicates message by
@@ -307,7 +307,7 @@ export class Publishing {
     else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)
     else if (this.context.isOpen()) this.#append(publish, sinceMs, repeats)
     else if (this.#queueHeadroom.tryAcquire(publish.principal, 1, this.queue.size))
-      this.queue.addPublish(publish, sinceMs)
+      this.queue.enqueuePublish(publish, sinceMs)
     else results.refuse(publish, queueFull)
   }
 
@@ -331,10 +331,10 @@ export class Publishing {
     const userBytes = this.#early.bytesOf(user)
     // Limit each user to a fraction of the queue space that other users are not using. Otherwise one large request
     // could fill the whole queue.
-    const availableBytes = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - userBytes)
+    const availableBytes = options.maxUnacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - userBytes)
     const userShare = user === undefined ? 1 : 1 - shareLimits.wideReserve
     const fits = userBytes + sizeOfAll(publish.messages) <= availableBytes * userShare
-    if (fits && this.#earlyHeadroom.tryAcquire(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
+    if (fits && this.#earlyHeadroom.tryAcquire(user, 1, this.#early.size)) this.#early.enqueuePublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
 
@@ -365,7 +365,7 @@ export class Publishing {
       if (refusal) return refusal
       // Create the channels now, because a record becomes a last value only if its channel exists. A refused request
       // must create none, because these channels count towards no other quota.
-      for (const each of added) channels.open(tenant, each.channel)
+      for (const each of added) channels.getOrCreate(tenant, each.channel)
       return undefined
     }
 
@@ -376,19 +376,19 @@ export class Publishing {
    * Appends the messages of a publish that are not duplicates to the log. If all are duplicates, it usually responds
    * immediately. `repeats` has the original of each duplicate.
    */
-  #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {
+  #append(publish: Publish, sinceMs: number, repeats: readonly (Duplicate | undefined)[]): void {
     const { results, log } = this.context
     const pending = new PendingPublish(publish, sinceMs, repeats)
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
     const hasRepeats = repeats.some(Boolean)
     const fresh = hasRepeats ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
-    if (fresh.length > 0 || log.settlesRepeats) log.append(pending, fresh, publish.ack, publish.messages)
-    else results.published(publish.publisher, pending.outcome(this.context.replicas()), sinceMs)
+    if (fresh.length > 0 || log.settlesDuplicates) log.append(pending, fresh, publish.ack, publish.messages)
+    else results.settlePublish(publish.publisher, pending.outcome(this.context.replicas()), sinceMs)
   }
 
   /** Handles the queued publishes, now that the log is open again. */
-  release(): void {
-    for (const { request, sinceMs } of this.queue.takeAll()) {
+  resume(): void {
+    for (const { request, sinceMs } of this.queue.drain()) {
       if (request.type === 'publish') this.publish(request, sinceMs)
     }
   }
@@ -400,11 +400,11 @@ export class Publishing {
   expire(nowMs: number): boolean {
     const { log, results } = this.context
     log.pending.expire(nowMs)
-    for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, waitedTooLong)
-    for (const { request } of this.#early.takeExpired(nowMs)) results.refuse(request, outOfOrder)
+    for (const { request } of this.queue.dequeueExpired(nowMs)) results.refuse(request, waitedTooLong)
+    for (const { request } of this.#early.dequeueExpired(nowMs)) results.refuse(request, outOfOrder)
 
     this.#checkedAt = results.counters.committed
-    const due = this.#early.take((each) => each.type === 'publish' && !this.#isEarly(each))
+    const due = this.#early.dequeue((each) => each.type === 'publish' && !this.#isEarly(each))
     for (const { request, sinceMs } of due) this.publish(request as Publish, sinceMs)
     return due.length > 0
   }
@@ -463,12 +463,12 @@ class RequestQueue {
     return sum
   }
 
-  addSubscribe(request: Subscribe, sinceMs: number): void {
+  enqueueSubscribe(request: Subscribe, sinceMs: number): void {
     this.#requests.set(request.subscriber, { request, sinceMs, bytes: 0 })
   }
 
   /** Queues a publish. Payloads that point into a reusable buffer are copied, so that they outlast the current step. */
-  addPublish(publish: Publish, sinceMs: number): void {
+  enqueuePublish(publish: Publish, sinceMs: number): void {
     const messages = publish.messages.map((block) => (hasOwnBuffer(block) ? block : detachBlock(block)))
     const request = { ...publish, messages }
     const bytes = sizeOfAll(request.messages)
@@ -488,18 +488,18 @@ class RequestQueue {
     if (queued.request.type === 'publish') this.publishes--
   }
 
-  take(isDue: (request: Subscribe | Publish) => boolean): readonly QueuedRequest[] {
+  dequeue(isDue: (request: Subscribe | Publish) => boolean): readonly QueuedRequest[] {
     const due = [...this.#requests].filter(([, { request }]) => isDue(request))
     for (const [key] of due) this.remove(key)
     return due.map(([, queued]) => queued)
   }
 
-  takeAll(): readonly QueuedRequest[] {
-    return this.takeExpired(Number.POSITIVE_INFINITY)
+  drain(): readonly QueuedRequest[] {
+    return this.dequeueExpired(Number.POSITIVE_INFINITY)
   }
 
   /** Removes and returns the requests that have reached their time limit, oldest first. */
-  takeExpired(nowMs: number): readonly QueuedRequest[] {
+  dequeueExpired(nowMs: number): readonly QueuedRequest[] {
     const expired: QueuedRequest[] = []
     for (const [key, queued] of this.#requests) {
       if (queued.sinceMs + this.timeoutMs > nowMs) break

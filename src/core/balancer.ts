@@ -178,11 +178,11 @@ export class MixedBalancer {
  */
 export class Balancer {
   #ids = ''
-  #isUneven = false
+  #isUnbalanced = false
   /** The last time at which the load was balanced. */
-  #evenMs = 0
+  #balancedMs = 0
   /** The last time at which the load was unbalanced. */
-  #unevenMs = 0
+  #unbalancedMs = 0
   #round: Round | undefined
   #movedFraction = 0
   #pauseMs = 0
@@ -207,7 +207,7 @@ export class Balancer {
 
     const share = shareOf(own, loads)
     const excess = own.subscribers - share
-    const mustWait = nowMs < this.#evenMs + debounceMs || nowMs < this.#pausedUntilMs
+    const mustWait = nowMs < this.#balancedMs + debounceMs || nowMs < this.#pausedUntilMs
     const isAllowanceSpent = this.#spent >= allowance.shares * share
     if (excess < 1 || mustWait || isAllowanceSpent) return 0
 
@@ -246,16 +246,16 @@ export class Balancer {
       this.#spent *= 0.5 ** (1000 / allowance.halfLifeMs)
     }
 
-    const hasBeenEvenForLong = nowMs - this.#unevenMs > forgetMs
+    const hasBeenEvenForLong = nowMs - this.#unbalancedMs > forgetMs
     if (haveNodesChanged || hasBeenEvenForLong) this.#reset(ids, nowMs)
   }
 
   /** Notes whether the load is uneven. Uneven load must fall below a lower threshold to count as even again. */
   #observeSkew(loads: readonly Load[], nowMs: number): void {
-    const threshold = this.#isUneven ? balancerLimits.stopSkew : balancerLimits.startSkew
-    this.#isUneven = measureSkew(loads) > threshold
-    if (this.#isUneven) this.#unevenMs = nowMs
-    else this.#evenMs = nowMs
+    const threshold = this.#isUnbalanced ? balancerLimits.stopSkew : balancerLimits.startSkew
+    this.#isUnbalanced = measureSkew(loads) > threshold
+    if (this.#isUnbalanced) this.#unbalancedMs = nowMs
+    else this.#balancedMs = nowMs
   }
 
   /**
@@ -264,8 +264,8 @@ export class Balancer {
    */
   #reset(ids: string, nowMs: number): void {
     this.#ids = ids
-    this.#evenMs = nowMs
-    this.#unevenMs = nowMs
+    this.#balancedMs = nowMs
+    this.#unbalancedMs = nowMs
     this.#round = undefined
     this.#movedFraction = balancerLimits.part.first
     this.#pauseMs = balancerLimits.pauseMs.first

@@ -20,7 +20,7 @@ import type { Revocations } from './channels/revocations.js'
 import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
-import { makeNodeId, type NodeId } from './log/node-id.js'
+import { createNodeId, type NodeId } from './log/node-id.js'
 import { costs, type Reclaimable, Usage } from './memory/usage.js'
 import type { CounterValues, GaugeValues } from './metric-names.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
@@ -72,7 +72,7 @@ export class Engine {
 
   /** Creates the node's id, its replicated log of the class `Log`, and the tracking of presence and occupancy. */
   constructor({ options, random, now, Log }: EngineOptions) {
-    this.id = makeNodeId(now.wall, random)
+    this.id = createNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
 
@@ -82,13 +82,13 @@ export class Engine {
     )
     this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces(tenant))
 
-    const onPresence: PresenceListener = (channel, isKept) => {
+    const onPresence: PresenceListener = (channel, isRetained) => {
       if (channel.tenant === occupancyTenant) {
-        this.occupancy?.changed(channel, this.#results.nowMs)
+        this.occupancy?.onLeaseChanged(channel, this.#results.nowMs)
         return
       }
-      this.#leases.changed(channel)
-      this.#rooms.changed(channel, isKept)
+      this.#leases.onLeaseChanged(channel)
+      this.#rooms.onChannelChanged(channel, isRetained)
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
@@ -152,13 +152,13 @@ export class Engine {
     this.#usage.eviction.work = 0
     this.#log.begin(now)
 
-    this.#take(input, now.ms)
+    this.#handle(input, now.ms)
 
     // If the input was admitted beyond a shared limit, reclaim that capacity from the heaviest user.
     const { memory, subscribers, subscriptions } = this.#usage
-    if (memory.pendingReclaim) this.#takeBack(memory)
-    if (subscribers.pendingReclaim) this.#takeBack(subscribers)
-    if (subscriptions.pendingReclaim) this.#takeBack(subscriptions)
+    if (memory.pendingReclaim) this.#reclaim(memory)
+    if (subscribers.pendingReclaim) this.#reclaim(subscribers)
+    if (subscriptions.pendingReclaim) this.#reclaim(subscriptions)
 
     this.#log.end()
     return this.#effects
@@ -174,7 +174,7 @@ export class Engine {
   }
 
   /** Passes an input to the log, and also to presence and occupancy where it concerns them. */
-  #take(input: Input, nowMs: number): void {
+  #handle(input: Input, nowMs: number): void {
     const log = this.#log
     switch (input.type) {
       case 'publish':
@@ -185,10 +185,10 @@ export class Engine {
         break
       case 'cancel':
         log.cancel(input.subscriber)
-        this.#leases.release(input.subscriber, this.ready && !input.isMoved, nowMs)
+        this.#leases.endMemberships(input.subscriber, this.ready && !input.isMoved, nowMs)
         break
       case 'tick':
-        log.take(input)
+        log.handle(input)
         this.#tick(nowMs)
         break
       case 'retain':
@@ -198,11 +198,11 @@ export class Engine {
       case 'drain':
         // This is the last chance to write the heartbeat `stopped`, because a draining log refuses all publishes.
         this.#publishOccupancy(nowMs)
-        if (!log.draining) log.take(input)
+        if (!log.draining) log.handle(input)
         for (const { subscribers } of log.stores) subscribers.end(input.share)
         break
       default:
-        log.take(input)
+        log.handle(input)
     }
   }
 
@@ -216,7 +216,7 @@ export class Engine {
     if (refusal) {
       this.#results.refuse(publish, refusal)
     } else if (kindOf(messages[0]?.tenant ?? '') === 'leases') {
-      const checked = messages.map((each) => this.#leases.keepLaterCopy(each))
+      const checked = messages.map((each) => this.#leases.preferLaterCopy(each))
       this.#log.publish({ ...publish, messages: checked })
     } else if (messages.length === 1) {
       this.#log.publish(publish)
@@ -265,7 +265,7 @@ export class Engine {
       if (!request.memberships) return
       // The subscriber joins its presence rooms only if the log has not refused the request either.
       const wasRefused = this.#effects.slice(effectsBefore).some(({ type }) => type === 'refuse')
-      if (!wasRefused) this.#leases.hold(request, this.#results.nowMs)
+      if (!wasRefused) this.#leases.setMemberships(request, this.#results.nowMs)
     } catch (error) {
       log.cancel(request.subscriber)
       this.#results.reportInternalError(error, [request.subscriber])
@@ -276,15 +276,15 @@ export class Engine {
    * Frees capacity after a request was admitted although a shared limit was reached. It does so by ending subscriptions
    * and pattern subscriptions of the user who consumes the most.
    */
-  #takeBack(quota: Quota<Reclaimable>): void {
+  #reclaim(quota: Quota<Reclaimable>): void {
     const maxWork = this.#results.work + this.#options.maxStepWork
     for (const held of quota.reclaim()) {
       if (!(held instanceof Channel)) {
-        this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
+        this.#handle({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
         this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })
       }
       const channels = held instanceof Channel ? [held] : held.channels
-      for (const channel of channels) this.#log.storeOf(channel.tenant)?.channels.takeBack(channel)
+      for (const channel of channels) this.#log.storeOf(channel.tenant)?.channels.reclaim(channel)
       if (this.#results.work > maxWork) return
     }
   }
@@ -330,8 +330,8 @@ export class Engine {
     const { eviction, heavyPublisher } = this.#usage
     eviction.isBehind = false
     for (const store of this.#log.stores) store.sweep(nowMs, isNew)
-    eviction.fitMessages()
-    eviction.fitChannels()
+    eviction.evictToLimit()
+    eviction.evictChannelsToLimit()
     heavyPublisher.shrink(this.#results)
     eviction.report(this.#results)
   }
@@ -345,7 +345,7 @@ export class Engine {
     // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
     this.#rooms.announce(term, nowMs, this.#ownPublishes)
-    for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
+    for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
   }
 
   /** Removes expired occupancy leases, and publishes those of this process that have changed or are due. */
@@ -355,12 +355,12 @@ export class Engine {
     // join that cluster without merging two logs.
     if (!this.occupancy || !this.#log.serves || this.#log.expectsCluster) return
     this.occupancy.report(nowMs, this.#ownPublishes)
-    for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
+    for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
   }
 
   /** Returns the memory that the core holds, from which the node computes the input `retain`. */
   measureMemory(): CoreMemory {
-    const { memory, eviction, budgets, heavySubscriberBytes, heavyPublisher } = this.#usage
+    const { memory, eviction, dedupQuotas, heavySubscriberBytes, heavyPublisher } = this.#usage
     const { stores, staging } = this.#log
     const recordStores = stores.map(({ orderedLog }) => orderedLog.records).concat(staging?.records ?? [])
     const messages = stores.reduce((sum, { channels }) => sum + channels.count, 0)
@@ -370,7 +370,7 @@ export class Engine {
       retainedBytes: eviction.total.bytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes),
-      clientBytes: memory.used + (budgets.keys.used + budgets.producers.used) * costs.keyHeap,
+      clientBytes: memory.used + (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap,
       heavySubscriberBytes,
       heavyPublisherBytes: heavyPublisher.measure(),
     }
@@ -380,7 +380,7 @@ export class Engine {
   status(now: Now): Status {
     const { counters, gauges, ...state } = this.#log.status(now)
     const { publishTimes, deliveryTimes } = this.#results
-    const { keys, producers } = this.#usage.budgets
+    const { keys, producers } = this.#usage.dedupQuotas
     const evicted: CounterValues = { keys_evicted: keys.evicted, producers_evicted: producers.evicted }
     return {
       id: this.id,
@@ -396,18 +396,18 @@ export class Engine {
 
   /** Returns the gauges that all kinds of log have: the node's limits, and its usage over all message stores. */
   #gauges(): GaugeValues {
-    const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
+    const { subscriptions, memory, eviction, dedupQuotas, memoryCapacity, subscribers } = this.#usage
     const { maxMemory, maxChannels } = this.#options
     const gauges = {
       subscriptions: subscriptions.used,
       memory_bytes: memory.used + eviction.total.heap,
       capacity_memory: memoryCapacity,
-      capacity_subscribers: subscribers.leastCapacity,
+      capacity_subscribers: subscribers.minCapacity,
       max_memory: maxMemory,
       max_channels: maxChannels,
       max_retained_bytes: eviction.maxBytes,
-      keys: budgets.keys.dedupRecords,
-      producers: budgets.producers.dedupRecords,
+      keys: dedupQuotas.keys.dedupRecords,
+      producers: dedupQuotas.producers.dedupRecords,
       streams: 0,
       channels: 0,
       retained_messages: 0,

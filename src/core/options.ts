@@ -89,7 +89,7 @@ export const coreDefaults = {
   /**
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
    */
-  unacknowledgedBytes: 64 * 2 ** 20,
+  maxUnacknowledgedBytes: 64 * 2 ** 20,
   /**
    * The maximum number of publishes that may be queued while the node is joining the cluster, or while the cluster's
    * membership is changing.
@@ -116,7 +116,7 @@ export const coreDefaults = {
   maxMembers: 64,
   maxCursorOrigins: 256,
   /** The maximum total size of the messages in one response to a subscriber. A single larger message is still sent. */
-  deliveryBytes: 2 ** 18,
+  maxDeliveryBytes: 2 ** 18,
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
   maxPeerBatchBytes: 512 * 1024,
   /**

@@ -115,7 +115,7 @@ export interface MemberState extends KnownMember {
   readonly view: ViewId
   readonly members: readonly NodeId[]
   /** The nodes from which this node has received a message on a direct link within the suspect timeout. */
-  readonly hears: readonly NodeId[]
+  readonly receivesFrom: readonly NodeId[]
   /**
    * For each origin, the last sequence number that this node holds. It includes records that were fetched for a view
    * change and are not in the log yet.
@@ -215,7 +215,7 @@ export interface State {
    * True if the sender has left the last view that it belonged to. It may since have committed records that it copied
    * from another group.
    */
-  readonly hasSteppedOut: boolean
+  readonly hasLeftView: boolean
   readonly have: readonly LogEnd[]
   /**
    * For each node's log that `have` lists, the sequence number up to which the sender has committed that log's records.
@@ -353,7 +353,7 @@ export interface Fetch {
    * Acknowledges pages: the `number` of the last page that the requesting node has applied, or 0 if it has received
    * none.
    */
-  readonly taken: number
+  readonly acked: number
   /**
    * Why the sender is fetching records:
    * - `join`: a member catches up before a view change.
@@ -363,7 +363,7 @@ export interface Fetch {
   readonly purpose: 'join' | 'sync' | 'follow'
   /**
    * For each node's log, the last sequence number that the requesting node already has; the catch-up transfer begins
-   * after it. Like `until`, this field is sent only until the first page has arrived (while `taken` is 0).
+   * after it. Like `until`, this field is sent only until the first page has arrived (while `acked` is 0).
    */
   readonly have: readonly LogEnd[]
   /**

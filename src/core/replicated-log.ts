@@ -47,7 +47,7 @@ export interface ReplicatedLog {
    * Handles any other input. On `drain`, the log ends the requests that it has queued, and on `leave` it sends an
    * outcome to all pending publishes.
    */
-  take(input: LogInput): void
+  handle(input: LogInput): void
   /** Invalidates the entries that were created in this step. */
   end(): void
   status(now: Now): LogState

@@ -137,7 +137,7 @@ export class Results {
   }
 
   /** Closes the link to a peer that has violated the protocol. */
-  hangup(peer: NodeId, reason: string): void {
+  disconnect(peer: NodeId, reason: string): void {
     this.emit({ type: 'hangup', peer, code: protocolViolationCode, reason })
   }
 
@@ -146,12 +146,19 @@ export class Results {
     if (request.type === 'subscribe') {
       this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
     } else {
-      this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(errors && { errors }) })
+      this.settlePublish(request.publisher, {
+        ok: false,
+        code,
+        reason,
+        unknown: false,
+        limit,
+        ...(errors && { errors }),
+      })
     }
   }
 
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
-  published(publisher: Publisher, outcome: Outcome, sinceMs = this.nowMs): void {
+  settlePublish(publisher: Publisher, outcome: Outcome, sinceMs = this.nowMs): void {
     if (publisher instanceof OwnPublisher) {
       publisher.settle(outcome.ok)
       return
@@ -172,7 +179,7 @@ export class Results {
    * Creates a delivery for subscribers. If `reason` is given, the delivery reports a gap, which is also counted for the
    * metrics. `oldest` is the id of the oldest message that can still be read.
    */
-  makeDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
+  buildDelivery(messages: readonly DeliveredMessage[], cursor: string, reason?: GapReason, oldest?: string): Delivery {
     if (reason === undefined) return { messages, cursor }
     this.counters.gaps++
     if (reason !== 'evicted') this.counters[`gaps_${reason}`]++
@@ -183,7 +190,7 @@ export class Results {
    * Sends one page of messages to these subscribers. For a long poll, the page is the response. For a push
    * subscription, it is the next part of the messages that the subscriber has missed.
    */
-  page(subscribers: readonly Subscriber[], delivery: Delivery, isPush = false): void {
+  sendPage(subscribers: readonly Subscriber[], delivery: Delivery, isPush = false): void {
     this.#count(subscribers, delivery, isPush)
     this.emit({ type: 'page', subscribers, delivery })
   }

@@ -103,7 +103,7 @@ export interface Subscribe {
    */
   readonly lenientMs?: number | undefined
   /**
-   * The maximum size of the messages in the delivery, in bytes, which overrides the option `deliveryBytes`. A single
+   * The maximum size of the messages in the delivery, in bytes, which overrides the option `maxDeliveryBytes`. A single
    * larger message is still delivered.
    */
   readonly bytes?: number | undefined

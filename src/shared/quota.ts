@@ -52,7 +52,7 @@ export class SharedLimit {
    * How much more of the shared limit its heaviest group (such as a tenant) may use. That group is the first to be
    * refused.
    */
-  get leastCapacity(): number {
+  get minCapacity(): number {
     return this.#capacityBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
 
@@ -79,7 +79,7 @@ export class SharedLimit {
    * group's share does not count as free.
    */
   usageBelow(reserve: number): number {
-    const free = Math.max(0, this.leastCapacity - this.max * this.share * reserve)
+    const free = Math.max(0, this.minCapacity - this.max * this.share * reserve)
     return Math.round((100 * this.used) / Math.max(1, this.used + free)) / 100
   }
 

@@ -322,7 +322,7 @@ export const markersAreSearchedOnce = scenario(
     purge(a, ['user:1', 'user:2', 'r*', 'longer*'])
     const countVisits = (...names: string[]): number => {
       let visits = 0
-      a.engine.purgesOf('main')?.concerns({ tenant: 'main', channels: toNames(names) }, () => ++visits < 0)
+      a.engine.purgesOf('main')?.hasMarkerFor({ tenant: 'main', channels: toNames(names) }, () => ++visits < 0)
       return visits
     }
     return expectAll([countVisits('u*a*', 'u*b*', 'us*'), 2], [countVisits('r'), 1])

@@ -622,14 +622,14 @@ export const oddRetention = scenario(
   () => {
     const net = new ScriptedNetwork()
     const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [ScriptedNode, ScriptedNode]
-    let holdMs: number | undefined
+    let windowMs: number | undefined
     net.lose = (_, __, sent) => {
-      if (sent.type === 'batch') holdMs ??= sent.records[0]?.dedupKey?.holdMs
+      if (sent.type === 'batch') windowMs ??= sent.records[0]?.dedupKey?.windowMs
       return false
     }
     a.publish(message('a', 1, { key: 'k' }))
     net.pass(100)
-    return Number.isInteger(holdMs) ? undefined : `no frame can carry the time ${holdMs}`
+    return Number.isInteger(windowMs) ? undefined : `no frame can carry the time ${windowMs}`
   },
 )
 

@@ -125,9 +125,9 @@ const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.
 const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.logUniform(300, 3000) })
 const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.integer(2000, 20_000) } : {}),
-  ...(prng.chance(0.4) ? { unacknowledgedBytes: prng.integer(1500, 6000) } : {}),
+  ...(prng.chance(0.4) ? { maxUnacknowledgedBytes: prng.integer(1500, 6000) } : {}),
   ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
-  ...(prng.chance(0.4) ? { deliveryBytes: prng.integer(100, 2000) } : {}),
+  ...(prng.chance(0.4) ? { maxDeliveryBytes: prng.integer(100, 2000) } : {}),
   ...(prng.chance(0.3) ? { maxQueue: prng.integer(1, 8) } : {}),
 })
 

@@ -56,7 +56,7 @@ const loads = [
 ]
 
 const countWork = async (members: number, { channels, retained, subscribers }: typeof usual) => {
-  const options = { retentionCount: retained / channels, retentionBytes: 2 ** 34, unacknowledgedBytes: 2 ** 30 }
+  const options = { retentionCount: retained / channels, retentionBytes: 2 ** 34, maxUnacknowledgedBytes: 2 ** 30 }
   const { nodes, publish } = simulate(members, 0, options)
   const messages = 2000
   publish(retained, channels, 16)

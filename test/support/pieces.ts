@@ -1,4 +1,4 @@
-import { type NewMessage, type Owned, Piece } from '../../src/core/log/record.js'
+import { ByteSlice, type NewMessage, type Owned } from '../../src/core/log/record.js'
 
 const connection = Buffer.alloc(2 ** 20)
 
@@ -13,6 +13,6 @@ export const asRead = (messages: readonly Owned[]): NewMessage[] => {
     if (tail.length % 2 === 1 || end + tail.length > connection.length) return message
     const from = end
     end += connection.write(tail, from, 'latin1')
-    return { ...message, tail: new Piece(connection, from, end - from) }
+    return { ...message, tail: new ByteSlice(connection, from, end - from) }
   })
 }

@@ -1,6 +1,6 @@
 import { Engine } from '../../src/core/engine.js'
 import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
-import { makeNodeId, type NodeId } from '../../src/core/log/node-id.js'
+import { createNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, Owned } from '../../src/core/log/record.js'
 import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
@@ -23,7 +23,7 @@ import { Deferrals } from './deferrals.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)
 
-export const nodeId = (number: number): NodeId => makeNodeId(wallMs + number, () => 0)
+export const nodeId = (number: number): NodeId => createNodeId(wallMs + number, () => 0)
 
 /** Fields of a message, with a key and its digest in a short form. */
 export type MessageFields = Partial<Owned> & { readonly key?: string; readonly digest?: string }

@@ -46,12 +46,12 @@ export class Channel implements ChannelRef {
    * The number of the last wake-up round in which this channel changed. Each round wakes the subscribers of the changed
    * channels.
    */
-  changedIn = 0
+  lastChangedRound = 0
   /**
    * The serial number of the last bulk insertion or eviction that affected this channel. It prevents one operation from
    * updating the channel twice.
    */
-  metIn = 0
+  lastVisitedPass = 0
   /**
    * True while the channel counts towards the node's limit on channels: from its first message until it retains no
    * messages and no longer remembers any evictions.
@@ -61,9 +61,9 @@ export class Channel implements ChannelRef {
    * True if the channel has lost its last subscriber and is queued for removal, which happens unless it is used again
    * first.
    */
-  isReleased = false
+  isQueuedForRemoval = false
   /** True if this object was removed from the node. A new channel may have the same name by now. */
-  gone = false
+  isRemoved = false
   /**
    * The subscription patterns that match this channel. The list is filled only while the channel retains messages or
    * remembers evictions, and may still contain patterns that were removed.
@@ -143,7 +143,7 @@ export class Channel implements ChannelRef {
    * Adds a waiting subscriber, and returns its index in `subscribers`. `index` is the index of this channel in the
    * subscriber's own list.
    */
-  join(subscriber: WaitingSubscription, index: number): number {
+  addSubscriber(subscriber: WaitingSubscription, index: number): number {
     // Most channels have one subscriber, so create arrays of exactly that size. V8 reserves 17 slots at the first push
     // to an empty array.
     if (this.subscribers.length === 0) {
@@ -157,17 +157,17 @@ export class Channel implements ChannelRef {
   }
 
   /** Removes the subscriber at this index in constant time, by moving the last subscriber into the vacated slot. */
-  leave(slot: number): void {
+  removeSubscriber(slot: number): void {
     const last = this.subscribers.pop()
     const index = this.#indexes.pop()
     if (!last || index === undefined || slot === this.subscribers.length) return
     this.subscribers[slot] = last
     this.#indexes[slot] = index
-    last.moved(index, slot)
+    last.setSlot(index, slot)
   }
 
   /** Records that this channel has evicted the messages of `origin` from `first` up to `seq`. */
-  raise(origin: OriginLog, seq: number, atMs: number, first = seq): void {
+  raiseFloor(origin: OriginLog, seq: number, atMs: number, first = seq): void {
     if (this.floors.size === 0) this.floors = new Map()
     const floor = this.floors.get(origin)
     if (floor) {
@@ -186,7 +186,7 @@ export class Channel implements ChannelRef {
   }
 
   /** Sets `lastEvicted`. It reuses the object, because a full channel evicts a message for each new one. */
-  noteEvicted({ origin, seq, time, positionSource }: Entry): void {
+  setLastEvicted({ origin, seq, time, positionSource }: Entry): void {
     if (this.lastEvicted?.kind !== 'local') this.lastEvicted = { kind: 'local', origin, seq, time, positionSource }
     const last = this.lastEvicted
     last.origin = origin
@@ -204,7 +204,7 @@ export class Channel implements ChannelRef {
       const isRecent = floor.atMs > atMs
       if (isRecent && !origin.isDiscarded) continue
       origin.floors.raise(into, floor.seq)
-      this.forget(origin)
+      this.deleteFloor(origin)
     }
   }
 
@@ -221,7 +221,7 @@ export class Channel implements ChannelRef {
   }
 
   /** Forgets which sequence numbers this channel has evicted from the given node's log. */
-  forget(origin: OriginLog): void {
+  deleteFloor(origin: OriginLog): void {
     this.floors.delete(origin)
     if (this.lastEvicted?.origin === origin) this.lastEvicted = undefined
     if (this.floors.size === 0) this.floors = noFloors
@@ -258,9 +258,9 @@ export class Pattern extends Channel {
    * Copies a matching channel's floors to this pattern, so that the pattern's subscribers learn when they have missed
    * messages on that channel.
    */
-  cover({ losses }: Channel): void {
+  inheritFloors({ losses }: Channel): void {
     if (losses.size === 0) return
-    for (const [origin, { first, seq, atMs }] of losses) this.raise(origin, seq, atMs, first)
+    for (const [origin, { first, seq, atMs }] of losses) this.raiseFloor(origin, seq, atMs, first)
   }
 }
 
@@ -305,7 +305,7 @@ export interface SubscriberGroup {
  */
 export class TimeoutNode {
   next: TimeoutNode = this
-  last: TimeoutNode = this
+  previous: TimeoutNode = this
 }
 
 /**
@@ -344,7 +344,7 @@ export class WaitingSubscription extends TimeoutNode {
     readonly limit: number,
     /** The time at which a poll times out and receives an empty response. */
     readonly untilMs: number,
-    readonly lenient: boolean,
+    readonly isLenient: boolean,
     readonly ahead: Cursor | undefined,
     readonly isPush = false,
   ) {
@@ -358,22 +358,22 @@ export class WaitingSubscription extends TimeoutNode {
   }
 
   /** Adds this subscription to the subscriber list of each of its channels, and remembers its index in each list. */
-  join(): void {
+  attach(): void {
     const { channels } = this
     const [only] = channels
-    if (only && channels.length === 1) this.#slot = only.join(this, 0)
-    else this.#slots = channels.map((channel, index) => channel.join(this, index))
+    if (only && channels.length === 1) this.#slot = only.addSubscriber(this, 0)
+    else this.#slots = channels.map((channel, index) => channel.addSubscriber(this, index))
     this.subscriber.subscription = this
   }
 
-  leave(): void {
+  detach(): void {
     const { channels } = this
-    for (let index = 0; index < channels.length; index++) channels[index]?.leave(this.#slotIn(index))
+    for (let index = 0; index < channels.length; index++) channels[index]?.removeSubscriber(this.#slotIn(index))
     this.subscriber.subscription = undefined
   }
 
   /** Records that this subscription is now at position `slot` in the `subscribers` array of its `index`-th channel. */
-  moved(index: number, slot: number): void {
+  setSlot(index: number, slot: number): void {
     if (this.#slots) this.#slots[index] = slot
     else this.#slot = slot
   }

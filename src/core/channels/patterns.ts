@@ -30,7 +30,7 @@ export class PatternIndex {
   }
 
   /** Returns all patterns that match a channel name. Only patterns whose prefix begins the name are tested. */
-  matching(name: string): Pattern[] {
+  findMatching(name: string): Pattern[] {
     const found: Pattern[] = []
     for (const [length, byPrefix] of this.#byLength) {
       if (length > name.length) continue

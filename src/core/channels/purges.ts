@@ -146,7 +146,7 @@ export class Purges {
 
   /** Puts the purge with this Lamport time into force, whether or not its record is stored. */
   learn({ tenant, channel, lastValue }: Pick<Entry, 'tenant' | 'channel' | 'lastValue'>, time: number): Marker {
-    const marker = this.#findOrAddMarker(tenant, channel)
+    const marker = this.#getOrCreateMarker(tenant, channel)
     marker.untilMs = Math.max(marker.untilMs, lastValue?.untilMs ?? 0)
     if (marker.records === 0) this.#orphans.add(marker)
 
@@ -161,7 +161,7 @@ export class Purges {
   }
 
   /** Returns the marker with this internal channel, and creates one with the time 0 if there is none. */
-  #findOrAddMarker(tenant: string, channel: string): Marker {
+  #getOrCreateMarker(tenant: string, channel: string): Marker {
     const target = targetOf(channel)
     const prefix = prefixOf(target)
     const isPattern = isPatternName(target)
@@ -201,14 +201,14 @@ export class Purges {
   }
 
   /** Returns the latest marker that purges a channel's message with this Lamport time, if there is one. */
-  covering(tenant: string, channel: string, time: number): Marker | undefined {
+  findCovering(tenant: string, channel: string, time: number): Marker | undefined {
     if (time >= this.latest || isPresenceName(channel) || isMarkerName(channel)) return undefined
-    const [latest] = this.#matching(tenant, channel).sort((a, b) => b.time - a.time)
+    const [latest] = this.#findMatching(tenant, channel).sort((a, b) => b.time - a.time)
     return latest && time < latest.time ? latest : undefined
   }
 
   /** Returns the marker of this channel, and the markers of all patterns that match it. */
-  #matching(tenant: string, channel: string): Marker[] {
+  #findMatching(tenant: string, channel: string): Marker[] {
     const lengths = [...this.#lengths].filter((length) => length <= channel.length)
     const patternKeys = lengths.map((length) => keyOf(tenant, channel.slice(0, length), true))
     const keys = [keyOf(tenant, channel), ...patternKeys]
@@ -217,14 +217,14 @@ export class Purges {
 
   /** True while messages are still being removed from these channels or patterns. */
   isRemoving(selection: Selection): boolean {
-    return this.pending.size > 0 && this.concerns(selection, (marker) => this.pending.has(marker))
+    return this.pending.size > 0 && this.hasMarkerFor(selection, (marker) => this.pending.has(marker))
   }
 
   /**
    * True if `isWanted` returns true for any marker that may apply to the selected channels, or to a channel that one of
    * the selected patterns matches.
    */
-  concerns({ tenant, channels }: Selection, isWanted: (marker: Marker) => boolean): boolean {
+  hasMarkerFor({ tenant, channels }: Selection, isWanted: (marker: Marker) => boolean): boolean {
     if (this.#byKey.size === 0) return false
 
     // Check the markers whose target starts with the prefix of a selected pattern: for the pattern `a.*`, these include
@@ -243,6 +243,6 @@ export class Purges {
     }
 
     // Check the markers that cover a whole selected channel or pattern: the marker of `a.*` covers `a.b` and `a.b.*`.
-    return channels.some((name) => this.#matching(tenant, prefixOf(name)).some(isWanted))
+    return channels.some((name) => this.#findMatching(tenant, prefixOf(name)).some(isWanted))
   }
 }

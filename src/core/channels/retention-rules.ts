@@ -5,7 +5,7 @@ import type { MergedFloor } from '../log/floors.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isMarkerName, isPatternName, isPresenceName, kindOf, plainName, targetOf } from './names.js'
-import { keptMsOf } from './revocations.js'
+import { maxLifetimeMsOf } from './revocations.js'
 
 /**
  * Which messages a channel retains:
@@ -88,7 +88,7 @@ export class RetentionRules {
   readonly fingerprint: string
   readonly #rules: readonly (Retention & RetentionRule)[]
   /** The retention of the channels that no rule matches. */
-  readonly usual: Retention
+  readonly byDefault: Retention
   readonly #lease: Retention
   readonly #list: Retention
 
@@ -101,7 +101,7 @@ export class RetentionRules {
       jetStreamAgeMs: rule.ageMs ?? jetStreamAgeMs,
       ...rule,
     }))
-    this.usual = { kind: 'history', count: retentionCount, ageMs, jetStreamAgeMs }
+    this.byDefault = { kind: 'history', count: retentionCount, ageMs, jetStreamAgeMs }
 
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
@@ -115,7 +115,7 @@ export class RetentionRules {
   }
 
   get hasLongLived(): boolean {
-    return this.ages[0] > this.usual.ageMs
+    return this.ages[0] > this.byDefault.ageMs
   }
 
   /**
@@ -127,7 +127,7 @@ export class RetentionRules {
   }
 
   isLongLived({ ageMs }: Retention): boolean {
-    return ageMs > this.usual.ageMs
+    return ageMs > this.byDefault.ageMs
   }
 
   /**
@@ -135,14 +135,14 @@ export class RetentionRules {
    */
   of(tenant: string, name: string): Retention {
     if (kindOf(tenant) === 'leases') return this.#lease
-    if (kindOf(tenant) === 'revocations') return this.#ofLastValue(keptMsOf(name))
+    if (kindOf(tenant) === 'revocations') return this.#ofLastValue(maxLifetimeMsOf(name))
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name)) {
       const ages = this.allOf(tenant, name).map(({ ageMs }) => ageMs)
       return { kind: 'history', count: 0, ageMs: Math.min(...ages) }
     }
     if (isPresenceName(name)) return this.#list
-    return this.#rules.find(({ glob }) => glob.matches(name)) ?? this.usual
+    return this.#rules.find(({ glob }) => glob.matches(name)) ?? this.byDefault
   }
 
   /**
@@ -156,7 +156,7 @@ export class RetentionRules {
   }
 
   #ofLastValue(lifetimeMs: number): Retention {
-    return { ...this.usual, kind: 'lastValue', count: 1, lifetimeMs }
+    return { ...this.byDefault, kind: 'lastValue', count: 1, lifetimeMs }
   }
 
   /** Returns the rule of a channel, or the rules of all channels that a pattern may match. */
@@ -172,6 +172,6 @@ export class RetentionRules {
       // A rule that matches the pattern's own text matches all the pattern's channels, so later rules do not apply.
       if (glob.matches(pattern)) return rules
     }
-    return [...rules, this.usual]
+    return [...rules, this.byDefault]
   }
 }

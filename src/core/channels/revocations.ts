@@ -80,7 +80,7 @@ const parse = ({ channel, tail, publisher }: StoredMessage): Revocation => {
 }
 
 /** Returns the longest time for which a revocation in this internal channel is retained. */
-export const keptMsOf = (channel: string): number =>
+export const maxLifetimeMsOf = (channel: string): number =>
   channel.startsWith('ban') ? revocationLimits.keptMs.ban : revocationLimits.keptMs.tokens
 
 /**

@@ -8,7 +8,7 @@ import type { Entry, RecordStore } from '../log/record-store.js'
 import { binarySearch } from './binary-search.js'
 
 /** `RingBuffer.since` scans this many of the newest records linearly before it falls back to a binary search. */
-const nearby = 4
+const maxLinearScan = 4
 
 /**
  * The retained messages of one channel, in the total order and without duplicates (invariant I9). Adding or removing a
@@ -75,7 +75,7 @@ export class RingBuffer {
   since(time: number): number {
     // Most subscribers are nearly up to date, so look at the newest records first.
     const { length } = this
-    for (let index = length; index > 0 && index > length - nearby; index--) {
+    for (let index = length; index > 0 && index > length - maxLinearScan; index--) {
       const previous = this.at(index - 1) ?? missing()
       if (previous.time < time) return index
     }

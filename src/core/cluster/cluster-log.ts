@@ -44,7 +44,7 @@ import { Tombstones } from './tombstones.js'
  * How long a slow node may take to learn that a new node has joined. It is added to the time needed to detect a failed
  * node.
  */
-const newsMs = 2000
+const joinPropagationMs = 2000
 
 /** The inputs that concern other nodes. */
 export type PeerInput = Exclude<LogInput, { readonly type: 'refreshCursors' | 'tick' | 'drain' | 'info' | 'leave' }>
@@ -60,7 +60,7 @@ export abstract class ClusterLog {
   /** True once this node has copied all messages of its cluster, or has founded the cluster. */
   isCaughtUp = false
   /** Why this node refuses clients although it is caught up, for instance because it reaches too few members. */
-  #hindrance: Refusal | undefined
+  #unavailability: Refusal | undefined
   /** The monotonic time and the wall-clock time of the current engine step. */
   now: Now
   readonly self: NodeId
@@ -93,11 +93,11 @@ export abstract class ClusterLog {
       originStatus: (id, seq) => (isJetStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
       viewSince: () => this.viewSinceMs,
       latestMs: () => this.latestMs,
-      graceMs: silenceMs + newsMs,
+      graceMs: silenceMs + joinPropagationMs,
       currentMs: () => this.currentMs,
       expectsCluster: () => this.expectsCluster,
       maxOrigins: options.maxCursorOrigins,
-      isOver: (id, reached) => this.tombstones.isOver(id, reached),
+      hasReadAll: (id, reached) => this.tombstones.hasReadAll(id, reached),
     })
     this.#unknownOrigins = unknownOrigins
     const ageMs = ({ time }: Entry): number => this.clockMs - time / ticksPerMs
@@ -156,7 +156,7 @@ export abstract class ClusterLog {
    */
   protected abstract readonly acknowledgedEnds: readonly LogEnd[] | undefined
   /** Handles a publish that an observer has forwarded on behalf of its client. */
-  abstract forwarded(from: NodeId, forward: Forward): void
+  abstract onForward(from: NodeId, forward: Forward): void
   protected abstract receive(input: PeerInput): void
   protected abstract tick(): void
   protected abstract leave(): void
@@ -172,7 +172,7 @@ export abstract class ClusterLog {
   /** Why this node refuses requests, or undefined if it serves them. */
   get refusal(): Refusal | undefined {
     if (this.draining) return stopping
-    return this.#hindrance ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
+    return this.#unavailability ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
   }
 
   /**
@@ -181,7 +181,7 @@ export abstract class ClusterLog {
    */
   setUnavailable(refusal: Refusal | undefined): void {
     const wasServing = this.serves
-    this.#hindrance = refusal
+    this.#unavailability = refusal
     if (!wasServing || !refusal) return
     this.store.subscribers.end()
     this.followers.restart()
@@ -195,7 +195,7 @@ export abstract class ClusterLog {
       if (origin.id === self) continue
       orderedLog.remove(origin.id)
       store.channels.forget(origin)
-      this.#unknownOrigins.see(origin.id, Number.NEGATIVE_INFINITY)
+      this.#unknownOrigins.startGracePeriod(origin.id, Number.NEGATIVE_INFINITY)
     }
     // Remove the dropped records from their channels now. This node is not serving clients, and may copy the same
     // records again in its next engine step.
@@ -219,7 +219,7 @@ export abstract class ClusterLog {
    * Handles another node's request for pages of the log. While this node refuses clients, it also refuses such requests
    * from observers.
    */
-  fetched(from: NodeId, fetch: Fetch): void {
+  onFetch(from: NodeId, fetch: Fetch): void {
     const isAdmitted = fetch.purpose !== 'follow' || this.followers.admits(from)
     if (isAdmitted) this.sender.receive(from, fetch)
     else this.sender.end([from])
@@ -266,7 +266,7 @@ export abstract class ClusterLog {
       return
     }
     const { subscriber } = request
-    const mustWait = subscriber.needsBarrier && this.barrier.holds(subscriber, this.acknowledgedEnds)
+    const mustWait = subscriber.needsBarrier && this.barrier.mustWait(subscriber, this.acknowledgedEnds)
     if (!mustWait) this.store.subscribers.subscribe(request)
   }
 
@@ -276,7 +276,7 @@ export abstract class ClusterLog {
   }
 
   /** Handles the inputs that members and observers treat alike, and passes those from other nodes to `receive`. */
-  take(input: LogInput): void {
+  handle(input: LogInput): void {
     switch (input.type) {
       case 'tick':
         this.tick()
@@ -326,7 +326,7 @@ export abstract class ClusterLog {
 export interface MemberContext extends ClusterLog {
   /** The log of the records that this node itself has accepted. */
   readonly origin: OriginLog
-  readonly lamport: HybridLogicalClock
+  readonly clock: HybridLogicalClock
   readonly detector: FailureDetector
   readonly durable: { readonly isRestoring: boolean }
   readonly viewChange: {
@@ -336,7 +336,7 @@ export interface MemberContext extends ClusterLog {
     readonly frozen: boolean
     readonly installs: number
     readonly isOut: boolean
-    readonly hasSteppedOut: boolean
+    readonly hasLeftView: boolean
     readonly isCopying: boolean
     readonly tooFew: number | undefined
     quorumWith(members: readonly NodeId[]): Quorum

@@ -15,7 +15,7 @@ import type { Heartbeat, MemberState, Roster } from '../peer-messages.js'
 export class PeerState {
   linked = false
   /** When a message last arrived on this node's direct link to the peer. */
-  heardMs = Number.NEGATIVE_INFINITY
+  lastReceivedMs = Number.NEGATIVE_INFINITY
   /** The number of connection attempts that the peer's address has refused since its last heartbeat. */
   refusals = 0
   /**
@@ -26,7 +26,7 @@ export class PeerState {
    * True if another node still receives messages from the peer. In that case, the peer's process is running even if it
    * refuses our connections.
    */
-  heardByOthers = false
+  isReachableByOthers = false
   /**
    * The last time at which this node noticed that it had received nothing on its direct link to the peer for half of
    * the suspect timeout.
@@ -82,8 +82,8 @@ export class PeerState {
     return this.state.id
   }
 
-  hears(id: NodeId): boolean {
-    return this.state.hears.includes(id)
+  receivesFrom(id: NodeId): boolean {
+    return this.state.receivesFrom.includes(id)
   }
 
   /**
@@ -105,7 +105,7 @@ export class PeerState {
    * from it.
    */
   get refused(): boolean {
-    return this.refusals >= 2 && !this.heardByOthers
+    return this.refusals >= 2 && !this.isReachableByOthers
   }
 
   /**
@@ -127,7 +127,7 @@ export class PeerState {
   }
 
   /** Leaves the peer out of proposals because it has rejected one. The time doubles with each rejection. */
-  rejected(nowMs: number, minMs: number, maxMs: number): void {
+  onRejection(nowMs: number, minMs: number, maxMs: number): void {
     this.busyMs = Math.min(maxMs, Math.max(minMs, this.busyMs * 2))
     this.busyUntilMs = nowMs + this.busyMs
   }
@@ -189,7 +189,7 @@ export class FailureDetector {
   }
 
   /** Records a periodic check of this node. The extension of the timeout runs out as time passes. */
-  noteCheck(nowMs: number): void {
+  recordCheck(nowMs: number): void {
     const { heartbeatMs, suspectTimeoutMs } = this.options
     const elapsedMs = nowMs - (this.#checkedMs ?? nowMs)
     // A single delay, such as a garbage collection, does not make a node slow, and must not prolong a failover.
@@ -221,7 +221,7 @@ export class FailureDetector {
    * True if the node with this id will not return: it has left, was removed, or has been silent for
    * `--dead-node-timeout`.
    */
-  isGone(id: NodeId, nowMs: number): boolean {
+  isDead(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
     if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs
     return peer.state.leaving || this.isForgotten(peer, nowMs)
@@ -239,7 +239,7 @@ export class FailureDetector {
   /**
    * Starts the `--dead-node-timeout` for each node in the roster from which this node has never received a heartbeat.
    */
-  noteRoster({ nodes }: Roster, nowMs: number): void {
+  recordRoster({ nodes }: Roster, nowMs: number): void {
     for (const { id, silentMs } of nodes) {
       const isTracked = id === this.self || this.#peers.has(id) || this.#silentSinceMs.has(id)
       if (!isTracked) this.#silentSinceMs.set(id, nowMs - silentMs)
@@ -251,8 +251,8 @@ export class FailureDetector {
    * bring it back.
    */
   isForgotten(peer: PeerState, nowMs: number): boolean {
-    const isOver = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
-    return peer.isRemoved || (isOver && !this.isRunning(peer, nowMs))
+    const isExpired = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
+    return peer.isRemoved || (isExpired && !this.isRunning(peer, nowMs))
   }
 
   /**
@@ -281,7 +281,7 @@ export class FailureDetector {
   }
 
   /** Records that the direct link to a peer has opened (`up`) or closed. A new link counts as a sign of life. */
-  link(id: NodeId, up: boolean, nowMs: number): void {
+  setLink(id: NodeId, up: boolean, nowMs: number): void {
     if (up) this.#links.add(id)
     else this.#links.delete(id)
     const peer = this.#peers.get(id)
@@ -289,36 +289,36 @@ export class FailureDetector {
     peer.linked = up
     if (up) {
       peer.refusals = 0
-      peer.heardMs = nowMs
+      peer.lastReceivedMs = nowMs
     }
-    this.#countHearers()
+    this.#updateReachableByOthers()
   }
 
   /**
    * Records that a connection to the peer's last known address was refused, which suggests that its process has ended.
    */
-  refused(id: NodeId): void {
+  onConnectionRefused(id: NodeId): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     peer.refusals++
-    this.#countHearers()
+    this.#updateReachableByOthers()
   }
 
   /**
    * For each peer whose address refuses connections, records whether a linked neighbour still reports receiving
    * messages from that peer.
    */
-  #countHearers(): void {
+  #updateReachableByOthers(): void {
     for (const peer of this.#peers.values()) {
       if (peer.refusals === 0) continue
       const others = [...this.#peers.values()].filter((other) => other !== peer)
-      peer.heardByOthers = others.some((other) => other.linked && other.hears(peer.id))
+      peer.isReachableByOthers = others.some((other) => other.linked && other.receivesFrom(peer.id))
     }
   }
 
-  heardFrom(id: NodeId, nowMs: number): void {
+  recordReceipt(id: NodeId, nowMs: number): void {
     const peer = this.#peers.get(id)
-    if (peer) peer.heardMs = nowMs
+    if (peer) peer.lastReceivedMs = nowMs
   }
 
   /**
@@ -330,7 +330,7 @@ export class FailureDetector {
       // Restart the timeout only for peers that were alive before the pause. A peer that had already failed must not
       // look alive again.
       if (peer.reported === 'alive' && !peer.state.leaving) peer.aliveMs = nowMs
-      if (peer.linked) peer.heardMs = nowMs
+      if (peer.linked) peer.lastReceivedMs = nowMs
     }
   }
 
@@ -345,14 +345,14 @@ export class FailureDetector {
       if (existing) existing.update(state, nowMs)
       else if (this.#makeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
-    this.#countHearers()
+    this.#updateReachableByOthers()
     return this.#resolveNameConflicts(nowMs)
   }
 
   /** Adds a newly discovered peer to the table. Its link may already be open. */
   #admit(peer: PeerState, nowMs: number): void {
     peer.linked = this.#links.has(peer.id)
-    if (peer.linked) peer.heardMs = nowMs
+    if (peer.linked) peer.lastReceivedMs = nowMs
     this.#peers.set(peer.id, peer)
     this.#silentSinceMs.delete(peer.id)
   }
@@ -412,7 +412,7 @@ export class FailureDetector {
     return false
   }
 
-  living(nowMs: number): PeerState[] {
+  listAlive(nowMs: number): PeerState[] {
     return [...this.#peers.values()].filter((peer) => this.isAlive(peer, nowMs))
   }
 
@@ -425,32 +425,32 @@ export class FailureDetector {
   }
 
   /** Returns the peers from which a message has arrived on a direct link within the suspect timeout. */
-  heard(nowMs: number): NodeId[] {
-    return [...this.#peers.values()].filter((peer) => this.#hears(peer, nowMs)).map((peer) => peer.id)
+  listReceivedFrom(nowMs: number): NodeId[] {
+    return [...this.#peers.values()].filter((peer) => this.#receivesFrom(peer, nowMs)).map((peer) => peer.id)
   }
 
-  #hears(peer: PeerState, nowMs: number): boolean {
-    return peer.linked && nowMs - peer.heardMs < this.#suspectMsOf(peer)
+  #receivesFrom(peer: PeerState, nowMs: number): boolean {
+    return peer.linked && nowMs - peer.lastReceivedMs < this.#suspectMsOf(peer)
   }
 
   /**
    * True if the direct link to the peer works in both directions. Over a one-way link, acknowledgements would never
    * come back.
    */
-  direct(peer: PeerState, nowMs: number): boolean {
-    return this.isAlive(peer, nowMs) && this.#hears(peer, nowMs) && peer.hears(this.self)
+  isDirect(peer: PeerState, nowMs: number): boolean {
+    return this.isAlive(peer, nowMs) && this.#receivesFrom(peer, nowMs) && peer.receivesFrom(this.self)
   }
 
   /**
    * Returns a neighbour that can relay between this node and the peer. A neighbour from which a message has arrived
    * recently is preferred.
    */
-  via(peer: PeerState, nowMs: number): PeerState | undefined {
+  findRelay(peer: PeerState, nowMs: number): PeerState | undefined {
     if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: PeerState | undefined
     for (const other of this.#peers.values()) {
-      const reachesPeer = other !== peer && other.hears(peer.id) && peer.hears(other.id)
-      if (!reachesPeer || !this.direct(other, nowMs)) continue
+      const reachesPeer = other !== peer && other.receivesFrom(peer.id) && peer.receivesFrom(other.id)
+      if (!reachesPeer || !this.isDirect(other, nowMs)) continue
       if (!this.#isQuiet(other, nowMs)) return other
       quiet ??= other
     }
@@ -459,7 +459,7 @@ export class FailureDetector {
 
   /** True if the direct link to the peer has been silent for half of the suspect timeout. */
   #isQuiet(peer: PeerState, nowMs: number): boolean {
-    return nowMs - peer.heardMs > this.options.suspectTimeoutMs / 2
+    return nowMs - peer.lastReceivedMs > this.options.suspectTimeoutMs / 2
   }
 
   /**
@@ -467,13 +467,13 @@ export class FailureDetector {
    * Relaying starts after half of the suspect timeout, before the peer counts as failed. Otherwise one broken link
    * would look like a failed member, and partition the cluster.
    */
-  neighbourFor(peer: PeerState, nowMs: number): PeerState | undefined {
-    if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
+  chooseRelay(peer: PeerState, nowMs: number): PeerState | undefined {
+    if (!this.isDirect(peer, nowMs)) return this.findRelay(peer, nowMs)
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
     const wasDetoured = nowMs - peer.detouredMs <= this.options.suspectTimeoutMs / 2
     if (!quiet && !wasDetoured) return undefined
-    const other = this.via(peer, nowMs)
+    const other = this.findRelay(peer, nowMs)
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
 
@@ -481,7 +481,7 @@ export class FailureDetector {
    * Records whether a message from the peer arrived directly, or was relayed by another node. A relayed message shows
    * that the peer does not receive what this node sends on the direct link.
    */
-  noteRoute(id: NodeId, direct: boolean, nowMs: number): void {
+  recordRoute(id: NodeId, direct: boolean, nowMs: number): void {
     const peer = this.#peers.get(id)
     if (!peer) return
     if (direct) {
@@ -496,11 +496,11 @@ export class FailureDetector {
   }
 
   /** Returns those of the given members whose route has changed since the last call. */
-  rerouted(ids: readonly NodeId[], nowMs: number): NodeId[] {
+  drainRerouted(ids: readonly NodeId[], nowMs: number): NodeId[] {
     return ids.filter((id) => {
       const peer = this.#peers.get(id)
       if (!peer) return false
-      const neighbour = this.neighbourFor(peer, nowMs)?.id
+      const neighbour = this.chooseRelay(peer, nowMs)?.id
       if (neighbour === peer.neighbour) return false
       peer.neighbour = neighbour
       return true
@@ -511,7 +511,7 @@ export class FailureDetector {
    * Records the current time for every ready peer outside this view, because such a peer may be serving clients in a
    * view of its own.
    */
-  noteOtherViews(view: readonly NodeId[], nowMs: number): void {
+  recordOtherViews(view: readonly NodeId[], nowMs: number): void {
     for (const peer of this.#peers.values()) {
       const { state, superseded, refused, id } = peer
       const mayServeClients = state.ready && !state.leaving && !superseded && !refused
@@ -526,7 +526,7 @@ export class FailureDetector {
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
     for (const { superseded, refused, id } of this.#peers.values()) {
-      const hasEnded = superseded || refused || this.isGone(id, nowMs)
+      const hasEnded = superseded || refused || this.isDead(id, nowMs)
       if (!hasEnded && !view.includes(id)) return true
     }
     return false
@@ -545,23 +545,26 @@ export class FailureDetector {
    * alive only through gossip, so heartbeats must pass on the states of all nodes more often.
    */
   hasBrokenLinks(nowMs: number): boolean {
-    const living = this.living(nowMs)
-    const missesAnyone = (peer: PeerState): boolean => living.some((other) => other !== peer && !peer.hears(other.id))
-    return living.some((peer) => !this.#hears(peer, nowMs) || missesAnyone(peer))
+    const living = this.listAlive(nowMs)
+    const missesAnyone = (peer: PeerState): boolean =>
+      living.some((other) => other !== peer && !peer.receivesFrom(other.id))
+    return living.some((peer) => !this.#receivesFrom(peer, nowMs) || missesAnyone(peer))
   }
 
   reachable(nowMs: number): PeerState[] {
-    return [...this.#peers.values()].filter((peer) => this.direct(peer, nowMs) || this.via(peer, nowMs) !== undefined)
+    return [...this.#peers.values()].filter(
+      (peer) => this.isDirect(peer, nowMs) || this.findRelay(peer, nowMs) !== undefined,
+    )
   }
 
   /**
    * True if, according to their heartbeats, these two peers reach each other directly or through one live neighbour.
    */
-  connected(a: PeerState, b: PeerState, nowMs: number): boolean {
-    if (a.hears(b.id) && b.hears(a.id)) return true
-    const canRelay = (id: NodeId, hears: readonly NodeId[]) =>
-      a.hears(id) && b.hears(id) && hears.includes(a.id) && hears.includes(b.id)
-    if (canRelay(this.self, this.heard(nowMs))) return true
-    return this.living(nowMs).some((other) => canRelay(other.id, other.state.hears))
+  areConnected(a: PeerState, b: PeerState, nowMs: number): boolean {
+    if (a.receivesFrom(b.id) && b.receivesFrom(a.id)) return true
+    const canRelay = (id: NodeId, receivesFrom: readonly NodeId[]) =>
+      a.receivesFrom(id) && b.receivesFrom(id) && receivesFrom.includes(a.id) && receivesFrom.includes(b.id)
+    if (canRelay(this.self, this.listReceivedFrom(nowMs))) return true
+    return this.listAlive(nowMs).some((other) => canRelay(other.id, other.state.receivesFrom))
   }
 }

@@ -39,7 +39,7 @@ interface FollowedNode extends Pick<LogContext, 'options' | 'now' | 'self' | 're
   readonly behindMs: number
   readonly rank: number
   memberHeartbeat(): MemberHeartbeat
-  forwarded(from: NodeId, forward: Forward): void
+  onForward(from: NodeId, forward: Forward): void
 }
 
 /**
@@ -85,12 +85,12 @@ export class Followers implements CommitListener {
   /** Passes a message from an observer to its handler. */
   receive(from: NodeId, message: ObserverMessage): void {
     if (message.type === 'unfollow') this.#unfollow(from)
-    else if (message.type === 'observers') this.#announce(from, message.observers)
-    else if (message.type === 'forward') this.#forward(from, message)
-    else if (message.type === 'ping') this.#pong(from, message.sentMs)
+    else if (message.type === 'observers') this.#onObservers(from, message.observers)
+    else if (message.type === 'forward') this.#onForwardPart(from, message)
+    else if (message.type === 'ping') this.#onPing(from, message.sentMs)
   }
 
-  #announce(from: NodeId, observers: readonly ObserverState[]): void {
+  #onObservers(from: NodeId, observers: readonly ObserverState[]): void {
     const { results } = this.log
     this.#announced.set(from, observers)
     results.emit({ type: 'send', to: [from], message: { type: 'directory', observers: this.log.allObservers } })
@@ -100,7 +100,7 @@ export class Followers implements CommitListener {
    * Responds to an observer's ping: how far this node holds each log, and how suitable it is to follow. A node that
    * refuses clients reports the lowest rank.
    */
-  #pong(from: NodeId, sentMs: number): void {
+  #onPing(from: NodeId, sentMs: number): void {
     const { results, refusal, behindMs, rank, orderedLog } = this.log
     const have = orderedLog.logEnds()
     const fitness = refusal ? { behindMs: 0, isFollowed: false, rank: 0 } : { behindMs, rank }
@@ -109,16 +109,16 @@ export class Followers implements CommitListener {
   }
 
   /** Collects the parts of a forwarded publish, and hands it to the log once the last part has arrived. */
-  #forward(from: NodeId, part: Forward): void {
+  #onForwardPart(from: NodeId, part: Forward): void {
     const first = this.#incomplete.get(from)
     const isNext = first?.observer === part.observer && first.number === part.number
     const forward = isNext ? { ...part, messages: [...first.messages, ...part.messages] } : part
     this.#incomplete.delete(from)
     if (part.more) this.#incomplete.set(from, forward)
-    else this.log.forwarded(from, forward)
+    else this.log.onForward(from, forward)
   }
 
-  unlinked(peer: NodeId): void {
+  onUnlinked(peer: NodeId): void {
     this.#unfollow(peer)
     this.#incomplete.delete(peer)
   }
@@ -238,11 +238,11 @@ export class Followers implements CommitListener {
     }
     this.#clear()
     this.#sentMs = nowMs
-    this.pass(message)
+    this.broadcast(message)
   }
 
   /** Sends one frame to all followers. */
-  pass(message: Committed): void {
+  broadcast(message: Committed): void {
     if (this.#followers.size > 0) this.log.results.emit({ type: 'send', to: [...this.#followers], message })
   }
 

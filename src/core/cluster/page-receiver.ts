@@ -15,7 +15,7 @@ import type { Staging } from './staging.js'
  * The interval at which a node that is catching up checks whether the number of records left to copy is shrinking or
  * growing.
  */
-export const losingMs = 10_000
+export const progressCheckMs = 10_000
 
 interface ReceiverContext extends Pick<LogContext, 'options' | 'now'> {
   readonly staging: Staging
@@ -25,7 +25,7 @@ interface ReceiverContext extends Pick<LogContext, 'options' | 'now'> {
 export interface IncomingTransfer {
   readonly request: Fetch
   /** The `number` of the last page that this node has accepted from the transfer. */
-  taken: number
+  acked: number
   readonly openedMs: number
   /**
    * The time from opening the transfer until its first page arrived. That page is empty, so this is the network
@@ -33,7 +33,7 @@ export interface IncomingTransfer {
    */
   roundTripMs: number
   /** When the last request or acknowledgement was sent. */
-  askedMs: number
+  requestedMs: number
   isComplete: boolean
   /**
    * Until this time, this node counts as caught up with the sender: so few records are left that a view change could
@@ -59,9 +59,9 @@ export class PageReceiver {
 
   /** The time at which `tick` must repeat a request. */
   get nextMs(): number {
-    let askedMs = Number.POSITIVE_INFINITY
-    for (const transfer of this.transfers.values()) askedMs = Math.min(askedMs, transfer.askedMs)
-    return askedMs + this.log.options.retransmitMs
+    let requestedMs = Number.POSITIVE_INFINITY
+    for (const transfer of this.transfers.values()) requestedMs = Math.min(requestedMs, transfer.requestedMs)
+    return requestedMs + this.log.options.retransmitMs
   }
 
   /**
@@ -70,11 +70,11 @@ export class PageReceiver {
    */
   open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
     this.#opened++
-    const request: Fetch = { type: 'fetch', transfer: this.#opened, taken: 0, purpose, have, until }
-    const times = { openedMs: this.log.now.ms, roundTripMs: 0, askedMs: 0, currentUntilMs: 0 }
-    const transfer = { request, taken: 0, isComplete: false, ...times }
+    const request: Fetch = { type: 'fetch', transfer: this.#opened, acked: 0, purpose, have, until }
+    const times = { openedMs: this.log.now.ms, roundTripMs: 0, requestedMs: 0, currentUntilMs: 0 }
+    const transfer = { request, acked: 0, isComplete: false, ...times }
     this.transfers.set(peer, transfer)
-    this.#ask(peer, transfer)
+    this.#sendFetch(peer, transfer)
   }
 
   /**
@@ -84,63 +84,63 @@ export class PageReceiver {
   tick(): void {
     const { now, options } = this.log
     for (const [peer, transfer] of this.transfers) {
-      if (now.ms >= transfer.askedMs + options.retransmitMs) this.#ask(peer, transfer)
+      if (now.ms >= transfer.requestedMs + options.retransmitMs) this.#sendFetch(peer, transfer)
     }
   }
 
   /** Sends the transfer's request or, once pages have arrived, an acknowledgement of the last accepted page. */
-  #ask(peer: NodeId, transfer: IncomingTransfer): void {
-    const { request, taken } = transfer
-    transfer.askedMs = this.log.now.ms
-    this.log.send([peer], taken === 0 ? request : { ...request, taken, have: [], until: [] })
+  #sendFetch(peer: NodeId, transfer: IncomingTransfer): void {
+    const { request, acked } = transfer
+    transfer.requestedMs = this.log.now.ms
+    this.log.send([peer], acked === 0 ? request : { ...request, acked, have: [], until: [] })
   }
 
   /**
    * Stages the records of a page, and acknowledges it. Returns `broken` if an earlier page is missing; the transfer is
    * then closed, and the caller must open a new one. `isCommitting` is as in `Staging.add`.
    */
-  take(from: NodeId, page: Page, isCommitting: boolean): 'taken' | 'ignored' | 'broken' {
+  onPage(from: NodeId, page: Page, isCommitting: boolean): 'accepted' | 'ignored' | 'broken' {
     const { staging, options, now } = this.log
     const transfer = this.transfers.get(from)
-    if (transfer?.request.transfer !== page.transfer || page.number <= transfer.taken) return 'ignored'
-    const isInSequence = page.previous === transfer.taken
+    if (transfer?.request.transfer !== page.transfer || page.number <= transfer.acked) return 'ignored'
+    const isInSequence = page.previous === transfer.acked
     const isStaged = isInSequence && staging.add(page, from, isCommitting)
     if (!isStaged) {
       this.transfers.delete(from)
       return 'broken'
     }
 
-    if (transfer.taken === 0) transfer.roundTripMs = now.ms - transfer.openedMs
+    if (transfer.acked === 0) transfer.roundTripMs = now.ms - transfer.openedMs
     this.#isFar = transfer.request.purpose === 'join' && transfer.roundTripMs >= options.proposeMs
-    transfer.taken = page.number
+    transfer.acked = page.number
     transfer.isComplete = page.isComplete
     transfer.currentUntilMs = page.isComplete
       ? now.ms + options.suspectTimeoutMs / 2
       : Math.min(transfer.currentUntilMs, now.ms + queueMs)
-    this.#noteProgress(page.remaining, now.ms)
+    this.#recordProgress(page.remaining, now.ms)
 
     // If `#isFar` is set, the round trip to the sender is so long that this node would respond to every view proposal
     // too late. Close the transfer, so that this node does not count as caught up. The next transfer measures the round
     // trip again, in case the sender was only busy.
     if (this.#isFar && page.isComplete) this.transfers.delete(from)
-    else this.#ask(from, transfer)
-    return 'taken'
+    else this.#sendFetch(from, transfer)
+    return 'accepted'
   }
 
-  /** Records how many records are left to copy. Every `losingMs`, checks whether that number has failed to shrink. */
-  #noteProgress(remaining: number, ms: number): void {
+  /** Records how many records are left to copy. Every `progressCheckMs`, checks whether that number has failed to shrink. */
+  #recordProgress(remaining: number, ms: number): void {
     const last = this.#checked
     this.#remaining = remaining
     if (remaining === 0) {
       this.#checked = undefined
-    } else if (!last || ms - last.ms >= losingMs) {
+    } else if (!last || ms - last.ms >= progressCheckMs) {
       const isLosing = last !== undefined && remaining >= last.remaining
       this.#checked = { remaining, ms, isLosing }
     }
   }
 
   /** Resets the progress tracking, because this node has caught up. */
-  done(): void {
+  resetProgress(): void {
     this.#remaining = 0
     this.#checked = undefined
     this.#isFar = false

@@ -47,7 +47,7 @@ const maxRaised = 50_000
  */
 const floorBytes = 32
 /** A transfer ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
-const silences = 3
+const silenceTimeouts = 3
 /**
  * When a transfer breaks, the next transfer sends the floors that the broken one had not delivered. This is the maximum
  * number of consecutive transfers that do so. Each of them searches all channels again, so without a limit, a catch-up
@@ -83,9 +83,9 @@ export class PageSender {
     return nextMs
   }
 
-  raised(channel: Channel, origin: OriginLog, seq: number): void {
+  onFloorRaised(channel: Channel, origin: OriginLog, seq: number): void {
     if (this.#transfers.size === 0) return
-    for (const transfer of this.#transfers.values()) transfer.raised(channel, origin, seq)
+    for (const transfer of this.#transfers.values()) transfer.onFloorRaised(channel, origin, seq)
   }
 
   /**
@@ -98,11 +98,11 @@ export class PageSender {
     if (current && fetch.transfer < current.number) return
 
     if (current?.number === fetch.transfer) {
-      const hasProgressed = current.acknowledge(fetch.taken, now.ms)
+      const hasProgressed = current.acknowledge(fetch.acked, now.ms)
       // Respond to a repeated request with an empty page, from which the receiver learns whether earlier pages were
       // lost.
-      if (!hasProgressed && !current.isOver) this.#send(from, current, 0)
-    } else if (fetch.taken === 0) {
+      if (!hasProgressed && !current.isFinished) this.#send(from, current, 0)
+    } else if (fetch.acked === 0) {
       const transfer = new OutgoingTransfer(this.log, fetch, current)
       this.#transfers.set(from, transfer)
       // The first page is empty, so that the receiver can measure the round-trip time without any queueing delay.
@@ -110,7 +110,7 @@ export class PageSender {
     } else {
       // This node no longer has the requested transfer. Send a page that is out of sequence, which makes the receiver
       // open a new transfer.
-      const start = { transfer: fetch.transfer, number: fetch.taken + 1, previous: 0 }
+      const start = { transfer: fetch.transfer, number: fetch.acked + 1, previous: 0 }
       this.log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [] })
     }
     this.flush()
@@ -123,7 +123,7 @@ export class PageSender {
   flush(): void {
     const { now, options } = this.log
     for (const [peer, transfer] of this.#transfers) {
-      const isAbandoned = now.ms - transfer.heardMs > silences * options.suspectTimeoutMs
+      const isAbandoned = now.ms - transfer.lastReceivedMs > silenceTimeouts * options.suspectTimeoutMs
       if (isAbandoned) {
         this.#transfers.delete(peer)
       } else if (transfer.nextMs <= now.ms) {
@@ -140,8 +140,8 @@ export class PageSender {
     this.#pages++
     const page = transfer.createPage(this.#pages, maxBytes)
     this.log.send([peer], page)
-    transfer.isOver = page.isComplete && transfer.purpose === 'follow'
-    if (transfer.isOver) this.log.followers.add(peer, transfer.number)
+    transfer.isFinished = page.isComplete && transfer.purpose === 'follow'
+    if (transfer.isFinished) this.log.followers.add(peer, transfer.number)
   }
 
   /** Ends the transfers to the given nodes, or to all nodes by default. */
@@ -171,12 +171,12 @@ class OutgoingTransfer {
   readonly number: number
   readonly purpose: Fetch['purpose']
   readonly window: SendWindow
-  heardMs: number
+  lastReceivedMs: number
   /**
    * True once the receiving observer has caught up. The transfer's state is kept for a while, so that delayed requests
    * do not reopen the transfer.
    */
-  isOver = false
+  isFinished = false
   readonly #log: SenderContext
   readonly #until: ReadonlyMap<NodeId, number>
   /** For each log, the last sequence number that this transfer has sent. */
@@ -222,7 +222,7 @@ class OutgoingTransfer {
     this.number = transfer
     this.purpose = purpose
     this.window = new SendWindow(purpose === 'sync' ? syncWindowBytes : windowLimits.least)
-    this.heardMs = log.now.ms
+    this.lastReceivedMs = log.now.ms
     this.#until = new Map(until)
     this.#sent = new Map(have)
     this.#since = new Map(have)
@@ -261,7 +261,7 @@ class OutgoingTransfer {
    * carries several new commits.
    */
   get nextMs(): number {
-    if (this.isOver || !this.window.isOpen) return Number.POSITIVE_INFINITY
+    if (this.isFinished || !this.window.isOpen) return Number.POSITIVE_INFINITY
     if (!this.#isComplete) return 0
     return this.#remaining > 0 ? this.#sentMs + this.#log.options.observerPauseMs : Number.POSITIVE_INFINITY
   }
@@ -289,21 +289,21 @@ class OutgoingTransfer {
    * Processes the receiver's acknowledgement. Returns false if the receiver has accepted no new page since its last
    * request.
    */
-  acknowledge(taken: number, nowMs: number): boolean {
-    this.heardMs = nowMs
-    if (taken > this.#lastIncomplete) {
+  acknowledge(acked: number, nowMs: number): boolean {
+    this.lastReceivedMs = nowMs
+    if (acked > this.#lastIncomplete) {
       this.#confirmed = this.#since
       this.#resumes = 0
     }
-    return this.window.acknowledge(taken, nowMs)
+    return this.window.acknowledge(acked, nowMs)
   }
 
   /**
    * Called when a channel's floor rises to `seq`. If the evicted record has not been sent yet, remembers the channel,
    * so that its floor is sent instead. With too many such channels, all channels are searched again.
    */
-  raised(channel: Channel, origin: OriginLog, seq: number): void {
-    if (this.isOver || seq <= this.#sentOf(origin) || !this.#owesFloor(origin, seq)) return
+  onFloorRaised(channel: Channel, origin: OriginLog, seq: number): void {
+    if (this.isFinished || seq <= this.#sentOf(origin) || !this.#owesFloor(origin, seq)) return
     this.#raised.add(channel)
     if (this.#raised.size <= maxRaised) return
     this.#raised.clear()
@@ -334,7 +334,7 @@ class OutgoingTransfer {
     this.#previous = number
     this.#isComplete = isComplete
     this.#sentMs = now.ms
-    this.window.sent(number, bytes, now.ms)
+    this.window.onSent(number, bytes, now.ms)
     return { type: 'page', transfer: this.number, number, previous, remaining: this.#remaining, isComplete, parts }
   }
 
@@ -453,7 +453,7 @@ class SendWindow {
     return this.#inFlight < this.bytes
   }
 
-  sent(number: number, bytes: number, sentMs: number): void {
+  onSent(number: number, bytes: number, sentMs: number): void {
     this.#inFlight += bytes
     this.#pages.push({ number, bytes, inFlight: this.#inFlight, sentMs })
   }
@@ -463,10 +463,10 @@ class SendWindow {
    */
   acknowledge(number: number, nowMs: number): boolean {
     const lastIndex = this.#pages.findLastIndex((page) => page.number <= number)
-    const taken = this.#pages.splice(0, lastIndex + 1)
-    const last = taken.at(-1)
+    const acked = this.#pages.splice(0, lastIndex + 1)
+    const last = acked.at(-1)
     if (!last) return false
-    for (const { bytes } of taken) this.#inFlight -= bytes
+    for (const { bytes } of acked) this.#inFlight -= bytes
     const roundTripMs = nowMs - last.sentMs
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
 

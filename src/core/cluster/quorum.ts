@@ -28,7 +28,7 @@ export interface QuorumRules {
   /** True if the nodes disagree about `--quorum`, as during the rolling restart that resizes a cluster. */
   readonly isResizing?: boolean
   /** True if the node with this id has left, was removed, or has been silent for `--dead-node-timeout`. */
-  isGone(id: NodeId): boolean
+  isDead(id: NodeId): boolean
   silentMs(id: NodeId): number
 }
 
@@ -63,7 +63,7 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
  * proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
-  const { quorum, isHandedOver, isResizing, isGone, silentMs } = rules
+  const { quorum, isHandedOver, isResizing, isDead, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
   // Check whether some voting node knows of a data loss that has not been reported to subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
@@ -76,7 +76,7 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   const listed = [...rosters, bestRoster].flatMap(({ nodes }) => nodes)
   const nodesByName = new Map(listed.map((node) => [node.name, node]))
   const isVoter = (name: string): boolean => voters.some((voter) => voter.name === name)
-  const absent = [...nodesByName.values()].filter(({ id, name }) => !isGone(id) && !isVoter(name))
+  const absent = [...nodesByName.values()].filter(({ id, name }) => !isDead(id) && !isVoter(name))
 
   // Check that these voters overlap with every earlier quorum. Having `quorum` votes guarantees an overlap. Fewer votes
   // also do if the quorum is large for the cluster, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be

@@ -13,7 +13,7 @@ import type { Tombstones } from './tombstones.js'
 /** The longest delay of a read. While a member is stalled, nothing is committed, and reads must not wait forever. */
 export const barrierMs = 1000
 
-interface HeldRead {
+interface WaitingRead {
   readonly sinceMs: number
   /** The records to wait for. Undefined until an observer's source has named them. */
   ends: readonly LogEnd[] | undefined
@@ -21,7 +21,7 @@ interface HeldRead {
 
 export class ReadBarrier {
   /** The waiting reads, in order of arrival. */
-  readonly reads = new Map<Subscriber, HeldRead>()
+  readonly reads = new Map<Subscriber, WaitingRead>()
   /** When the latest read arrived. */
   latestMs = Number.NEGATIVE_INFINITY
 
@@ -29,7 +29,7 @@ export class ReadBarrier {
     private readonly log: { now: Now; orderedLog: LamportOrderedLog; tombstones: Tombstones; results: Results },
   ) {}
 
-  /** When `release` is next due. */
+  /** When `resumeDue` is next due. */
   get nextMs(): number {
     if (this.reads.size === 0) return Number.POSITIVE_INFINITY
     const [first] = this.reads.values()
@@ -37,14 +37,14 @@ export class ReadBarrier {
   }
 
   /** Returns when a waiting read may continue: immediately if its records are committed, and else after `barrierMs`. */
-  #dueMs({ sinceMs, ends }: HeldRead): number {
+  #dueMs({ sinceMs, ends }: WaitingRead): number {
     const { orderedLog, tombstones } = this.log
     const isCommitted = ([id, seq]: LogEnd) => (orderedLog.get(id)?.committed ?? tombstones.forgottenOf(id)) >= seq
     return ends?.every(isCommitted) ? sinceMs : sinceMs + barrierMs
   }
 
   /** Returns true if this subscriber must wait. It then gets the effect `deferred` when it may poll again. */
-  holds(subscriber: Subscriber, ends: readonly LogEnd[] | undefined): boolean {
+  mustWait(subscriber: Subscriber, ends: readonly LogEnd[] | undefined): boolean {
     if (this.reads.has(subscriber)) return true
     const read = { sinceMs: this.log.now.ms, ends }
     subscriber.needsBarrier = this.#dueMs(read) > read.sinceMs
@@ -57,7 +57,7 @@ export class ReadBarrier {
    * Called at an observer when its source has responded to a ping that was sent at `pingedMs`. `ends` says which
    * records the source held. Reads that arrived before the ping wait for those records. Later reads need a later ping.
    */
-  learn(pingedMs: number, ends: readonly LogEnd[]): void {
+  onPong(pingedMs: number, ends: readonly LogEnd[]): void {
     for (const read of this.reads.values()) {
       if (read.sinceMs < pingedMs) read.ends ??= ends
     }
@@ -66,7 +66,7 @@ export class ReadBarrier {
   /**
    * Lets the waiting reads that are due continue, in order of arrival. Stops at the first read that must still wait.
    */
-  release(): void {
+  resumeDue(): void {
     for (const [subscriber, read] of this.reads) {
       if (this.#dueMs(read) > this.log.now.ms) return
       this.reads.delete(subscriber)

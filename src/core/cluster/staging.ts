@@ -76,7 +76,7 @@ export class Staging {
    * Returns the sequence number up to which this node has the log `id`, including staged records. `seq` is the last
    * sequence number in the log itself. Staged records count only if they follow `seq` without a hole.
    */
-  reach(id: NodeId, seq = this.context.tombstones.held(id)): number {
+  endOf(id: NodeId, seq = this.context.tombstones.heldUpTo(id)): number {
     const staged = this.#staged.get(id)
     return staged && staged.from <= seq ? Math.max(seq, staged.log.received) : seq
   }
@@ -91,7 +91,7 @@ export class Staging {
     const ids = new Set([...store.orderedLog.allIds, ...forgottenIds, ...this.#staged.keys()])
     return [...ids].map((id) => {
       const seq = isCommitted ? store.orderedLog.get(id)?.committed : undefined
-      return [id, this.reach(id, seq)]
+      return [id, this.endOf(id, seq)]
     })
   }
 
@@ -122,14 +122,14 @@ export class Staging {
    * `commit` next, unless a publish batch is incomplete.
    */
   add({ parts, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
-    const leavesHole = parts.some(({ origin, after }) => after > this.reach(origin))
+    const leavesHole = parts.some(({ origin, after }) => after > this.endOf(origin))
     if (leavesHole) return false
 
     // Append the copied records straight to the log if they will be committed in this engine step. Skipping the staging
     // buffer saves a third of the work.
     const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
     for (const part of parts) {
-      const staged = this.#open(part)
+      const staged = this.#getOrCreate(part)
       const origin = isDirect ? this.context.store.orderedLog.get(part.origin) : undefined
       const log = origin?.received === staged.log.received ? origin : staged.log
       staged.senders.add(sender)
@@ -162,11 +162,11 @@ export class Staging {
    * Returns the buffer of copied records for the log to which this part of a catch-up page belongs. If the part's
    * records do not directly follow the buffered records, the buffer is emptied first.
    */
-  #open({ origin: id, after, since }: PagePart): Staged {
+  #getOrCreate({ origin: id, after, since }: PagePart): Staged {
     const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: [] }
     const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.records), senders: new Set(), ...none }
     const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
-    if (!isContinued) this.#empty(staged, after)
+    if (!isContinued) this.#freeAll(staged, after)
     this.#staged.set(id, staged)
     return staged
   }
@@ -191,7 +191,7 @@ export class Staging {
   }
 
   /** Frees the copied records of one log that are waiting to be applied, up to the sequence number `to`. */
-  #release({ log }: Staged, to?: number): void {
+  #freeUpTo({ log }: Staged, to?: number): void {
     for (const entry of log.between(0, to)) {
       this.bytes -= entry.size
       log.drop(entry.seq)
@@ -205,8 +205,8 @@ export class Staging {
    * Frees all copied records of one log that are waiting to be applied. The next record to be buffered for that log
    * must follow the sequence number `seq`.
    */
-  #empty(staged: Staged, seq: number): void {
-    this.#release(staged)
+  #freeAll(staged: Staged, seq: number): void {
+    this.#freeUpTo(staged)
     staged.log.restart(seq)
     staged.senders.clear()
     staged.from = seq
@@ -226,8 +226,8 @@ export class Staging {
 
     // Discard the copied records, but keep their floors up to the end of this node's log. They still tell which
     // messages the sender has evicted there.
-    const seq = this.context.tombstones.held(id)
-    this.#empty(staged, Math.min(seq, staged.from))
+    const seq = this.context.tombstones.heldUpTo(id)
+    this.#freeAll(staged, Math.min(seq, staged.from))
     staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
     staged.lost = Math.min(staged.from, lostIn(staged))
     staged.owed = []
@@ -265,9 +265,9 @@ export class Staging {
 
       this.#moveRecords(staged, origin, to)
       staged.lost = Math.max(staged.lost, staged.log.floors.failed)
-      this.#release(staged, to)
+      this.#freeUpTo(staged, to)
       staged.from = to
-      if (to === staged.log.received) this.#empty(staged, to)
+      if (to === staged.log.received) this.#freeAll(staged, to)
     }
   }
 
@@ -290,7 +290,7 @@ export class Staging {
     for (const run of toRuns(log.between(origin.received, to))) {
       this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
       // Free each run immediately, or the node would hold everything that it has copied twice.
-      this.#release(staged, lastOf(run).seq)
+      this.#freeUpTo(staged, lastOf(run).seq)
     }
     origin.skip(to, time, ms)
   }
@@ -310,7 +310,7 @@ export class Staging {
     const endsById = new Map(ends.map(([id, to]) => [id, { to }]))
     for (const run of toRuns(uncommitted(orderedLog.origins, endsById))) {
       orderedLog.advance(lastOf(run))
-      run[0].positionSource ??= orderedLog.cut(run[0])
+      run[0].positionSource ??= orderedLog.positionOfLate(run[0])
       store.adopt(run)
     }
 
@@ -328,7 +328,7 @@ export class Staging {
     for (const [id, staged] of this.#staged) {
       this.#applyFloors(staged, lostIn(staged))
       if (staged.log.received <= (this.context.store.orderedLog.get(id)?.committed ?? 0)) {
-        this.#release(staged)
+        this.#freeUpTo(staged)
         this.#staged.delete(id)
       }
     }

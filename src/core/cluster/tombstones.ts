@@ -3,7 +3,7 @@
 //
 // Each incarnation of a node is an origin with its own log, and a cursor has one sequence number for every origin. So
 // dead origins must be dropped eventually, or cursors would grow with every restart (rule R8). `ViewChange` calls
-// `expired` to learn which origins this node no longer needs, and all members forget an origin in the same view.
+// `findExpired` to learn which origins this node no longer needs, and all members forget an origin in the same view.
 // Afterwards, a subscriber that has missed any of the origin's messages still receives a gap event, and a subscriber
 // that has read them all does not.
 //
@@ -36,7 +36,7 @@ const deadShare = 1 / 3
  * When dead nodes have left more logs than the limit (`deadShare`) allows, logs are discarded until their number is
  * this fraction of the limit. The headroom avoids another cleanup at every node restart.
  */
-const keptShare = 3 / 4
+const targetShare = 3 / 4
 
 /**
  * The number of retention periods after which a record has certainly been evicted. Once a record that follows a dead
@@ -103,7 +103,7 @@ export class Tombstones {
    * Returns the sequence number up to which this log's records need not be fetched, because this node either holds them
    * or has deliberately discarded them.
    */
-  held(id: NodeId): number {
+  heldUpTo(id: NodeId): number {
     return Math.max(this.orderedLog.received(id), this.forgottenOf(id))
   }
 
@@ -112,8 +112,13 @@ export class Tombstones {
    * Lamport time of its last record. All members must discard a log together. Otherwise cursors from a member without
    * the log would look incomplete to a member that still has it.
    */
-  expired(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
-    const withoutValues = this.due(detector, view, proposed, nowMs).filter(
+  findExpired(
+    detector: FailureDetector,
+    view: readonly NodeId[],
+    proposed: readonly NodeId[],
+    nowMs: number,
+  ): LogEnd[] {
+    const withoutValues = this.findDue(detector, view, proposed, nowMs).filter(
       ({ lastValueSeqs }) => lastValueSeqs.size === 0,
     )
     return withoutValues.map(({ id, time }) => [id, time])
@@ -123,13 +128,13 @@ export class Tombstones {
    * Returns the dead nodes' logs that are due to be discarded, including logs whose last values must first be copied to
    * a live member's log.
    */
-  due(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
+  findDue(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const oldBeforeMs = nowMs - originRetentions * this.options.retentionMs
     // True if some node has served clients separately from this view since the log's last record arrived. Those clients
     // may not have seen that record.
-    const mayBeUnseen = ({ id, touchedMs }: OriginLog): boolean => detector.servedOtherViews(id, touchedMs)
+    const mayBeUnseen = ({ id, lastAppendMs }: OriginLog): boolean => detector.servedOtherViews(id, lastAppendMs)
     const dead = this.#dead(detector, view, nowMs)
-    const crowding = this.#crowding(dead)
+    const crowding = this.#findExcess(dead)
     const mayForget = !detector.mayLiveOutside(proposed, nowMs)
 
     // Only an empty log is certain to have been read. A cursor from a network partition can be later than the log's
@@ -145,7 +150,7 @@ export class Tombstones {
       // Otherwise a log goes only when no outside node may be running, and nothing needs the log any longer.
       if (!mayForget) return false
       // The log must be old, and have no retained message left.
-      const isOldAndEmpty = origin.touchedMs < oldBeforeMs && !origin.oldest()
+      const isOldAndEmpty = origin.lastAppendMs < oldBeforeMs && !origin.oldest()
       if (!isOldAndEmpty) return false
       if (isNeeded(origin)) return false
       if (this.#hasDiedRecently(origin, nowMs)) return false
@@ -163,7 +168,7 @@ export class Tombstones {
    * Returns the retirements that this node proposes for a view of the `proposed` members. Every node that serves
    * clients must be able to tell from a later record that a cursor has read the retired log.
    */
-  retiring(
+  proposeRetirements(
     detector: FailureDetector,
     view: readonly NodeId[],
     proposed: readonly NodeId[],
@@ -192,7 +197,7 @@ export class Tombstones {
       origin.retirement = retirement
       origin.isRetired = origin.received === seq && this.#ends.get(id)?.seq === seq
     }
-    if (retirements.length > 0) this.orderedLog.arrange()
+    if (retirements.length > 0) this.orderedLog.assignSlots()
   }
 
   #dead(detector: FailureDetector, view: readonly NodeId[], nowMs: number): OriginLog[] {
@@ -220,12 +225,12 @@ export class Tombstones {
    * Returns the dead nodes' logs that must be discarded early, oldest first, even if they still have messages. This
    * happens when a node in a crash loop leaves more logs than fit into a cursor.
    */
-  #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
+  #findExcess(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
     const maxDead = Math.floor(this.options.maxCursorOrigins * deadShare)
     const listedInCursors = dead.filter(({ received }) => received > 0)
     if (listedInCursors.length <= maxDead) return new Set()
     listedInCursors.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
-    const keptCount = Math.floor(maxDead * keptShare)
+    const keptCount = Math.floor(maxDead * targetShare)
     return new Set(listedInCursors.slice(0, listedInCursors.length - keptCount))
   }
 
@@ -252,7 +257,7 @@ export class Tombstones {
    * This is known if the subscriber has read a record that some member accepted after committing that whole log.
    * `reached` returns the cursor's sequence number for a member.
    */
-  isOver(id: NodeId, reached: (member: NodeId) => number): boolean {
+  hasReadAll(id: NodeId, reached: (member: NodeId) => number): boolean {
     const end = this.#ends.get(id)
     return end !== undefined && [...end.after].some(([member, seq]) => reached(member) > seq)
   }
@@ -355,7 +360,7 @@ export class Tombstones {
    * Notes that other members have discarded this log up to `seq`, although this node may still hold those records.
    * Returns the log, if this node has it.
    */
-  returned(id: NodeId, seq: number): OriginLog | undefined {
+  onReturned(id: NodeId, seq: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
     if (!origin) return undefined
     origin.forgotten = Math.max(origin.forgotten, seq)

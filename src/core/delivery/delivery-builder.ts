@@ -19,7 +19,7 @@ import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { Channels, PresenceListener } from '../retention/channels.js'
 import type { DeliveredMessage, Delivery, GapReason, Subscribe } from '../step.js'
-import { excusedLosses, findGap, hashFloors, hasLossesAhead } from './gaps.js'
+import { computeGapExemption, findGap, hashFloors, hasLossesAhead } from './gaps.js'
 import {
   createCursorQuery,
   ReadPosition,
@@ -27,7 +27,16 @@ import {
   type UnknownOrigins,
   waitingQueries,
 } from './read-position.js'
-import { bytesOf, countMatches, listed, newest, type PageBudget, recent, selecting, unread } from './unread.js'
+import {
+  bytesOf,
+  countMatches,
+  createSelector,
+  expandPatterns,
+  findNewest,
+  findRecent,
+  findUnread,
+  type PageBudget,
+} from './unread.js'
 
 export interface MessageStoreOptions {
   readonly options: CoreOptions
@@ -156,14 +165,14 @@ export class DeliveryBuilder {
   }
 
   /** Returns a delivery without messages, whose cursor is the current end of the log. */
-  empty(): Delivery {
-    return this.make([], this.atTip(), [], undefined)
+  buildEmpty(): Delivery {
+    return this.build([], this.atTip(), [], undefined)
   }
 
   /** Returns the limits for one search: at most `limit` messages, `bytes` of payload and `maxWork` units of work. */
   #createBudget(
     limit: number,
-    bytes = this.context.options.deliveryBytes,
+    bytes = this.context.options.maxDeliveryBytes,
     maxWork = Number.POSITIVE_INFINITY,
   ): PageBudget {
     const { results, options, channels } = this.context
@@ -186,7 +195,7 @@ export class DeliveryBuilder {
     // request for many last-value channels, because each of those channels holds only one message.
     const isOrdinaryRead =
       start.query.recentMs === undefined && (start.query.last === undefined || areManyLastValues(channels, options))
-    if (isOrdinaryRead) return unread(channels, start, this.#createBudget(limit, bytes, options.maxStepWork))
+    if (isOrdinaryRead) return findUnread(channels, start, this.#createBudget(limit, bytes, options.maxStepWork))
 
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
@@ -195,19 +204,21 @@ export class DeliveryBuilder {
     // needed because this cheap count includes empty channels, which linger for three retention periods. The exact
     // limit is checked below, on the channels that have messages.
     if (countMatches(channels) > 4 * options.maxLastChannels) return undefined
-    const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
+    const all = [...new Set(expandPatterns(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
     if (all.length > options.maxLastChannels) return undefined
 
     const { recentMs, last = 1 } = start.query
     const found =
-      recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
+      recentMs === undefined
+        ? findNewest(all, last, start, page)
+        : findRecent(all, page.step.nowMs - recentMs, start, page)
     if (found[0]) start.startAt(orderPositionOf(found[0]))
     return found
   }
 
   /** Returns the current member list of each presence channel in `channels`, as messages whose id is `cursor`. */
-  lists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
+  buildMemberLists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
     return channels.flatMap(({ name, ring }) => {
       const list = isPresenceName(name) ? ring.at(0) : undefined
       return list ? toDelivered(list, cursor, false) : []
@@ -218,25 +229,25 @@ export class DeliveryBuilder {
    * Returns the delivery for a waiting poll after new commits, or an empty array if there is nothing to send. Only the
    * changed `channels` are read, because the poll is up to date on all other channels.
    */
-  offer(request: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
+  buildForPoll(request: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(request, channels, before)
-    const found = unread(channels, reading, this.#createBudget(request.limit))
+    const found = findUnread(channels, reading, this.#createBudget(request.limit))
     const gap = request.gap ?? findGap(channels, reading)
     if (found.length === 0 && gap === request.gap) return []
-    return [this.make(channels, reading, found, gap)]
+    return [this.build(channels, reading, found, gap)]
   }
 
   /** Yields all messages since `before` as deliveries for push subscriptions, split into batches of limited size. */
-  *pages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
+  *buildPages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#createBudget(this.context.options.maxPushBatch)
     const reading = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
-      const found = unread(channels, reading, page)
+      const found = findUnread(channels, reading, page)
       const gap = findGap(channels, reading)
       // Only the first delivery may consist of a gap alone.
       const hasContent = found.length > 0 || (isFirst && gap)
       if (!hasContent) return
-      yield this.make(channels, reading, found, gap)
+      yield this.build(channels, reading, found, gap)
     }
   }
 
@@ -244,7 +255,7 @@ export class DeliveryBuilder {
    * Builds a delivery from these messages, and advances `reading` past them. If no further messages are left, the
    * delivery's cursor is the end of the log.
    */
-  make(
+  build(
     channels: readonly Channel[],
     reading: ReadPosition,
     entries: readonly Entry[],
@@ -258,11 +269,14 @@ export class DeliveryBuilder {
 
     // Determine which losses the cursors in this delivery must not report again. See gaps.ts.
     const hasValues = this.context.channels.lastValues.count > 0
-    if (hasValues) reading.limitExcuses()
+    if (hasValues) reading.clampGapExemption()
     const needsHash = !gap && (reading.query.isFresh || reading.floorsHash > 0)
     const startsReading = gap !== undefined || reading.query.isFresh
     if (startsReading && (hasValues || reading.hasMore))
-      reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, store: this.context.channels })
+      reading.reported = computeGapExemption(channels, reading, {
+        hasGap: gap !== undefined,
+        store: this.context.channels,
+      })
     const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
 
     // Preallocate the array instead of using `map`. In V8, `map` would give the array a different element kind, which
@@ -275,15 +289,15 @@ export class DeliveryBuilder {
     if (reading.scanned) {
       // Format a new cursor instead of reusing the record's id, because the id of an old record may refer to logs that
       // have since been discarded.
-      reading.pass(reading.scanned)
-      last = reading.text()
+      reading.advanceTo(reading.scanned)
+      last = reading.format()
     }
 
     // Reuse the position after the last message as the cursor if more messages follow, or if the log ends there.
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const oldestId = gap && this.#findOldestId(channels, entries)
-    const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), reason, oldestId)
+    const delivery = results.buildDelivery(messages, isLast ? last : reading.format(), reason, oldestId)
     if (!reading.hasMore) return delivery
 
     // The cursor's `reported` field says which lost messages the subscriber has already been told about. Once the
@@ -318,14 +332,14 @@ export class DeliveryBuilder {
     while (i < entries.length) {
       const entry = entries[i] as Entry
       const late = entry.time < reading.time
-      last = reading.take(entry)
+      last = reading.advancePast(entry)
       const id = entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last
       let message = toDelivered(entry, id, late)
       results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
       if (showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
 
       if (entry.channelRef instanceof SharedChannels) {
-        isSelected ??= selecting(reading.query.request?.channels ?? channels.map(({ name }) => name))
+        isSelected ??= createSelector(reading.query.request?.channels ?? channels.map(({ name }) => name))
         results.work += entry.channelRef.all.length
         // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
         // the names of the other channels.
@@ -343,7 +357,7 @@ export class DeliveryBuilder {
       if (!run) continue
       const bytes = deliverRun(run, messages, i)
       results.work += run.length * messageWork + Math.floor(bytes * deliveryWork.byte)
-      last = reading.take(lastOf(run))
+      last = reading.advancePast(lastOf(run))
       i += run.length
     }
     return last
@@ -355,14 +369,14 @@ export class DeliveryBuilder {
    */
   #missesPurge(channels: readonly Channel[], { query: { request }, time }: ReadPosition): boolean {
     const selection = request ?? { tenant: channels[0]?.tenant ?? '', channels: channels.map(({ name }) => name) }
-    return this.context.channels.purges.concerns(selection, ({ missedBefore }) => time < missedBefore)
+    return this.context.channels.purges.hasMarkerFor(selection, ({ missedBefore }) => time < missedBefore)
   }
 
   /** Returns the channels of a message, except those from which it has been purged. */
   #unpurged({ time }: Entry, { all, channels }: SharedChannels): readonly Channel[] {
     const { purges } = this.context.channels
     if (time >= purges.latest) return all
-    return all.filter((each) => channels.has(each) || !purges.covering(each.tenant, each.name, time))
+    return all.filter((each) => channels.has(each) || !purges.findCovering(each.tenant, each.name, time))
   }
 
   /**
@@ -372,7 +386,7 @@ export class DeliveryBuilder {
    */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.maxPatternChannels
-    const first = isMany ? entries[0] : (oldest(listed(channels)) ?? entries[0])
+    const first = isMany ? entries[0] : (oldest(expandPatterns(channels)) ?? entries[0])
     return first && !first.lastValue?.original ? formatId(first) : undefined
   }
 }
@@ -445,9 +459,9 @@ const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => 
   let bytes = 0
   for (; end < entries.length && bytes < sharedTextBytes; end++) {
     const entry = entries[end] as Entry
-    if (entry.contentBytes > maxJoinedBytes || entry.channelRef instanceof SharedChannels) break
+    if (entry.payloadBytes > maxJoinedBytes || entry.channelRef instanceof SharedChannels) break
     if (!entry.continues(entries[end - 1] as Entry)) break
-    bytes += entry.contentBytes
+    bytes += entry.payloadBytes
   }
   return end > from ? (entries.slice(from, end) as unknown as Run) : undefined
 }
@@ -461,10 +475,10 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
   const content = run[0].borrow(run).tail.toString()
   let at = 0
   for (let i = 0; i < run.length; i++) {
-    const { channel, contentBytes, attributes } = run[i] as Entry
-    const tail = content.slice(at, at + contentBytes)
+    const { channel, payloadBytes, attributes } = run[i] as Entry
+    const tail = content.slice(at, at + payloadBytes)
     messages[from + i] = { channel, head: '', tail, id: ids[i] ?? missing(), late: false, attributes }
-    at += contentBytes
+    at += payloadBytes
   }
   return at
 }

@@ -38,7 +38,7 @@ export class DirectPush {
   }
 
   /** Returns one delivery for all subscribers of a changed channel, or undefined if the fast path cannot serve them. */
-  answer(channel: Channel): Delivery | undefined {
+  build(channel: Channel): Delivery | undefined {
     const { subscribers, ring } = channel
     if (subscribers.length > maxDirect.subscribers) return undefined
     const { orderedLog, options, results } = this.builder.context
@@ -49,18 +49,18 @@ export class DirectPush {
     for (let index = ring.length - 1; index >= 0; index--) {
       const entry = ring.at(index)
       if (!entry || this.#reading.covers(entry)) break
-      bytes += entry.contentBytes
+      bytes += entry.payloadBytes
       const isPlain = entry.channelRef === channel && !entry.lastValue?.original && entry.expiresMs > results.nowMs
-      const isTooMuch = bytes > options.deliveryBytes || messages.length === maxDirect.messages
+      const isTooMuch = bytes > options.maxDeliveryBytes || messages.length === maxDirect.messages
       if (!isPlain || isTooMuch) return undefined
       const id = formatId(entry)
-      this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.atTip().text()
+      this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.atTip().format()
       messages.push(toDelivered(entry, id, false))
     }
 
     const { length } = messages
     if (length === 0 || length > options.maxPushBatch || findGap([channel], this.#reading)) return undefined
-    const suitsAll = subscribers.every((each) => takesOnly(each, channel) && length <= each.limit)
+    const suitsAll = subscribers.every((each) => needsOnly(each, channel) && length <= each.limit)
     if (!suitsAll) return undefined
     return { messages: messages.reverse(), cursor: this.#cursor as string }
   }
@@ -70,7 +70,7 @@ export class DirectPush {
  * True if the only messages that this subscriber still needs are the new messages of `channel`. If another of the
  * subscriber's channels has changed too, the messages of both channels must be merged into one order.
  */
-const takesOnly = ({ isBehind, ahead, gap, channels }: WaitingSubscription, channel: Channel): boolean => {
+const needsOnly = ({ isBehind, ahead, gap, channels }: WaitingSubscription, channel: Channel): boolean => {
   if (isBehind || ahead || gap || channels.length > maxDirect.channels) return false
-  return channels.every((each) => each === channel || each.changedIn !== channel.changedIn)
+  return channels.every((each) => each === channel || each.lastChangedRound !== channel.lastChangedRound)
 }

@@ -17,7 +17,7 @@ import type { OriginLog } from '../log/record-store.js'
 import type { Channels } from '../retention/channels.js'
 import type { GapReason } from '../step.js'
 import type { ReadPosition } from './read-position.js'
-import { countMatches, listed } from './unread.js'
+import { countMatches, expandPatterns } from './unread.js'
 
 /**
  * Returns the reason for a gap if the subscriber has missed messages on these channels, or undefined if it has missed
@@ -84,10 +84,10 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
     // change neither the floor nor the hash of floors, so the subscriber would not learn of the loss. Therefore
     // suppress the gap event only if the message at the floor is the subscriber's only unread one up to there, and is
     // still retained. This is the usual case after `Tombstones.forget`.
-    if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
+    if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.isRetained) return 0
     sum += scramble(floor)
   }
-  for (const { losses } of listed(channels)) {
+  for (const { losses } of expandPatterns(channels)) {
     for (const [origin, { seq }] of losses) {
       if (reading.lacks(origin, seq)) sum += scramble(seq)
     }
@@ -129,7 +129,7 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
  * last values may take many responses, and the subscriber must not receive a gap just because the node discards the
  * dead nodes' logs that those values came from in the meantime.
  */
-export const excusedLosses = (
+export const computeGapExemption = (
   channels: readonly Channel[],
   reading: ReadPosition,
   { hasGap, store }: { readonly hasGap: boolean; readonly store: Channels },
@@ -141,7 +141,8 @@ export const excusedLosses = (
 
   // Find the oldest message of each log, by the longest age limit among the subscriber's channels. Older messages
   // belong to channels with a still longer limit, which do not concern this subscriber.
-  const ownAges = ages.length > 1 ? new Set(listed(channels).map(({ retention }) => retention.ageMs)) : undefined
+  const ownAges =
+    ages.length > 1 ? new Set(expandPatterns(channels).map(({ retention }) => retention.ageMs)) : undefined
   const ageMs = ages.find((each) => ownAges?.has(each)) ?? ages[0]
   const firstOf = (origin: OriginLog) =>
     store.oldest(origin, ageMs) ?? { seq: origin.committed + 1, time: lastTime + 1 }

@@ -6,7 +6,7 @@ import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import { Channels } from '../retention/channels.js'
-import type { Repeat } from '../retention/dedup-keys.js'
+import type { Duplicate } from '../retention/dedup-keys.js'
 import { auditChannels, auditCommitted, auditMemory } from '../retention/invariants.js'
 import type { MessageStoreOptions } from './delivery-builder.js'
 import { Subscribers } from './subscribers.js'
@@ -52,7 +52,7 @@ export class MessageStore {
    * forms a batch of its own.
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
-    const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
+    const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.isInOrder(first)
     if (!mayGrow || !this.channels.dedupKeys.areNew(first)) return [first]
     return first.runWhile(this.context.options.maxPeerBatchBytes, accepts)
   }
@@ -63,7 +63,7 @@ export class MessageStore {
    * - The batch's payload is already gone. The batch is dropped as lost, so subscribers get a gap event.
    * - Storing the batch throws. The error is logged, and the batch is likewise dropped as lost.
    */
-  commit(run: Run): Repeat | undefined {
+  commit(run: Run): Duplicate | undefined {
     const { results, options, ageMs } = this.context
     const messageAgeMs = Math.max(0, ageMs(run[0]))
     if (messageAgeMs < options.retentionMs) results.deliveryTimes.add(messageAgeMs, run.length)
@@ -77,9 +77,9 @@ export class MessageStore {
       if (!run[0].hasPayload) return this.#dropAsLost(run)
       this.listener?.commit(run, results.nowMs)
       if (run[0].lastValue?.original) this.channels.lastValues.raiseFloorForCopy(run[0])
-      const original = this.channels.keep(run, results.nowMs)
+      const original = this.channels.retain(run, results.nowMs)
       if (original) this.listener?.markDuplicate()
-      this.#enforceBudgets()
+      this.#enforceDedupQuotas()
       return original
     } catch (error) {
       results.reportInternalError(error)
@@ -111,17 +111,17 @@ export class MessageStore {
       const isLost = !hasPayload && seq <= origin.floors.failed
       if (isLost) this.#dropAsLost(run)
       else this.channels.adopt(run, results.nowMs)
-      this.#enforceBudgets()
+      this.#enforceDedupQuotas()
     } catch (error) {
       results.reportInternalError(error)
       this.#dropAsLost(run)
     }
   }
 
-  #enforceBudgets(): void {
+  #enforceDedupQuotas(): void {
     const { usage, results } = this.context
-    usage.budgets.keys.enforce(results)
-    usage.budgets.producers.enforce(results)
+    usage.dedupQuotas.keys.enforce(results)
+    usage.dedupQuotas.producers.enforce(results)
   }
 
   /**
@@ -132,7 +132,7 @@ export class MessageStore {
     for (const floor of floors) {
       origin.floors.raise('highestOfChannels', floor.seq)
       if (floor.kind === 'channel') {
-        this.channels.raise(origin, floor, this.context.results.nowMs)
+        this.channels.applyFloor(origin, floor, this.context.results.nowMs)
       } else if (floor.kind === 'prefix' && this.subscribers.waiting === 0) {
         // Waiting subscribers are not checked against prefix floors. So while there are any, the last branch raises
         // the floor for all channels instead.
@@ -158,7 +158,7 @@ export class MessageStore {
   /** Raises a floor that many channels share to `seq`, and has all waiting subscribers checked for a gap. */
   #raiseSharedFloor(origin: OriginLog, floor: MergedFloor, seq: number): void {
     const hasRisen = origin.floors.raise(floor, seq)
-    if (hasRisen) this.channels.touchAll()
+    if (hasRisen) this.channels.markAllChanged()
   }
 
   /**
@@ -168,7 +168,7 @@ export class MessageStore {
    */
   raiseHorizon(horizon: number, before: Position, lossHorizon = 0): void {
     this.orderedLog.raiseHorizon(horizon, lossHorizon)
-    if (before.time < horizon) this.channels.touchAll()
+    if (before.time < horizon) this.channels.markAllChanged()
   }
 
   /**

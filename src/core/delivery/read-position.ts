@@ -198,7 +198,7 @@ export class ReadPosition {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? noSlot] ?? 0
     for (const { id, slot, committed, isRetired } of this.orderedLog.origins) {
       if (isRetired) continue
-      const hasReadAll = unknownOrigins.options.isOver?.(id, reached)
+      const hasReadAll = unknownOrigins.options.hasReadAll?.(id, reached)
       if (hasReadAll && !named.includes(id)) this.seqs[slot] = committed
     }
   }
@@ -262,7 +262,7 @@ export class ReadPosition {
    * events. But this node's response may move the cursor past last values that only another node has, and that node
    * must still be able to report the gap.
    */
-  limitExcuses(): void {
+  clampGapExemption(): void {
     if (!this.reported) return
     const seqOf = ({ id, committed }: OriginLog): number => Math.min(this.#reportedOf(id), committed)
     this.reported = this.orderedLog.positionWith(this.reported.time, seqOf)
@@ -371,19 +371,19 @@ export class ReadPosition {
   }
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
-  take(entry: Entry): string {
+  advancePast(entry: Entry): string {
     // Usually the message's own id serves as the subscriber's cursor. The id of an old last value may not, because it
     // can name nodes whose logs have since been discarded.
-    const isAtId = this.pass(orderPositionOf(entry))
+    const isAtId = this.advanceTo(orderPositionOf(entry))
     const isOldValue = entry.lastValue && this.reported
-    return isAtId && !isOldValue ? formatId(entry) : this.text()
+    return isAtId && !isOldValue ? formatId(entry) : this.format()
   }
 
   /**
    * Advances the subscriber's cursor past a record, or past a position in the message order. Returns true if the cursor
    * now equals the record's message id, so that the id can serve as the cursor.
    */
-  pass(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
+  advanceTo(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
     const { time, origin, seq, position } = orderPosition
     if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id
     const isExact = this.merge(position ?? { time, origins: [origin.id], seqs: [seq] })
@@ -431,7 +431,7 @@ export class ReadPosition {
     }
   }
 
-  text(): string {
+  format(): string {
     return formatCursor(this.cursor())
   }
 }
@@ -476,7 +476,7 @@ interface UnknownOriginsOptions {
    * True if the subscriber has read all messages of the dead node `id`. `reached` returns the subscriber's sequence
    * number in a given member's log.
    */
-  readonly isOver?: (id: NodeId, reached: (member: NodeId) => number) => boolean
+  readonly hasReadAll?: (id: NodeId, reached: (member: NodeId) => number) => boolean
 }
 
 /**
@@ -511,7 +511,7 @@ export class UnknownOrigins {
     if (startedAtMs < viewSince() - skewMs) return false
     if (startedAtMs > latestMs(this.#now) + skewMs) return false
 
-    if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
+    if (!this.#seenMs.has(id)) this.startGracePeriod(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? missing()
     if (this.#now.ms - seenMs >= graceMs) return false
     // The grace period ends early if the list of members has been complete at some time since the id was first seen.
@@ -520,7 +520,7 @@ export class UnknownOrigins {
   }
 
   /** Records when this unknown node id was first seen in a cursor, which starts its grace period. */
-  see(id: NodeId, ms: number): void {
+  startGracePeriod(id: NodeId, ms: number): void {
     const [oldest] = this.#seenMs.keys()
     if (this.#seenMs.size >= maxSeen && oldest) this.#seenMs.delete(oldest)
     this.#seenMs.set(id, ms)

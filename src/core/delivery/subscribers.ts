@@ -48,7 +48,7 @@ interface Group {
  * The state of one `wake` call, which delivers new messages to waiting subscribers. It holds the log position before
  * the new messages, the work done so far for each user, and the subscribers that are deferred to a later engine step.
  */
-interface Waking {
+interface WakeRound {
   readonly before: Position
   readonly workByPrincipal: Map<string, number>
   readonly deferred: WaitingSubscription[]
@@ -148,7 +148,7 @@ export class Subscribers {
     }
 
     for (const { channel } of wanted) {
-      const pattern = channels.open(tenant, channel) as Pattern
+      const pattern = channels.getOrCreate(tenant, channel) as Pattern
       results.work += channels.search(pattern, options.maxStepWork - results.work)
       if (pattern.searchFrom === undefined) continue
       results.emit({ type: 'deferred', subscribers: [subscriber] })
@@ -181,8 +181,8 @@ export class Subscribers {
 
     // A poll without a cursor first gets the current member lists of its presence rooms.
     if (request.from === 'now' && channels.some(hasList)) {
-      const { cursor } = this.builder.empty()
-      this.#results.page([subscriber], { messages: this.builder.lists(channels, cursor), cursor })
+      const { cursor } = this.builder.buildEmpty()
+      this.#results.sendPage([subscriber], { messages: this.builder.buildMemberLists(channels, cursor), cursor })
       return
     }
 
@@ -194,15 +194,15 @@ export class Subscribers {
 
     const hasNews = found.length > 0 || start.hasMore || (gap && lenientMs === undefined)
     if (hasNews || request.waitMs <= 0) {
-      const delivery = this.builder.make(channels, start, found, gap)
+      const delivery = this.builder.build(channels, start, found, gap)
       const evictedId = request.showsEvicted && channels[0]?.evictedId
-      this.#results.page([subscriber], evictedId ? { ...delivery, evictedId } : delivery)
+      this.#results.sendPage([subscriber], evictedId ? { ...delivery, evictedId } : delivery)
       return
     }
 
     if (!this.#admits(request)) return
     const ahead = this.#aheadOf(start, gap)?.cursor()
-    const all = channels.length === request.channels.length ? channels : this.context.channels.openAll(request)
+    const all = channels.length === request.channels.length ? channels : this.context.channels.getOrCreateAll(request)
     this.#addWaitingPoll(request, all, ahead, gap)
   }
 
@@ -215,7 +215,7 @@ export class Subscribers {
     const gap = this.#owedGaps.get(subscriber) ?? findGap(channels, start)
     if (found.length > 0 || !start.hasMore) return gap
     if (gap) this.#owedGaps.set(subscriber, gap)
-    const { cursor } = this.builder.make(channels, start, found, undefined)
+    const { cursor } = this.builder.build(channels, start, found, undefined)
     this.#results.emit({ type: 'deferred', subscribers: [subscriber], cursor })
     return 'deferred'
   }
@@ -237,13 +237,13 @@ export class Subscribers {
     if (found.length > 0 || start.hasMore || gap) {
       subscription.isBehind = true
       this.#results.emit({ type: 'catching_up', subscriber, channels })
-      this.#results.page([subscriber], this.builder.make(subscription.channels, start, found, gap), true)
+      this.#results.sendPage([subscriber], this.builder.build(subscription.channels, start, found, gap), true)
       return
     }
 
     const ahead = this.#aheadOf(start, gap)
     subscription.isBehind = false
-    const cursor = (ahead ?? this.builder.atTip()).text()
+    const cursor = (ahead ?? this.builder.atTip()).format()
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (request.from === 'now') this.#pushLists(subscriber, subscription.channels, cursor)
     if (!ahead) return
@@ -251,7 +251,7 @@ export class Subscribers {
     // Register the subscriber as a poll until this node has caught up with the subscriber's cursor. A subscriber that
     // is ahead of this node cannot share the deliveries of the push subscriptions.
     this.cancel(subscriber)
-    this.#addWaitingPoll(request, this.context.channels.openAll(request), ahead.cursor())
+    this.#addWaitingPoll(request, this.context.channels.getOrCreateAll(request), ahead.cursor())
   }
 
   /**
@@ -260,7 +260,7 @@ export class Subscribers {
    */
   #pushLists(subscriber: Subscriber, channels: readonly Channel[], cursor: string): void {
     if (!channels.some(hasList)) return
-    for (const list of this.builder.lists(channels, cursor))
+    for (const list of this.builder.buildMemberLists(channels, cursor))
       this.#results.push([subscriber], { messages: [list], cursor })
   }
 
@@ -290,7 +290,7 @@ export class Subscribers {
 
     this.cancel(subscriber)
     if (!this.#admits(request)) return undefined
-    const opened = this.context.channels.openAll(request)
+    const opened = this.context.channels.getOrCreateAll(request)
     const subscription = new WaitingSubscription(subscriber, opened, request.limit, 0, false, undefined, true)
     this.#waiting.add(subscription)
     return subscription
@@ -321,9 +321,9 @@ export class Subscribers {
    * Channels with few subscribers can then use a fast path.
    */
   wake(before: Position, isInOrder = false): void {
-    let changed = this.context.channels.takeDirty()
+    let changed = this.context.channels.drainDirty()
     if (changed.length === 0) return
-    const waking: Waking = { before, workByPrincipal: new Map(), deferred: [] }
+    const waking: WakeRound = { before, workByPrincipal: new Map(), deferred: [] }
 
     // Serve as many channels as possible through the fast path, and keep the rest for the general path.
     if (isInOrder) {
@@ -348,10 +348,10 @@ export class Subscribers {
    * Serves all subscribers of a channel through the fast path (`DirectPush`). Returns false if the fast path cannot be
    * used.
    */
-  #pushDirectly(channel: Channel, direct: DirectPush, waking: Waking): boolean {
+  #pushDirectly(channel: Channel, direct: DirectPush, waking: WakeRound): boolean {
     const { results } = this.context
     try {
-      const delivery = direct.answer(channel)
+      const delivery = direct.build(channel)
       if (!delivery) return false
       const work = delivery.messages.reduce(
         (sum, { tail }) => sum + deliveryWork.message + tail.length * deliveryWork.byte,
@@ -362,7 +362,8 @@ export class Subscribers {
         const isWithinBudget = this.#charge(subscription, work, waking)
         if (!isWithinBudget) waking.deferred.push(subscription)
         else if (subscription.isPush) results.push([subscription.subscriber], delivery)
-        else if (this.#endPollIfDeliverable(subscription, delivery)) results.page([subscription.subscriber], delivery)
+        else if (this.#endPollIfDeliverable(subscription, delivery))
+          results.sendPage([subscription.subscriber], delivery)
       }
     } catch (error) {
       this.#failSubscribers(error, channel.subscribers)
@@ -374,7 +375,7 @@ export class Subscribers {
    * Charges the work of a delivery to the subscriber's principal. Returns false if that principal had already used up
    * its work budget in this step.
    */
-  #charge({ principal }: WaitingSubscription, work: number, { workByPrincipal }: Waking): boolean {
+  #charge({ principal }: WaitingSubscription, work: number, { workByPrincipal }: WakeRound): boolean {
     if (principal === undefined) return true
     const spent = workByPrincipal.get(principal) ?? 0
     workByPrincipal.set(principal, spent + work + sendWork)
@@ -382,7 +383,7 @@ export class Subscribers {
   }
 
   /** Tells the shell to resubmit the subscribers that this step had no work budget for. They resume from `before`. */
-  #defer({ deferred, before }: Waking): void {
+  #defer({ deferred, before }: WakeRound): void {
     const sharingCursor: Subscriber[] = []
     for (const subscription of deferred) {
       const { ahead, gap, subscriber } = subscription
@@ -400,7 +401,7 @@ export class Subscribers {
    * Serves one audience: the subscribers that have new messages on exactly the same channels. The deliveries are built
    * once for each group within the audience (see `groupKeyOf`).
    */
-  #deliver(audience: Audience, { before, workByPrincipal, deferred }: Waking): void {
+  #deliver(audience: Audience, { before, workByPrincipal, deferred }: WakeRound): void {
     const { results, options } = this.context
     const groups = new Map<number | WaitingSubscription, Group>()
     const mustResubscribe = this.context.mustResubscribe?.(audience.channels, before)
@@ -433,7 +434,7 @@ export class Subscribers {
       if (subscribers.length === 0) continue
       for (const delivery of deliveries) {
         if (isPush) results.push(subscribers, delivery)
-        else results.page(subscribers, delivery)
+        else results.sendPage(subscribers, delivery)
       }
     }
   }
@@ -443,8 +444,8 @@ export class Subscribers {
     const workBefore = this.#results.work
     const { isPush } = first
     const deliveries = isPush
-      ? [...this.builder.pages(first, channels, before)]
-      : this.builder.offer(first, channels, before)
+      ? [...this.builder.buildPages(first, channels, before)]
+      : this.builder.buildForPoll(first, channels, before)
     return { isPush, deliveries, work: this.#results.work - workBefore, subscribers: [] }
   }
 
@@ -453,7 +454,7 @@ export class Subscribers {
     const current = subscribers.filter(
       ({ subscription }) => subscription instanceof WaitingSubscription && subscription.isCurrent,
     )
-    if (current.length > 0) this.#results.push(current, this.builder.empty())
+    if (current.length > 0) this.#results.push(current, this.builder.buildEmpty())
   }
 
   /** Ends each poll whose timeout has passed, with a response that has no messages but a current cursor. */
@@ -470,7 +471,7 @@ export class Subscribers {
     const pushed = takeShare(this.#waiting.allPushSubscriptions())
     const current = pushed.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
     for (const subscription of pushed) this.#end(subscription)
-    if (current.length > 0) this.#results.page(current, this.builder.empty())
+    if (current.length > 0) this.#results.sendPage(current, this.builder.buildEmpty())
   }
 
   /**
@@ -490,9 +491,9 @@ export class Subscribers {
       }
       const reading = this.builder.ofSubscription(poll, channels)
       const reason = reading.hasNewGap ? 'unknown_cursor' : gap
-      this.#results.page([subscriber], this.builder.make(channels, reading, [], reason))
+      this.#results.sendPage([subscriber], this.builder.build(channels, reading, [], reason))
     }
-    if (sharingResponse.length > 0) this.#results.page(sharingResponse, this.builder.empty())
+    if (sharingResponse.length > 0) this.#results.sendPage(sharingResponse, this.builder.buildEmpty())
   }
 
   /**
@@ -501,7 +502,7 @@ export class Subscribers {
    * with the client's next message.
    */
   #endPollIfDeliverable(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
-    if (poll.lenient && messages.length === 0) {
+    if (poll.isLenient && messages.length === 0) {
       poll.gap = gap?.reason
       return false
     }

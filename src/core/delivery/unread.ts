@@ -59,8 +59,8 @@ const nothing: readonly Entry[] = []
  * Returns how many bytes a message counts towards the size limit of one response. For a message that was published to
  * several channels, that includes the channel names, which the response may have to list.
  */
-export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
-  contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
+export const bytesOf = ({ payloadBytes, channelRef }: Entry): number =>
+  payloadBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
 
 /** True if the subscriber has read everything that this node has committed. */
 const hasReadAll = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
@@ -77,7 +77,11 @@ const firstUnread = ({ orderedLog, seqs }: ReadPosition): (Entry | undefined)[] 
 const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
 
 /** Returns the first page of messages on these channels after the subscriber's position. */
-export const unread = (channels: readonly Channel[], reading: ReadPosition, wanted: PageBudget): readonly Entry[] => {
+export const findUnread = (
+  channels: readonly Channel[],
+  reading: ReadPosition,
+  wanted: PageBudget,
+): readonly Entry[] => {
   reading.hasMore = false
   if (hasReadAll(reading)) return nothing
   // Each unknown origin in the cursor lengthens every message id, so return fewer messages if there are many.
@@ -86,7 +90,7 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
 
   const isMergeCheaper = countMatches(channels) <= Math.min(page.maxMerged, recordsAfter(reading))
   if (isMergeCheaper) {
-    const all = channels.some(isPattern) ? listed(channels) : channels
+    const all = channels.some(isPattern) ? expandPatterns(channels) : channels
     const dense = all.length >= minDenseChannels && readDense(all, reading, page)
     if (dense) return dense
 
@@ -112,7 +116,7 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
  * Returns the first page of the newest `count` messages of each channel. Expired messages are not counted, unless
  * skipping them takes too much work.
  */
-export const newest = (
+export const findNewest = (
   channels: readonly Channel[],
   count: number,
   reading: ReadPosition,
@@ -140,7 +144,7 @@ export const newest = (
 }
 
 /** Returns the messages on these channels that were accepted at or after `sinceMs`. */
-export const recent = (
+export const findRecent = (
   channels: readonly Channel[],
   sinceMs: number,
   reading: ReadPosition,
@@ -293,9 +297,9 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
   let skipped = 0
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
     if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
-    const isFollowed = entry.kept && followed.has(entry.channelRef)
+    const isFollowed = entry.isRetained && followed.has(entry.channelRef)
     if (isFollowed && reading.wants(entry, page.step.nowMs)) {
-      bytesLeft -= entry.contentBytes
+      bytesLeft -= entry.payloadBytes
       const isTooLarge = bytesLeft < 0 && found.length > 0
       reading.hasMore = found.length >= page.limit || isTooLarge
       if (reading.hasMore) break
@@ -311,7 +315,7 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
 const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
 /** Returns these channels with each pattern replaced by the channels that it matches. */
-export const listed = (channels: readonly Channel[]): readonly Channel[] => {
+export const expandPatterns = (channels: readonly Channel[]): readonly Channel[] => {
   // Use a loop, because `flatMap` is several times slower, and a `from=last` request may have to list tens of thousands
   // of channels for each response.
   const all: Channel[] = []
@@ -330,7 +334,7 @@ export const countMatches = (channels: readonly Channel[]): number =>
   channels.reduce((sum, each) => sum + (each instanceof Pattern ? each.channels.size : 0), 0)
 
 /** Returns a predicate that is true for the channels that a subscriber of these names and patterns follows. */
-export const selecting = (names: readonly string[]): ((channel: Channel) => boolean) => {
+export const createSelector = (names: readonly string[]): ((channel: Channel) => boolean) => {
   const followed = new Set(names)
   return ({ name, patterns }) => followed.has(name) || patterns.some((pattern) => followed.has(pattern.name))
 }
@@ -371,7 +375,7 @@ function* scanLog(
   reading: ReadPosition,
   { step, maxWork, lastValues }: PageBudget,
 ): Generator<Entry> {
-  const isSelected = selecting(channels.map(({ name }) => name))
+  const isSelected = createSelector(channels.map(({ name }) => name))
   const tenant = channels[0]?.tenant
   const untilWork = step.work + maxWork
   let previous: OrderPosition | undefined
@@ -382,7 +386,7 @@ function* scanLog(
       return
     }
     // `walk` yields a copied last value twice. It is delivered only at the position of its original.
-    const isCandidate = entry.kept && entry.tenant === tenant && orderPosition === orderPositionOf(entry)
+    const isCandidate = entry.isRetained && entry.tenant === tenant && orderPosition === orderPositionOf(entry)
     const retaining = isCandidate ? channelsOf(entry) : []
     if (retaining.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
     step.work += retaining.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)

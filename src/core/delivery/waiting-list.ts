@@ -23,7 +23,7 @@ class TimeoutBucket extends TimeoutNode {
 
 const link = (before: TimeoutNode, after: TimeoutNode): void => {
   before.next = after
-  after.last = before
+  after.previous = before
 }
 
 /**
@@ -51,8 +51,8 @@ export class Timeouts {
 
   /** Appends a subscription to the list of its timeout bucket, or to the list of push subscriptions. */
   add(subscription: WaitingSubscription): void {
-    const bucket = subscription.isPush ? this.#pushSubscriptions : this.#openBucket(subscription)
-    link(bucket.last, subscription)
+    const bucket = subscription.isPush ? this.#pushSubscriptions : this.#getOrCreateBucket(subscription)
+    link(bucket.previous, subscription)
     link(subscription, bucket)
     this.size++
     if (subscription.isPush) this.pushCount++
@@ -60,7 +60,7 @@ export class Timeouts {
   }
 
   /** Finds or creates the bucket for a poll's timeout. Deletes the previously used bucket if it has become empty. */
-  #openBucket({ untilMs }: WaitingSubscription): TimeoutBucket {
+  #getOrCreateBucket({ untilMs }: WaitingSubscription): TimeoutBucket {
     const number = Math.ceil(untilMs / bucketMs)
     const previous = this.#recent
     if (previous?.number === number) return previous
@@ -73,14 +73,14 @@ export class Timeouts {
 
   /** Unlinks a subscription from its list, and deletes its bucket if that is then empty. */
   remove(subscription: WaitingSubscription): void {
-    const { last, next } = subscription
+    const { previous, next } = subscription
     // A subscription that links to itself is in no list.
     if (next === subscription) return
-    link(last, next)
+    link(previous, next)
     link(subscription, subscription)
     this.size--
     if (subscription.isPush) this.pushCount--
-    const isBucketEmpty = next === last && next instanceof TimeoutBucket
+    const isBucketEmpty = next === previous && next instanceof TimeoutBucket
     if (isBucketEmpty && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
@@ -132,7 +132,7 @@ export class WaitingList extends Timeouts {
   }
 
   override add(subscription: WaitingSubscription): void {
-    subscription.join()
+    subscription.attach()
     super.add(subscription)
     this.channels.usage.chargeSubscriber(subscription)
   }
@@ -142,8 +142,8 @@ export class WaitingList extends Timeouts {
    */
   override remove(subscription: WaitingSubscription): void {
     this.channels.usage.releaseSubscriber(subscription)
-    subscription.leave()
+    subscription.detach()
     super.remove(subscription)
-    for (const channel of subscription.channels) this.channels.release(channel)
+    for (const channel of subscription.channels) this.channels.scheduleRemoval(channel)
   }
 }

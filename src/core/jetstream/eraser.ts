@@ -29,7 +29,7 @@ export class Eraser {
   constructor(readonly tenant: TenantContext) {}
 
   /** Notes a marker that the JetStream stream has stored under the sequence number `seq`, `ageMs` ago. */
-  committed(channel: string, seq: number, ageMs: number): void {
+  onMarkerCommitted(channel: string, seq: number, ageMs: number): void {
     const { context, reader } = this.tenant
     // The request is needed even if the messages expire sooner, because it also deletes the saved last values.
     const windowMs = context.options.retentionMs + eraseLimits.graceMs
@@ -60,7 +60,7 @@ export class Eraser {
   /**
    * Handles the response to an erase request: forgets the purges that are done, or schedules a retry after a failure.
    */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     if (event.type !== 'erased') return
     const { name: tenant, context } = this.tenant
     if (event.failure !== undefined) {

@@ -91,7 +91,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * The tenants that the current engine step has used. Only these tenants are checked at the end of the step, so that a
    * step does not get slower as more tenants are open.
    */
-  #touched: JetStreamTenant[] = []
+  #usedInStep: JetStreamTenant[] = []
   /** The earliest timer deadline among the tenants that the current engine step has not touched. */
   #nextMs = Number.POSITIVE_INFINITY
   /** The tenant of each subscriber's latest request, so that a cancellation can be routed to it. */
@@ -103,7 +103,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   #number = 0
   #leaving = false
   /** Why and since when NATS has been unreachable. Undefined while this node is connected. */
-  #away: { readonly reason: string; readonly sinceMs: number } | undefined
+  #outage: { readonly reason: string; readonly sinceMs: number } | undefined
   #wasConnected = false
   /** The end time of the last NATS outage that was long enough to make this node report not-ready. */
   #outageMs = Number.NEGATIVE_INFINITY
@@ -113,7 +113,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 
   constructor(readonly context: LogContext) {
     this.now = context.now
-    this.#away = { reason: 'no connection has succeeded yet', sinceMs: Number.NEGATIVE_INFINITY }
+    this.#outage = { reason: 'no connection has succeeded yet', sinceMs: Number.NEGATIVE_INFINITY }
   }
 
   get stores(): readonly MessageStore[] {
@@ -157,7 +157,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    */
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
-    if (this.#isLongAway) return this.away?.reason
+    if (this.#isLongOutage) return this.outageRefusal?.reason
     const { loading } = this
     if (loading) return loading.reason
     if (this.isStarting) return 'this node is asking the other nodes for their tenants'
@@ -176,8 +176,8 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return reason
   }
 
-  get #isLongAway(): boolean {
-    return this.#away !== undefined && this.now.ms - this.#away.sinceMs >= this.context.options.suspectTimeoutMs
+  get #isLongOutage(): boolean {
+    return this.#outage !== undefined && this.now.ms - this.#outage.sinceMs >= this.context.options.suspectTimeoutMs
   }
 
   /** True if this node might admit a banned user: it has not loaded the revocations, or has fallen behind them. */
@@ -191,15 +191,17 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   get loading(): Refusal | undefined {
     if (this.#lacksRevocations) {
       const cause = this.#tenants.get(revocationTenant)?.reader.reason || 'in progress'
-      return this.away ?? { code: 'not_ready', reason: `this node has not loaded the revocations yet (${cause})` }
+      return (
+        this.outageRefusal ?? { code: 'not_ready', reason: `this node has not loaded the revocations yet (${cause})` }
+      )
     }
     if (this.#awaited.size === 0) return undefined
     return { code: 'not_ready', reason: 'this node is still loading the tenants of the other nodes from JetStream' }
   }
 
   /** The refusal that every publish gets while NATS is unreachable. Undefined while this node is connected. */
-  get away(): Refusal | undefined {
-    return this.#away && { code: 'not_ready', reason: `NATS is unreachable: ${this.#away.reason}` }
+  get outageRefusal(): Refusal | undefined {
+    return this.#outage && { code: 'not_ready', reason: `NATS is unreachable: ${this.#outage.reason}` }
   }
 
   get serves(): boolean {
@@ -208,21 +210,21 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 
   get nextMs(): number {
     let nextMs = Math.min(this.#nextMs, this.#nodes.nextMs)
-    for (const tenant of this.#touched) nextMs = Math.min(nextMs, tenant.nextMs)
+    for (const tenant of this.#usedInStep) nextMs = Math.min(nextMs, tenant.nextMs)
     return nextMs
   }
 
   begin(now: Now): void {
     this.#nextMs = this.nextMs
     this.now = now
-    this.#touched = []
+    this.#usedInStep = []
   }
 
   end(): void {
-    for (const { log } of this.#touched) log.store.orderedLog.records.endStep()
+    for (const { log } of this.#usedInStep) log.store.orderedLog.records.endStep()
   }
 
-  takeNumber(): number {
+  nextRequestId(): number {
     this.#number++
     return this.#number
   }
@@ -262,14 +264,14 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   /** Returns the tenant, and opens it on first use. Returns a refusal if the tenant cannot be opened. */
   #useTenant(name: string, principal?: string): JetStreamTenant | Refusal {
     const tenant = this.#tenants.get(name) ?? this.#open(name, principal)
-    if (tenant instanceof JetStreamTenant) this.#touched.push(tenant)
+    if (tenant instanceof JetStreamTenant) this.#usedInStep.push(tenant)
     return tenant
   }
 
   /** Opens a tenant for the user `principal`. Returns a refusal if NATS is unreachable or too many tenants are open. */
   #open(name: string, principal: string | undefined): JetStreamTenant | Refusal {
     const hasParent = kindOf(name) === 'leases' && name !== occupancyTenant
-    if (!hasParent) return this.away ?? this.#checkCapacity(principal) ?? this.#add(name, principal)
+    if (!hasParent) return this.outageRefusal ?? this.#checkCapacity(principal) ?? this.#add(name, principal)
     // The presence leases of a tenant are opened whenever that tenant is open, and count against no limit.
     const parent = this.#useTenant(publicTenantOf(name), principal)
     return parent instanceof JetStreamTenant ? this.#add(name, parent) : parent
@@ -340,7 +342,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   /** Passes an input of the engine to its handler. */
-  take(input: LogInput): void {
+  handle(input: LogInput): void {
     if (input.type === 'log') this.#onEvent(input.event)
     else if (input.type === 'tick') this.#tick()
     else if (input.type === 'refreshCursors') this.#refreshCursors(input.subscribers)
@@ -355,23 +357,23 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   #onEvent(event: LogEvent): void {
     switch (event.type) {
       case 'connected':
-        if (this.#wasConnected && this.#isLongAway) this.#outageMs = this.now.ms
-        this.#away = undefined
+        if (this.#wasConnected && this.#isLongOutage) this.#outageMs = this.now.ms
+        this.#outage = undefined
         this.#wasConnected = true
         this.#connectedMs = this.now.ms
         this.#nodes.announce(this.now.ms)
-        for (const { reader } of this.#touchAll()) reader.open()
+        for (const { reader } of this.#useAllTenants()) reader.open()
         if (this.context.options.hasUsers) this.#useTenant(revocationTenant)
         break
       case 'away':
-        this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
-        for (const { reader } of this.#touchAll()) reader.lose(event.reason)
+        this.#outage = { reason: event.reason, sinceMs: this.#outage?.sinceMs ?? this.now.ms }
+        for (const { reader } of this.#useAllTenants()) reader.markLost(event.reason)
         break
       case 'heard':
-        this.#takeAnnouncement(event.announcement)
+        this.#onAnnouncement(event.announcement)
         break
       default:
-        this.#passToTenant(event)
+        this.#dispatchToTenant(event)
     }
   }
 
@@ -379,9 +381,9 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * Records another node's announcement, checks that both nodes use the same JetStream streams, and preloads that
    * node's tenants if it asks for a standby.
    */
-  #takeAnnouncement(announcement: Announcement): void {
+  #onAnnouncement(announcement: Announcement): void {
     if (announcement.id === this.context.self) return
-    this.#nodes.heard(announcement, this.now.ms)
+    this.#nodes.onAnnouncement(announcement, this.now.ms)
     for (const { name, stream } of announcement.tenants) {
       this.#tenants.get(name)?.reader.compare(announcement.name, stream)
     }
@@ -406,33 +408,33 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       if (this.isStarting && !tenant.reader.isLoaded) this.#awaited.add(tenant)
     }
     // Refuse the requests that are already queued, so that their clients try another node.
-    for (const tenant of this.#awaited) tenant.changed()
+    for (const tenant of this.#awaited) tenant.onStreamChanged()
   }
 
   /** Passes an event from NATS to its tenant, unless that tenant has been closed. */
-  #passToTenant(event: TenantEvent): void {
+  #dispatchToTenant(event: TenantEvent): void {
     const tenant = this.#tenants.get(event.tenant)
     if (!tenant) return
     const wasCreatingStream = tenant.reader.isCreatingStream
-    this.#touched.push(tenant)
-    tenant.heard(event)
+    this.#usedInStep.push(tenant)
+    tenant.onEvent(event)
     // Announce a newly created JetStream stream immediately, because subscribers at other nodes may be waiting for it.
     if (wasCreatingStream && tenant.reader.stream) this.#nodes.announceSoon()
   }
 
-  #touchAll(): readonly JetStreamTenant[] {
-    this.#touched = [...this.#tenants.values()]
-    return [...this.#touched]
+  #useAllTenants(): readonly JetStreamTenant[] {
+    this.#usedInStep = [...this.#tenants.values()]
+    return [...this.#usedInStep]
   }
 
   /** Runs the timers of all tenants, closes the idle tenants, and checks whether start-up is complete. */
   #tick(): void {
     this.#nodes.tick(this.now.ms)
     this.#nextMs = Number.POSITIVE_INFINITY
-    for (const tenant of this.#touchAll()) tenant.tick()
+    for (const tenant of this.#useAllTenants()) tenant.tick()
     for (const tenant of this.#publicTenants) {
       const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
-      const isBusy = tenant.publishing.size > 0 || tenant.saver.isBehind || tenant.eraser.pending.size > 0
+      const isBusy = tenant.admission.size > 0 || tenant.saver.isBehind || tenant.eraser.pending.size > 0
       if (idleMs > tenantLimits.idleMs && !isBusy) this.#close(tenant)
     }
     if (this.isStarting) this.#continueStart()
@@ -451,18 +453,18 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       if (tenant.reader.isSteady || isHopeless) this.#awaited.delete(tenant)
     }
 
-    const hasGreeted = !this.#away && this.now.ms >= this.#connectedMs + tenantLimits.greetingMs
+    const hasGreeted = !this.#outage && this.now.ms >= this.#connectedMs + tenantLimits.greetingMs
     if (hasGreeted && this.#awaited.size === 0) this.isStarting = false
   }
 
   /** Closes a tenant and its presence leases: ends its publishes and subscriptions, and stops its NATS consumer. */
   #close(tenant: JetStreamTenant): void {
     if (tenant.leases) this.#close(tenant.leases)
-    tenant.publishing.expire(Number.POSITIVE_INFINITY)
+    tenant.admission.expire(Number.POSITIVE_INFINITY)
     tenant.reset()
     this.#tenants.delete(tenant.name)
     this.#awaited.delete(tenant)
-    this.ask({ type: 'close', tenant: tenant.name })
+    this.sendRequest({ type: 'close', tenant: tenant.name })
   }
 
   #drain(): void {
@@ -471,12 +473,12 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   #leave(): void {
-    for (const { publishing } of this.#tenants.values()) publishing.expire(Number.POSITIVE_INFINITY)
+    for (const { admission } of this.#tenants.values()) admission.expire(Number.POSITIVE_INFINITY)
     this.#leaving = true
     this.#nodes.announce(this.now.ms)
   }
 
-  ask(request: LogRequest): void {
+  sendRequest(request: LogRequest): void {
     this.context.results.emit({ type: 'log', request })
   }
 
@@ -527,14 +529,14 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       members,
       log: {
         kind: 'jetstream',
-        state: this.away ? 'away' : 'connected',
+        state: this.outageRefusal ? 'away' : 'connected',
         ...(unready !== undefined && { reason: unready }),
         streams,
       },
       counters: this.counters,
       gauges: {
         subscribers: this.#sum(({ waiting }) => waiting),
-        publishing: this.#sum(({ publishing }) => publishing.size),
+        publishing: this.#sum(({ admission }) => admission.size),
         unacknowledged_bytes: this.unconfirmed.bytes,
         queued_bytes: 0,
         staged_bytes: 0,
@@ -553,11 +555,11 @@ const heartbeatsPerAnnouncement = 4
 /** The maximum number of other nodes whose announcements are remembered. */
 const maxOthers = 4096
 
-interface Other {
+interface RemoteNode {
   announcement: Announcement
   /** The tenants that the node had open when it last announced itself, by name. */
   tenants: ReadonlyMap<string, OpenTenant>
-  heardMs: number
+  lastSeenMs: number
   /** True once this node has logged that the other node has gone silent. */
   isLost?: true
 }
@@ -572,7 +574,7 @@ class KnownNodes {
    * tenant's presence rooms.
    */
   candidateSinceMs: ReadonlyMap<string, number> = new Map()
-  readonly #others = new Map<NodeId, Other>()
+  readonly #others = new Map<NodeId, RemoteNode>()
   #announcedMs = Number.NEGATIVE_INFINITY
 
   constructor(readonly log: JetStreamLog) {}
@@ -587,7 +589,7 @@ class KnownNodes {
     const offered = announcement.tenants.filter(({ knowsLeases }) => knowsLeases && announcement.ready)
     this.candidateSinceMs = new Map(offered.map(({ name }) => [name, this.candidateSinceMs.get(name) ?? nowMs]))
     this.#announcedMs = nowMs
-    this.log.ask({ type: 'announce', announcement })
+    this.log.sendRequest({ type: 'announce', announcement })
   }
 
   announceSoon(): void {
@@ -606,28 +608,28 @@ class KnownNodes {
     for (const [id, other] of this.#others) {
       if (this.#isAlive(other, nowMs)) continue
       this.#reportLoss(other)
-      const isOver = nowMs - other.heardMs >= shownMs(other.announcement.leaving, options)
-      if (isOver || removed.includes(id)) this.#others.delete(id)
+      const isExpired = nowMs - other.lastSeenMs >= shownMs(other.announcement.leaving, options)
+      if (isExpired || removed.includes(id)) this.#others.delete(id)
     }
   }
 
-  #isAlive({ announcement, heardMs }: Other, nowMs: number): boolean {
-    return !announcement.leaving && nowMs - heardMs < this.log.context.options.suspectTimeoutMs
+  #isAlive({ announcement, lastSeenMs }: RemoteNode, nowMs: number): boolean {
+    return !announcement.leaving && nowMs - lastSeenMs < this.log.context.options.suspectTimeoutMs
   }
 
   /**
    * Logs that another node has gone silent, unless this node cannot reach NATS itself, in which case the silence means
    * nothing.
    */
-  #reportLoss(other: Other): void {
+  #reportLoss(other: RemoteNode): void {
     const { leaving, name } = other.announcement
-    if (leaving || other.isLost || this.log.away) return
+    if (leaving || other.isLost || this.log.outageRefusal) return
     other.isLost = true
     this.log.context.results.report('member_lost', { name, reason: 'it is silent' })
   }
 
   /** Stores the latest announcement of another node, as a sign that the node is alive. */
-  heard(announcement: Announcement, nowMs: number): void {
+  onAnnouncement(announcement: Announcement, nowMs: number): void {
     // A restarted node has the same name and a newer id, and replaces the entry of its previous incarnation.
     for (const [id, other] of this.#others) {
       const isPrevious = other.announcement.name === announcement.name && id < announcement.id
@@ -639,7 +641,7 @@ class KnownNodes {
     const tenants = new Map(announcement.tenants.map((tenant) => [tenant.name, tenant]))
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= maxOthers) return
-    this.#others.set(announcement.id, { announcement, tenants, heardMs: nowMs })
+    this.#others.set(announcement.id, { announcement, tenants, lastSeenMs: nowMs })
     // Respond promptly to a new node's announcement. Presence member lists are published by the oldest node, and until
     // the new node hears from another, it would believe that it is the oldest.
     if (isNew) this.announceSoon()
@@ -703,7 +705,7 @@ class KnownNodes {
         self: false,
         state,
         in_view: inView,
-        heard_ms: Math.round(nowMs - other.heardMs),
+        heard_ms: Math.round(nowMs - other.lastSeenMs),
       }
     })
     return [describe(this.log.announcement), ...others].sort(byName)

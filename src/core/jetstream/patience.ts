@@ -2,13 +2,13 @@
 // requests without an error. As in TCP (RFC 6298), the time follows the observed latency and doubles with each repeat,
 // so that a NATS which is merely slow does not get every request twice.
 
-export const patienceLimits = { minMs: 250, latencies: 4 }
+export const retransmissionLimits = { minMs: 250, latencies: 4 }
 
-export class Patience {
-  ms = patienceLimits.minMs
+export class RetransmissionTimeout {
+  ms = retransmissionLimits.minMs
 
   observe(latencyMs: number): void {
-    this.ms = Math.max(patienceLimits.minMs, patienceLimits.latencies * latencyMs)
+    this.ms = Math.max(retransmissionLimits.minMs, retransmissionLimits.latencies * latencyMs)
   }
 
   double(): void {

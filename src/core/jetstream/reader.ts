@@ -4,7 +4,7 @@
 import { describeTenant, kindOf } from '../channels/names.js'
 import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
 import type { JetStreamStatus } from '../status.js'
-import { Patience } from './patience.js'
+import { RetransmissionTimeout } from './patience.js'
 import type { TenantContext } from './tenant-context.js'
 import { endOf } from './tenant-log.js'
 
@@ -67,7 +67,7 @@ interface SavedValues {
 }
 
 /** Another node that announces a different JetStream stream for this tenant than the one that this node reads. */
-interface Rival {
+interface StreamConflict {
   readonly name: string
   /** The id of the other node's JetStream stream. */
   readonly id: string
@@ -82,12 +82,12 @@ interface JetStreamListener extends TenantContext {
   /** Called when the JetStream stream has been deleted, and possibly replaced by a new one. */
   reset(): void
   /** Called with each JetStream message in order. `ageMs` is the time since the stream stored it. */
-  take(message: Delivery, ageMs: number): void
+  onMessage(message: Delivery, ageMs: number): void
   /**
    * Called when the JetStream stream's state has been checked or the stream has become unreadable, so that waiting
    * requests can be served or refused.
    */
-  changed(): void
+  onStreamChanged(): void
 }
 
 /**
@@ -119,7 +119,7 @@ export class JetStreamReader {
   #epoch = 0
   /** The number of the last delivery from the current consumer. NATS numbers a consumer's deliveries from 1. */
   #lastDelivery = 0
-  #heardMs = 0
+  #lastReceivedMs = 0
   /** When the current read began, and when this node asked NATS to create its consumer. */
   #readMs = 0
   #consumerMs = 0
@@ -166,8 +166,8 @@ export class JetStreamReader {
    * them.
    */
   #completeFromMs = 0
-  #rival: Rival | undefined
-  readonly #patience = new Patience()
+  #streamConflict: StreamConflict | undefined
+  readonly #timeout = new RetransmissionTimeout()
 
   constructor(readonly tenant: JetStreamListener) {}
 
@@ -213,7 +213,7 @@ export class JetStreamReader {
    * tenant, because its subscribers would miss the other node's messages.
    */
   get conflict(): string | undefined {
-    const rival = this.#rival
+    const rival = this.#streamConflict
     if (!rival?.isConfirmed) return undefined
     const isResolved = rival.untilMs < this.#nowMs || rival.id === this.stream?.id
     if (isResolved) return undefined
@@ -228,8 +228,11 @@ export class JetStreamReader {
   compare(name: string, id: string): void {
     if (id === '' || id === this.stream?.id) return
     // A rival that has not expired keeps its start time and its confirmation.
-    const earlier = this.#rival && this.#rival.untilMs >= this.#nowMs ? this.#rival : { sinceMs: this.#nowMs }
-    this.#rival = { ...earlier, name, id, untilMs: this.#nowMs + silentMs }
+    const earlier =
+      this.#streamConflict && this.#streamConflict.untilMs >= this.#nowMs
+        ? this.#streamConflict
+        : { sinceMs: this.#nowMs }
+    this.#streamConflict = { ...earlier, name, id, untilMs: this.#nowMs + silentMs }
     this.check()
   }
 
@@ -306,7 +309,7 @@ export class JetStreamReader {
   }
 
   /** Marks the JetStream stream as unreadable, abandons its consumer, and schedules the next attempt with back-off. */
-  lose(reason: string): void {
+  markLost(reason: string): void {
     const { name, context } = this.tenant
     if (this.state !== 'lost') context.results.report('stream_lost', { tenant: describeTenant(name), reason })
     this.state = 'lost'
@@ -316,7 +319,7 @@ export class JetStreamReader {
     this.#epoch = 0
     this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
-    this.tenant.changed()
+    this.tenant.onStreamChanged()
   }
 
   /**
@@ -324,7 +327,7 @@ export class JetStreamReader {
    * first failure is only retried, because a new stream may still be electing its leader.
    */
   #onFailure(reason: string): void {
-    if (this.isOpen || this.#hasFailed) this.lose(reason)
+    if (this.isOpen || this.#hasFailed) this.markLost(reason)
     else this.#openAgain()
     this.#hasFailed = true
   }
@@ -347,12 +350,12 @@ export class JetStreamReader {
     const nowMs = this.#nowMs
     const isRestarting = this.isLoaded && this.state === 'loading'
     const awaitsConsumer = !this.#needsValues && this.#pendingAtStart === Number.POSITIVE_INFINITY
-    if (isRestarting && awaitsConsumer && nowMs >= this.#consumerMs + this.#patience.ms) {
-      this.#patience.double()
+    if (isRestarting && awaitsConsumer && nowMs >= this.#consumerMs + this.#timeout.ms) {
+      this.#timeout.double()
       this.#startRead()
     } else if (this.#openingMs !== undefined) {
       if (nowMs >= this.#openingMs + silentMs) this.#onFailure('NATS does not respond')
-    } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) {
+    } else if (this.#isReading && nowMs >= this.#lastReceivedMs + silentMs) {
       this.#onFailure('the log is silent')
     } else if (nowMs >= this.#checkAtMs) {
       this.open()
@@ -360,7 +363,7 @@ export class JetStreamReader {
   }
 
   /** Passes an event from NATS to its handler. Events of an abandoned read, which have an old `epoch`, are ignored. */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     if ('epoch' in event && event.epoch !== this.#epoch) return
     switch (event.type) {
       case 'opened':
@@ -383,7 +386,7 @@ export class JetStreamReader {
         this.#onMessages(event.messages)
         break
       case 'idle':
-        this.#heardMs = this.#nowMs
+        this.#lastReceivedMs = this.#nowMs
         // Restart the consumer if the server has delivered more messages than have arrived. Also restart it if it goes
         // idle during the initial load, which means that the JetStream stream has deleted the messages that were still
         // pending.
@@ -406,7 +409,7 @@ export class JetStreamReader {
     else this.#missingMs ??= this.#nowMs
     const isBrieflyMissing = this.#missingMs !== undefined && this.#nowMs < this.#missingMs + missingMs
     if (this.stream && isBrieflyMissing) {
-      this.lose('the stream does not exist')
+      this.markLost('the stream does not exist')
       return
     }
 
@@ -427,21 +430,21 @@ export class JetStreamReader {
 
     if (stream) this.#follow(stream)
     else this.#awaitStream()
-    this.#confirmRival()
-    this.tenant.changed()
+    this.#confirmStreamConflict()
+    this.tenant.onStreamChanged()
   }
 
   /**
    * Settles a suspected conflict with another node, once this node has checked its own JetStream stream again. Logs the
    * conflict if the two nodes still use different streams, and otherwise forgets it.
    */
-  #confirmRival(): void {
+  #confirmStreamConflict(): void {
     const { name, context } = this.tenant
-    if (!this.#rival || this.#rival.isConfirmed) return
-    if (this.checkedMs < this.#rival.sinceMs) return
-    this.#rival.isConfirmed = true
+    if (!this.#streamConflict || this.#streamConflict.isConfirmed) return
+    if (this.checkedMs < this.#streamConflict.sinceMs) return
+    this.#streamConflict.isConfirmed = true
     if (this.conflict) context.results.report('stream_lost', { tenant: name, reason: this.conflict })
-    else this.#rival = undefined
+    else this.#streamConflict = undefined
   }
 
   /** Logs that the JetStream stream was deleted or replaced, and discards everything that was read from it. */
@@ -507,9 +510,9 @@ export class JetStreamReader {
   #startRead(): void {
     this.state = 'loading'
     this.#lastDelivery = 0
-    this.#heardMs = this.#nowMs
+    this.#lastReceivedMs = this.#nowMs
     this.#readMs = this.#nowMs
-    this.#epoch = this.tenant.shared.takeNumber()
+    this.#epoch = this.tenant.shared.nextRequestId()
     this.#pendingAtStart = Number.POSITIVE_INFINITY
     // Note which messages the load must wait for: those up to the stream's last one, except the deleted ones.
     const { first = 1, last: upTo = 0, lacksLast } = this.stream ?? {}
@@ -532,7 +535,7 @@ export class JetStreamReader {
 
   /** Collects one page of saved last values. Requests the `next` page, or starts the consumer after the last page. */
   #onRestored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
-    this.#heardMs = this.#nowMs
+    this.#lastReceivedMs = this.#nowMs
     for (const value of values) {
       if (value.stream === this.stream?.id) this.#saved?.values.set(value.message.channel, value)
     }
@@ -564,7 +567,7 @@ export class JetStreamReader {
    */
   #onConsumerStarted({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
     this.#pendingAtStart = pending
-    this.#patience.observe(this.#nowMs - this.#consumerMs)
+    this.#timeout.observe(this.#nowMs - this.#consumerMs)
     // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
     // response may have been queued behind many messages, and using its arrival time would make all those messages seem
     // younger than they are.
@@ -573,7 +576,7 @@ export class JetStreamReader {
       this.#openAgain()
       return
     }
-    this.#heardMs = this.#nowMs
+    this.#lastReceivedMs = this.#nowMs
     if (this.#skipTo(from)) this.#finishLoading()
   }
 
@@ -582,7 +585,7 @@ export class JetStreamReader {
    * delivery numbers shows that a message was lost in transit.
    */
   #onMessages(messages: readonly Delivery[]): void {
-    this.#heardMs = this.#nowMs
+    this.#lastReceivedMs = this.#nowMs
     for (const message of messages) {
       if (message.delivery <= this.#lastDelivery) continue
       const isOneLost = message.delivery > this.#lastDelivery + 1
@@ -597,7 +600,7 @@ export class JetStreamReader {
       this.next = message.seq + 1
       const ageMs = this.#measureAge(message)
       this.#updateLag(ageMs)
-      this.tenant.take(message, ageMs)
+      this.tenant.onMessage(message, ageMs)
     }
     this.#finishLoading()
   }
@@ -644,13 +647,13 @@ export class JetStreamReader {
     if (this.next === 0) log.origin.floors.raise('aged', endOf(seq - 1))
     else shared.counters.stream_holes += seq - this.next
     this.next = seq
-    log.restore(this.#takeSaved(endOf(seq - 1)), seq - 1)
-    log.missed(seq - 1)
+    log.restore(this.#dequeueSaved(endOf(seq - 1)), seq - 1)
+    log.skipTo(seq - 1)
     return true
   }
 
   /** Yields the saved values up to this offset that have not been taken yet. */
-  *#takeSaved(offset: number): Generator<SavedValue> {
+  *#dequeueSaved(offset: number): Generator<SavedValue> {
     const saved = this.#saved
     if (!saved) return
     saved.rest ??= [...saved.values.values()].sort((a, b) => b.offset - a.offset)

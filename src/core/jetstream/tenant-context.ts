@@ -10,7 +10,7 @@ import type { TenantLog } from './tenant-log.js'
 export interface SharedState {
   readonly now: Now
   /** The refusal that every publish gets while NATS is unreachable. */
-  readonly away: Refusal | undefined
+  readonly outageRefusal: Refusal | undefined
   /**
    * The error that all clients get while this node is starting. Start-up lasts until the node has loaded the tenants
    * that clients are using at other nodes.
@@ -25,7 +25,7 @@ export interface SharedState {
    * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened tenant
    * cannot reuse one.
    */
-  takeNumber(): number
+  nextRequestId(): number
   /**
    * True if this node is responsible for publishing the presence member lists of this tenant. As a side effect, opens
    * the tenant's JetStream stream of presence leases if necessary.

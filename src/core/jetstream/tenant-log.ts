@@ -9,15 +9,15 @@ import { type Retention, retainsOnlyNewest } from '../channels/retention-rules.j
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
-import { countMatches, listed } from '../delivery/unread.js'
+import { countMatches, expandPatterns } from '../delivery/unread.js'
 import type { JetStreamMessage, SavedValue } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/hybrid-logical-clock.js'
-import { isJetStreamId, makeJetStreamId, type NodeId } from '../log/node-id.js'
+import { createJetStreamId, isJetStreamId, type NodeId } from '../log/node-id.js'
 import type { Block, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { LogContext } from '../replicated-log.js'
-import { completeDedupKeys, type Repeat } from '../retention/dedup-keys.js'
+import { completeDedupKeys, type Duplicate } from '../retention/dedup-keys.js'
 import type { Subscribe } from '../step.js'
 
 /**
@@ -31,18 +31,18 @@ const offsetsPerBatch = 1024
  * A placeholder id for a tenant that has no JetStream stream yet. A cursor with this id continues at the beginning of
  * the stream once it is created.
  */
-const noStream = makeJetStreamId(0, 0)
+const noStream = createJetStreamId(0, 0)
 
 /**
  * A cursor that belongs to no existing JetStream stream. A subscriber that resumes from it receives a gap, and then
  * receives all messages, oldest first.
  */
-export const lostCursor = formatPosition({ time: 1, origins: [makeJetStreamId(0, 1)], seqs: [1] })
+export const lostCursor = formatPosition({ time: 1, origins: [createJetStreamId(0, 1)], seqs: [1] })
 
 /** A committed message, together with the earlier message that it duplicates, if there is one. */
 export interface CommittedMessage {
   readonly entry: Entry
-  readonly first: Repeat | undefined
+  readonly first: Duplicate | undefined
 }
 
 /**
@@ -56,12 +56,12 @@ export class TenantLog {
   readonly store: MessageStore
   origin: OriginLog
   /**
-   * A side result of the last call of `before()`: true if the poll's cursor names a newer JetStream stream than the one
+   * A side result of the last call of `findHistoryStart()`: true if the poll's cursor names a newer JetStream stream than the one
    * that this node is reading.
    */
-  metNewer = false
+  sawNewerStream = false
   /**
-   * The sequence number of the last JetStream message that a poll's cursor has passed. `before()` sets it as a
+   * The sequence number of the last JetStream message that a poll's cursor has passed. `findHistoryStart()` sets it as a
    * second result, for the poll that it has just examined.
    */
   lastRead = 0
@@ -76,7 +76,7 @@ export class TenantLog {
   ) {
     const originStatus = (id: NodeId): OriginStatus => {
       if (!isJetStreamId(id)) return 'log_replaced'
-      this.metNewer ||= id > this.origin.id
+      this.sawNewerStream ||= id > this.origin.id
       return id === noStream ? 'known' : 'replaced'
     }
     const unknownOrigins = new UnknownOrigins({
@@ -93,7 +93,7 @@ export class TenantLog {
     this.store = new MessageStore({ ...context, unknownOrigins, mustResubscribe, ageMs: () => this.#ageMs })
     this.store.orderedLog.clockMs = serverMs
     this.origin = this.store.orderedLog.add(noStream)
-    this.missed(0)
+    this.skipTo(0)
   }
 
   /**
@@ -104,7 +104,7 @@ export class TenantLog {
     this.store.orderedLog.remove(noStream)
     this.origin = this.store.orderedLog.add(stream)
     this.origin.forgotten = endOf(0)
-    this.missed(0)
+    this.skipTo(0)
   }
 
   /**
@@ -113,7 +113,7 @@ export class TenantLog {
    */
   deferAll(): void {
     this.#defersAll = true
-    this.store.channels.touchAll()
+    this.store.channels.markAllChanged()
     this.store.subscribers.wake(this.store.orderedLog.position())
     this.#defersAll = false
   }
@@ -122,13 +122,13 @@ export class TenantLog {
    * Skips the JetStream messages up to `seq`, which the stream has deleted or which are older than this node
    * retains.
    */
-  missed(seq: number): void {
+  skipTo(seq: number): void {
     const offset = endOf(seq)
     this.origin.skip(offset, offset, 0)
     this.store.orderedLog.advanceTo(this.origin, offset)
-    this.store.orderedLog.passTime(offset)
+    this.store.orderedLog.advanceTime(offset)
     this.origin.floors.raise('evicted', offset)
-    if (this.store.subscribers.waiting > 0) this.store.channels.touchAll()
+    if (this.store.subscribers.waiting > 0) this.store.channels.markAllChanged()
   }
 
   /**
@@ -153,14 +153,14 @@ export class TenantLog {
    * Commits the batch of messages that one JetStream message contains, and returns them. `ageMs` is the time since the
    * JetStream stream stored the batch.
    */
-  take({ seq, storedMs, batch }: JetStreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
+  commit({ seq, storedMs, batch }: JetStreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
     if (ageMs > this.context.options.retentionMs) this.origin.floors.raise('aged', endOf(seq))
 
     const seen = endOf(batch?.seen ?? 0)
     const completeDedupKey = completeDedupKeys(seen)
-    const taken = messages.map((message, i): CommittedMessage => {
+    const committed = messages.map((message, i): CommittedMessage => {
       const offset = offsetOf(seq, i, messages.length)
       const run = this.origin.append(message, offset, offset, now.ms - ageMs)
       run[0].dedupKey = completeDedupKey(message.dedupKey)
@@ -174,19 +174,19 @@ export class TenantLog {
       return { entry: run[0], first }
     })
 
-    // `taken` is empty if the JetStream message holds no batch, for example because another program has stored it. No
+    // `committed` is empty if the JetStream message holds no batch, for example because another program has stored it. No
     // commit has advanced the log then, so advance it here: cursors must still move past the message.
-    if (taken.length === 0) {
+    if (committed.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
       this.store.orderedLog.advanceTo(this.origin, endOf(seq))
-      this.store.orderedLog.passTime(endOf(seq))
+      this.store.orderedLog.advanceTime(endOf(seq))
     }
-    return taken
+    return committed
   }
 
   /**
    * True for a member list whose writer had not read the room's current list. A NATS server that hangs can delay a
-   * write until another node has taken over as the announcer, and the old list would make new members leave again.
+   * write until another node has committed over as the announcer, and the old list would make new members leave again.
    */
   #isOutdatedList({ tenant, channel }: Block, seen: number): boolean {
     if (!isPresenceName(channel) || kindOf(tenant) === 'leases') return false
@@ -198,10 +198,10 @@ export class TenantLog {
    * returns the log position from which to fetch them, and otherwise undefined. `first` is the JetStream stream's
    * oldest sequence number.
    */
-  before(request: Subscribe, first: number): ReadPosition | undefined {
-    this.metNewer = false
+  findHistoryStart(request: Subscribe, first: number): ReadPosition | undefined {
+    this.sawNewerStream = false
     const start = this.store.subscribers.builder.resolveStart(request)
-    this.lastRead = start ? Math.floor(this.reached(start) / offsetsPerBatch) : 0
+    this.lastRead = start ? Math.floor(this.offsetReachedBy(start) / offsetsPerBatch) : 0
     if (!start || request.from === 'now') return undefined
 
     // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
@@ -217,11 +217,11 @@ export class TenantLog {
 
     // A purge leaves a hole in the JetStream stream. If served from memory, every subscriber with a cursor before that
     // hole would get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
-    const reached = this.reached(start)
+    const reached = this.offsetReachedBy(start)
     const meetsHole =
       !start.query.isFresh && reached < Math.min(this.origin.floors.evicted, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))
-    if (offset >= this.keptFrom(request) || this.#keepsNewest(request, start, offset)) return undefined
+    if (offset >= this.retainedFrom(request) || this.#retainsNewest(request, start, offset)) return undefined
 
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
@@ -249,7 +249,7 @@ export class TenantLog {
    * True if the poll asks only for the newest or most recent messages, and this node has all of those in memory.
    * Messages up to the log position `offset` are ignored, because the JetStream stream has deleted them.
    */
-  #keepsNewest(request: Subscribe, start: ReadPosition, offset: number): boolean {
+  #retainsNewest(request: Subscribe, start: ReadPosition, offset: number): boolean {
     const { last = 0, recentMs } = start.query
     if (last === 0 && recentMs === undefined) return false
     if (request.channels.every((name) => isPresenceName(plainName(name)))) return true
@@ -261,7 +261,7 @@ export class TenantLog {
     if (recentMs !== undefined) {
       const mayBeRemoved = mergedFloor > this.origin.floors.evicted
       if (recentMs > options.retentionMs || mayBeRemoved) return false
-      return !listed(channelsAndPatterns).some((channel) => this.#hasEvictedRecent(channel, recentMs))
+      return !expandPatterns(channelsAndPatterns).some((channel) => this.#hasEvictedRecent(channel, recentMs))
     }
 
     const isShort = (channel: Channel): boolean => this.#hasFewerThan(channel, last)
@@ -270,7 +270,9 @@ export class TenantLog {
     // channels that this node has never seen.
     if (mergedFloor > offset)
       return channelsAndPatterns.length === request.channels.length && !channelsAndPatterns.some(isShort)
-    return !listed(channelsAndPatterns).some((channel) => this.#evictedUpTo(channel) > offset && isShort(channel))
+    return !expandPatterns(channelsAndPatterns).some(
+      (channel) => this.#evictedUpTo(channel) > offset && isShort(channel),
+    )
   }
 
   /** Returns the log position of the newest message that this channel has evicted, or 0. */
@@ -318,7 +320,7 @@ export class TenantLog {
   }
 
   /** Returns the log position that a subscriber has reached in this log. */
-  reached({ seqs }: ReadPosition): number {
+  offsetReachedBy({ seqs }: ReadPosition): number {
     return seqs[this.origin.slot] ?? missing()
   }
 
@@ -328,7 +330,7 @@ export class TenantLog {
   }
 
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
-  keptFrom(request: Subscribe): number {
+  retainedFrom(request: Subscribe): number {
     let offset = Math.max(this.origin.floors.evicted, this.origin.floors.expired, this.origin.floors.highestOfPrefixes)
     for (const channel of this.store.channels.findAll(request)) offset = Math.max(offset, this.#evictedUpTo(channel))
     return offset

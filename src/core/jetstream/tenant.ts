@@ -3,7 +3,7 @@
 // from data that is known to be outdated.
 
 import type { Refusal } from '../../shared/errors.js'
-import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
+import { Admission, type PendingPublish, PendingPublishes, type PublishLog, stopping } from '../admission.js'
 import {
   describeTenant,
   isMarkerName,
@@ -29,7 +29,7 @@ import type { JetStreamStatus } from '../status.js'
 import type { Outcome, Publish, Subscribe, Subscriber } from '../step.js'
 import { Eraser } from './eraser.js'
 import { HistoryScheduler } from './history/scheduler.js'
-import { Patience } from './patience.js'
+import { RetransmissionTimeout } from './patience.js'
 import { interruption, JetStreamReader, outageMs } from './reader.js'
 import type { SharedState } from './tenant-context.js'
 import { type CommittedMessage, lostCursor, TenantLog } from './tenant-log.js'
@@ -57,7 +57,7 @@ export class JetStreamTenant {
   readonly history: HistoryScheduler
   readonly saver: ValueSaver
   readonly eraser = new Eraser(this)
-  readonly publishing: Publishing
+  readonly admission: Admission
   /** The internal tenant that holds this tenant's presence leases. It is undefined until presence is used. */
   leases: JetStreamTenant | undefined
   /** When a client last used this tenant. Presence messages that the node publishes itself do not count as use. */
@@ -107,11 +107,11 @@ export class JetStreamTenant {
     this.reader = new JetStreamReader(this)
     this.history = new HistoryScheduler(this)
     this.#stores = new StoreRequests(this)
-    this.publishing = new Publishing({
+    this.admission = new Admission({
       ...context,
       log: this.#stores,
       channels: () => this.log.store.channels,
-      refusal: () => shared.away ?? this.#refusal,
+      refusal: () => shared.outageRefusal ?? this.#refusal,
       isOpen: () => this.reader.isOpen,
       replicas: () => this.replicas,
       unconfirmedBytes: () => shared.unconfirmed.bytes,
@@ -124,12 +124,12 @@ export class JetStreamTenant {
    * queued until the tenant is open.
    */
   get waiting(): number {
-    const { queue } = this.publishing
+    const { queue } = this.admission
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
   }
 
   get nextMs(): number {
-    return Math.min(this.#stores.nextMs, this.publishing.nextMs, this.log.store.subscribers.nextMs)
+    return Math.min(this.#stores.nextMs, this.admission.nextMs, this.log.store.subscribers.nextMs)
   }
 
   /**
@@ -227,7 +227,7 @@ export class JetStreamTenant {
     if (!isOwn) this.usedMs = this.context.results.nowMs
     this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)
-    else this.publishing.publish(publish, sinceMs)
+    else this.admission.publish(publish, sinceMs)
   }
 
   /**
@@ -239,7 +239,7 @@ export class JetStreamTenant {
     const { subscribers } = this.log.store
     const leases = memberships?.length ? this.leases : undefined
     this.usedMs = this.context.results.nowMs
-    this.publishing.queue.remove(subscriber)
+    this.admission.queue.remove(subscriber)
     this.history.cancel(subscriber)
 
     let refusal = this.failure
@@ -270,9 +270,9 @@ export class JetStreamTenant {
   #serve(request: Subscribe): void {
     const { reader, log } = this
     const { subscribers } = log.store
-    const start = log.before(request, reader.stream?.first ?? 1)
+    const start = log.findHistoryStart(request, reader.stream?.first ?? 1)
     const isLost = reader.endsBefore(log.lastRead)
-    const isCursorAhead = log.metNewer || isLost
+    const isCursorAhead = log.sawNewerStream || isLost
     const receivedMs = this.#receivedMs.get(request) ?? Number.POSITIVE_INFINITY
 
     if (isCursorAhead && reader.checkedMs < receivedMs) {
@@ -280,7 +280,7 @@ export class JetStreamTenant {
       // before reporting a gap, because another node may have just created the stream or written to it.
       this.#postpone(request)
       reader.check()
-    } else if (log.metNewer && reader.mayExist) {
+    } else if (log.sawNewerStream && reader.mayExist) {
       this.#postpone(request)
     } else if (isLost) {
       this.subscribe({ ...request, from: { cursor: lostCursor } })
@@ -303,11 +303,11 @@ export class JetStreamTenant {
     const receivedMs = this.#receivedMs.get(request) ?? this.context.results.nowMs
     this.#receivedMs.set(request, receivedMs)
     subscribers.cancel(request.subscriber)
-    this.publishing.queue.addSubscribe(request, receivedMs)
+    this.admission.queue.enqueueSubscribe(request, receivedMs)
   }
 
   cancel(subscriber: Subscriber): void {
-    this.publishing.queue.remove(subscriber)
+    this.admission.queue.remove(subscriber)
     this.history.cancel(subscriber)
     this.log.store.subscribers.cancel(subscriber)
   }
@@ -315,16 +315,16 @@ export class JetStreamTenant {
   /**
    * Passes an event from NATS to all parts of the tenant, and then delivers any new messages to waiting subscribers.
    */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     const { log } = this
     const before = log.store.orderedLog.position()
     const wasOpen = this.reader.isOpen
 
-    this.reader.heard(event)
-    this.#stores.heard(event)
-    this.history.heard(event)
-    this.eraser.heard(event)
-    this.saver.heard(event)
+    this.reader.onEvent(event)
+    this.#stores.onEvent(event)
+    this.history.onEvent(event)
+    this.eraser.onEvent(event)
+    this.saver.onEvent(event)
     this.saver.send()
 
     // The event may have reset the tenant, which replaces its log.
@@ -332,7 +332,7 @@ export class JetStreamTenant {
     // If the JetStream stream has just finished loading, resume the polls that were waiting for it. Do so after `wake`
     // has pushed the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages
     // twice.
-    if (!wasOpen && this.reader.isOpen) this.changed()
+    if (!wasOpen && this.reader.isOpen) this.onStreamChanged()
   }
 
   /**
@@ -345,7 +345,7 @@ export class JetStreamTenant {
     this.history.tick()
     this.eraser.tick()
     this.saver.send()
-    this.publishing.expire(nowMs)
+    this.admission.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
 
     // When refusals begin, the subscribers that are already waiting must get the error too.
@@ -357,7 +357,7 @@ export class JetStreamTenant {
     const areListsCorrected = this.#correctedMs !== 0 && nowMs >= this.#correctedMs
     if (areListsCorrected) {
       this.#correctedMs = 0
-      this.changed()
+      this.onStreamChanged()
     }
   }
 
@@ -367,7 +367,7 @@ export class JetStreamTenant {
   }
 
   drain(): void {
-    for (const { request } of this.publishing.queue.takeAll()) this.context.results.refuse(request, stopping)
+    for (const { request } of this.admission.queue.drain()) this.context.results.refuse(request, stopping)
     this.history.endAll(stopping)
   }
 
@@ -375,8 +375,8 @@ export class JetStreamTenant {
    * Commits the next message of the JetStream stream, which was stored `ageMs` ago. Schedules the saving of its last
    * values and the erasure for its purges, and acknowledges the publish if it came from this node.
    */
-  take(message: JetStreamMessage, ageMs: number): void {
-    const committed = this.log.take(message, ageMs, this.shared.now)
+  onMessage(message: JetStreamMessage, ageMs: number): void {
+    const committed = this.log.commit(message, ageMs, this.shared.now)
     const messages = message.batch?.messages ?? []
     // A member list from the initial load may be out of date, so hold back the polls that could return it.
     const isMemberList = kindOf(this.name) !== 'leases' && isPresenceName(messages[0]?.channel ?? '')
@@ -384,13 +384,13 @@ export class JetStreamTenant {
 
     for (const [i, { channel, lastValue }] of messages.entries()) {
       if (!lastValue) continue
-      this.saver.committed(channel, message.storedMs)
+      this.saver.onCommitted(channel, message.storedMs)
       // If a retry has stored a marker twice, only the first purges. NATS must keep the messages between the two.
       const isNewMarker = isMarkerName(channel) && !committed[i]?.first
-      if (isNewMarker) this.eraser.committed(channel, message.seq, ageMs)
+      if (isNewMarker) this.eraser.onMarkerCommitted(channel, message.seq, ageMs)
     }
 
-    if (message.batch) this.#stores.committed(message.batch, committed)
+    if (message.batch) this.#stores.onCommitted(message.batch, committed)
   }
 
   /**
@@ -408,7 +408,7 @@ export class JetStreamTenant {
 
   #createLog(): TenantLog {
     const log = new TenantLog(this.context, () => this.reader.serverMs)
-    log.store.channels.lastValues.onExpired = (channel) => this.saver.committed(channel, 0)
+    log.store.channels.lastValues.onExpired = (channel) => this.saver.onCommitted(channel, 0)
     log.store.orderedLog.expiryOf = (entry) => this.#expiryOf(entry)
     return log
   }
@@ -425,7 +425,7 @@ export class JetStreamTenant {
    * Retries the queued requests after the JetStream stream's state has changed. Polls are resubmitted through the
    * engine, which also checks and renews their presence room memberships.
    */
-  changed(): void {
+  onStreamChanged(): void {
     const awaitedLeases = this.#correctedMs === Number.POSITIVE_INFINITY
     const hasLoadedLeases = awaitedLeases && (this.shared.announces(this.name) || this.knowsLeases)
     if (hasLoadedLeases) {
@@ -437,11 +437,11 @@ export class JetStreamTenant {
       this.#correctedMs = this.#recoveredMs + this.shared.takeoverMs + correctionMs
     }
 
-    for (const { request, sinceMs } of this.publishing.queue.takeAll()) {
+    for (const { request, sinceMs } of this.admission.queue.drain()) {
       if (request.type === 'subscribe') this.context.resume(request)
       else this.publish(request, sinceMs)
     }
-    if (this.chargedTo instanceof JetStreamTenant) this.chargedTo.changed()
+    if (this.chargedTo instanceof JetStreamTenant) this.chargedTo.onStreamChanged()
   }
 
   /** Describes the tenant's JetStream stream, and how far this node has read it, for `/cluster`. */
@@ -499,14 +499,14 @@ interface StoreRequest {
 class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
   /** The first attempt of a retried publish may have stored a last value without saving it. */
-  readonly settlesRepeats = true
+  readonly settlesDuplicates = true
   readonly #requests = new Map<number, StoreRequest>()
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
   /** The requests that await a response, oldest first. All are sent again if the oldest gets none by `#overdueMs`. */
-  readonly #unanswered = new Set<StoreRequest>()
+  readonly #inFlight = new Set<StoreRequest>()
   #overdueMs = Number.POSITIVE_INFINITY
-  readonly #patience = new Patience()
+  readonly #timeout = new RetransmissionTimeout()
   /**
    * When the current wait for a successful write to JetStream began: the send time of the first request since the last
    * success, or Infinity if there is none. `triedMs` is when the latest request was sent, and `reason` is the cause of
@@ -518,7 +518,7 @@ class StoreRequests implements PublishLog {
 
   constructor(readonly tenant: JetStreamTenant) {
     const { results, options } = tenant.context
-    const timedOut = (publish: PendingPublish) => this.#timedOut(publish)
+    const timedOut = (publish: PendingPublish) => this.#abandon(publish)
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
   }
 
@@ -553,7 +553,7 @@ class StoreRequests implements PublishLog {
       ? messages.map((message) => lastValues.mark(message, reader.serverMs, jetStreamAgeMs))
       : messages
 
-    const ticketNumber = shared.takeNumber()
+    const ticketNumber = shared.nextRequestId()
     // The token lets this node recognize the batch when it reads it back, and lets NATS recognize a retry.
     const token = `${context.self}${ticketNumber}`
     const batch = { token, seen: reader.next - 1, messages: marked }
@@ -569,8 +569,8 @@ class StoreRequests implements PublishLog {
   /** Sends a store request to NATS, for the first time or as a retry, and starts waiting for the response. */
   #send(stored: StoreRequest): void {
     const { results } = this.tenant.context
-    if (this.#unanswered.size === 0) this.#overdueMs = results.nowMs + this.#patience.ms
-    this.#unanswered.add(stored)
+    if (this.#inFlight.size === 0) this.#overdueMs = results.nowMs + this.#timeout.ms
+    this.#inFlight.add(stored)
     stored.attempts++
     this.triedMs = results.nowMs
     this.stalledMs = Math.min(this.stalledMs, results.nowMs)
@@ -583,11 +583,11 @@ class StoreRequests implements PublishLog {
    */
   #stopWaiting(stored: StoreRequest, isStored: boolean): void {
     const { nowMs } = this.tenant.context.results
-    const [oldest] = this.#unanswered
-    if (isStored) this.#patience.observe(nowMs - stored.publish.sinceMs)
-    this.#unanswered.delete(stored)
+    const [oldest] = this.#inFlight
+    if (isStored) this.#timeout.observe(nowMs - stored.publish.sinceMs)
+    this.#inFlight.delete(stored)
     if (stored !== oldest) return
-    this.#overdueMs = this.#unanswered.size > 0 ? nowMs + this.#patience.ms : Number.POSITIVE_INFINITY
+    this.#overdueMs = this.#inFlight.size > 0 ? nowMs + this.#timeout.ms : Number.POSITIVE_INFINITY
   }
 
   #retryAt(stored: StoreRequest, ms: number): void {
@@ -599,7 +599,7 @@ class StoreRequests implements PublishLog {
    * Completes the publish that a batch belongs to, now that this node has read the batch back from the JetStream
    * stream.
    */
-  committed({ token }: JetStreamBatch, messages: readonly CommittedMessage[]): void {
+  onCommitted({ token }: JetStreamBatch, messages: readonly CommittedMessage[]): void {
     const { self } = this.tenant.context
     if (!token.startsWith(self)) return
     const ticket = Number(token.slice(self.length))
@@ -634,7 +634,7 @@ class StoreRequests implements PublishLog {
   }
 
   /** Handles the response of NATS to a store request, and ignores all other events. */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     if (event.type !== 'stored' && event.type !== 'store_failed') return
     const stored = this.#requests.get(event.ticket)
     if (!stored || stored.isUnread) return
@@ -683,8 +683,8 @@ class StoreRequests implements PublishLog {
   retry(nowMs: number): void {
     const duplicateMs = this.tenant.reader.stream?.duplicateMs ?? 0
     if (nowMs >= this.#overdueMs) {
-      this.#patience.double()
-      for (const stored of this.#unanswered) {
+      this.#timeout.double()
+      for (const stored of this.#inFlight) {
         this.#stopWaiting(stored, false)
         this.#retryAt(stored, nowMs)
       }
@@ -708,7 +708,7 @@ class StoreRequests implements PublishLog {
 
   /** Forgets a store request, so that it is not retried and its bytes no longer count as unconfirmed. */
   #remove(stored: StoreRequest, isStored = false): void {
-    if (this.#unanswered.has(stored)) this.#stopWaiting(stored, isStored)
+    if (this.#inFlight.has(stored)) this.#stopWaiting(stored, isStored)
     this.#requests.delete(stored.publish.firstSeq)
     this.#retries.delete(stored)
     this.tenant.shared.unconfirmed.bytes -= stored.bytes
@@ -718,7 +718,7 @@ class StoreRequests implements PublishLog {
    * Gives up on a publish that has timed out, and returns its outcome: a definite failure if no attempt can have stored
    * it, and otherwise `outcome_unknown`.
    */
-  #timedOut(publish: PendingPublish): Outcome {
+  #abandon(publish: PendingPublish): Outcome {
     const { saver } = this.tenant
     const stored = this.#requests.get(publish.firstSeq)
     const awaitedSave = saver.waiters.delete(publish)

@@ -10,7 +10,7 @@ import { splitAll } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Publish } from '../step.js'
-import { Patience } from './patience.js'
+import { RetransmissionTimeout } from './patience.js'
 import type { TenantContext } from './tenant-context.js'
 import { toSaved } from './tenant-log.js'
 
@@ -61,7 +61,7 @@ export class ValueSaver {
   reason = ''
   /** The channels whose current value NATS has refused, with the reason. Repairs keep trying to save them. */
   readonly #refused = new Map<string, string>()
-  readonly #patience = new Patience()
+  readonly #timeout = new RetransmissionTimeout()
   #request: SaveRequest | undefined
 
   constructor(readonly tenant: TenantContext) {}
@@ -78,7 +78,7 @@ export class ValueSaver {
   /**
    * Notes that a channel's last value has changed and must be saved. A repair that is already scheduled keeps its time.
    */
-  committed(channel: string, storedMs: number): void {
+  onCommitted(channel: string, storedMs: number): void {
     const { dueMs = this.tenant.context.results.nowMs + saveLimits.repairMs } = this.unsaved.get(channel) ?? {}
     this.unsaved.set(channel, { storedMs, dueMs })
   }
@@ -103,7 +103,7 @@ export class ValueSaver {
   }
 
   /** Handles the response to the current save request. Settles its publishes, or schedules a retry if it has failed. */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     const request = this.#request
     if (event.type !== 'saved' || event.ticket !== request?.ticket) return
     const { nowMs } = this.tenant.context.results
@@ -112,13 +112,13 @@ export class ValueSaver {
     if (event.failure !== undefined) return
 
     this.#request = undefined
-    this.#patience.observe(nowMs - request.sentMs)
-    for (const [channel, offset] of request.offsets) this.#noteResult(channel, offset, event.refused?.get(channel))
+    this.#timeout.observe(nowMs - request.sentMs)
+    for (const [channel, offset] of request.offsets) this.#recordResult(channel, offset, event.refused?.get(channel))
     for (const publish of request.publishes) this.#settle(publish, event.refused)
   }
 
   /** Notes that NATS has saved the channel's value at this offset, or has refused it with `reason`. */
-  #noteResult(channel: string, offset: number | undefined, reason: string | undefined): void {
+  #recordResult(channel: string, offset: number | undefined, reason: string | undefined): void {
     const unsaved = this.unsaved.get(channel)
     this.unsaved.delete(channel)
 
@@ -128,7 +128,7 @@ export class ValueSaver {
 
     const hasChanged = this.#valueOf(channel)?.seq !== offset
     const needsRepair = Boolean(reason) || hasChanged
-    if (unsaved && needsRepair) this.committed(channel, unsaved.storedMs)
+    if (unsaved && needsRepair) this.onCommitted(channel, unsaved.storedMs)
   }
 
   /** Settles a waiting publish. `refused` has the channels whose values NATS has refused, each with the reason. */
@@ -156,16 +156,16 @@ export class ValueSaver {
     const { values, offsets, publishes } = this.#collect(nowMs)
     if (offsets.size === 0 && publishes.length === 0) return
 
-    const ticket = shared.takeNumber()
-    if (this.#request) this.#patience.double()
-    const untilMs = nowMs + Math.min(this.#patience.ms, saveLimits.silentMs)
+    const ticket = shared.nextRequestId()
+    if (this.#request) this.#timeout.double()
+    const untilMs = nowMs + Math.min(this.#timeout.ms, saveLimits.silentMs)
     this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }
 
     // A channel without an offset no longer has a value, so NATS must delete its saved value.
     const { serverMs } = reader
     const { purges } = this.tenant.log.store.channels
     const expired = [...offsets.keys()].filter((channel) => offsets.get(channel) === undefined)
-    const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)
+    const purgedBefore = expired.map((channel) => purges.findCovering(tenant, channel, 0)?.time ?? 0)
     const request = { type: 'save', tenant, ticket, values, expired, purgedBefore, serverMs } as const
     context.results.emit({ type: 'log', request })
   }
@@ -184,7 +184,7 @@ export class ValueSaver {
       if (!unsaved || offsets.has(channel)) return
       offsets.set(channel, entry?.seq)
       if (entry) values.push(toSaved(entry, unsaved.storedMs))
-      bytes += entry?.contentBytes ?? 0
+      bytes += entry?.payloadBytes ?? 0
     }
 
     for (const [publish, { channels }] of this.waiters) {

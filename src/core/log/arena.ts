@@ -6,14 +6,14 @@
 
 import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
-import { copyContent } from './block.js'
+import { copyPayload } from './block.js'
 import { allocateMapped, freeMapped } from './mapped-buffer.js'
-import { Piece } from './record.js'
+import { ByteSlice } from './record.js'
 
 const none = new Int32Array(0)
-const leastCapacity = 4
+const minCapacity = 4
 /** A ring buffer with more slots than this shrinks when less than a quarter of them are in use. */
-const keptCapacity = 64
+const maxUnshrunkCapacity = 64
 
 /**
  * A double-ended queue of integers, in a ring buffer that grows and shrinks as needed. Its typed array is not scanned
@@ -33,13 +33,13 @@ export class Int32Ring {
     return index < this.length ? this.#ring[this.#slot(index)] : undefined
   }
 
-  put(index: number, cell: number): void {
+  set(index: number, cell: number): void {
     this.#ring[this.#slot(index)] = cell
   }
 
   push(cell: number): void {
-    if (this.length === this.#ring.length) this.#resize(Math.max(leastCapacity, 2 * this.length))
-    this.put(this.length, cell)
+    if (this.length === this.#ring.length) this.#resize(Math.max(minCapacity, 2 * this.length))
+    this.set(this.length, cell)
     this.length++
   }
 
@@ -51,14 +51,14 @@ export class Int32Ring {
   #shorten(): void {
     this.length--
     const { length } = this.#ring
-    if (length > keptCapacity && this.length < length / 4) this.#resize(length / 2)
+    if (length > maxUnshrunkCapacity && this.length < length / 4) this.#resize(length / 2)
   }
 
   /** Inserts a number at this index, and shifts all later numbers one slot towards the end. */
   insert(index: number, cell: number): void {
     this.push(cell)
-    for (let i = this.length - 1; i > index; i--) this.put(i, this.at(i - 1) ?? missing())
-    this.put(index, cell)
+    for (let i = this.length - 1; i > index; i--) this.set(i, this.at(i - 1) ?? missing())
+    this.set(index, cell)
   }
 
   /**
@@ -101,7 +101,7 @@ export const noRegion = -1
 const ownRegion = -2
 
 /** A payload above this size gets a buffer of its own, because it could leave too much of a region unused. */
-export const maxLong = 2 ** 18
+export const maxRegionPayloadBytes = 2 ** 18
 
 const regionBytes = 2 ** 20
 /**
@@ -135,9 +135,9 @@ export const indexOf = (cell: number): number => cell & (slabCells - 1)
  * The columns of the record table (`Slab`) that locate each record's payload: its memory region, offset and length, and
  * its ordinal number within the region (`ranks`).
  */
-interface TextColumns {
+interface PayloadColumns {
   readonly regions: Int32Array
-  readonly ats: Int32Array
+  readonly offsets: Int32Array
   readonly lengths: Int32Array
   readonly ranks: Int32Array
   cellOf(index: number): number
@@ -191,7 +191,7 @@ export class Arena {
   /**
    * The memory region whose payloads compaction is moving elsewhere. `#left` is the index of the next payload to move.
    */
-  #leaving: Region | undefined
+  #compacting: Region | undefined
   #left = 0
   /**
    * Regions that became empty in the current engine step. Outgoing messages of this step may still point into them, so
@@ -207,14 +207,14 @@ export class Arena {
   readonly #ownBuffers = new Map<number, Buffer>()
   #ownBytes = 0
   /** The separate buffers that were released in the current engine step. */
-  readonly #releasedBuffers: Buffer[] = []
+  readonly #freedBuffers: Buffer[] = []
   /**
    * The total size, in bytes, of the payloads in the shared memory regions. Large payloads with a buffer of their own
    * are not counted.
    */
   bytes = 0
 
-  constructor(readonly slabOf: (cell: number) => TextColumns) {}
+  constructor(readonly slabOf: (cell: number) => PayloadColumns) {}
 
   /** The total size of the regions in use, including their unused space. */
   get capacity(): number {
@@ -232,9 +232,9 @@ export class Arena {
    * record's length must already be set in `lengths`. The data is copied in one operation for each memory region that
    * the payloads occupy.
    */
-  hold(
-    rows: readonly { readonly slab: TextColumns; readonly index: number }[],
-    tail: ByteString | Piece,
+  store(
+    rows: readonly { readonly slab: PayloadColumns; readonly index: number }[],
+    tail: ByteString | ByteSlice,
     head = '',
   ): void {
     let previousBuffer: Buffer | undefined
@@ -242,14 +242,16 @@ export class Arena {
     for (const { slab, index } of rows) {
       const length = slab.lengths[index] ?? missing()
       const bytes =
-        length > maxLong ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
-      const at = slab.ats[index] ?? missing()
-      if (length <= maxLong) this.bytes += length
+        length > maxRegionPayloadBytes
+          ? this.#allocateAlone(slab, index, length)
+          : this.#allocate(slab, index, length).bytes
+      const at = slab.offsets[index] ?? missing()
+      if (length <= maxRegionPayloadBytes) this.bytes += length
       // Copy only when a new buffer begins. That one copy also writes all following payloads that fit into the buffer,
       // because they lie at consecutive offsets there.
       if (bytes !== previousBuffer) {
-        const headBytes = copyContent(head, bytes, at)
-        copyContent(tail, bytes, at + headBytes, copiedBytes)
+        const headBytes = copyPayload(head, bytes, at)
+        copyPayload(tail, bytes, at + headBytes, copiedBytes)
       }
       previousBuffer = bytes
       copiedBytes += length
@@ -257,17 +259,17 @@ export class Arena {
   }
 
   /** Allocates a separate buffer for a payload that is too large for a region, and assigns it to the record's row. */
-  #allocateAlone(slab: TextColumns, index: number, length: number): Buffer {
+  #allocateAlone(slab: PayloadColumns, index: number, length: number): Buffer {
     const bytes = allocateMapped(length)
     this.#ownBytes += length
     slab.regions[index] = ownRegion
-    slab.ats[index] = 0
+    slab.offsets[index] = 0
     this.#ownBuffers.set(slab.cellOf(index), bytes)
     return bytes
   }
 
   /** Returns a record's payload as a string. A large payload is converted once per engine step, and then shared. */
-  read(slab: TextColumns, index: number): ByteString {
+  read(slab: PayloadColumns, index: number): ByteString {
     if ((slab.lengths[index] ?? missing()) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
     const cached = this.#stringCache.get(cell)
@@ -277,7 +279,7 @@ export class Arena {
     return copy
   }
 
-  #copy(slab: TextColumns, index: number): ByteString {
+  #copy(slab: PayloadColumns, index: number): ByteString {
     return this.borrow(slab, index).toString()
   }
 
@@ -285,13 +287,13 @@ export class Arena {
    * Returns the bytes of a payload from the offset `skip` on, without copying them. They are valid only until the next
    * engine step begins.
    */
-  borrow(slab: TextColumns, index: number, skip = 0): Piece {
+  borrow(slab: PayloadColumns, index: number, skip = 0): ByteSlice {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#ownBuffers.get(slab.cellOf(index)) : this.#regions[region]?.bytes
     if (!bytes) throw new Error("use after free: this record's payload was released")
-    const at = slab.ats[index] ?? missing()
+    const at = slab.offsets[index] ?? missing()
     const length = slab.lengths[index] ?? missing()
-    return new Piece(bytes, at + skip, length - skip)
+    return new ByteSlice(bytes, at + skip, length - skip)
   }
 
   /** Clears the step's cache of strings, and gives up the regions and buffers that the step has emptied. */
@@ -302,16 +304,16 @@ export class Arena {
       region.used = 0
       spare.push(region)
     }
-    while (this.#releasedBuffers.length > 0) unusedBuffers.push(this.#releasedBuffers.pop() ?? missing())
+    while (this.#freedBuffers.length > 0) unusedBuffers.push(this.#freedBuffers.pop() ?? missing())
   }
 
   /** Frees a record's payload, if it has one. Compacts the arena a little if too much of its space is then unused. */
-  release(slab: TextColumns, index: number): void {
+  free(slab: PayloadColumns, index: number): void {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
     const length = slab.lengths[index] ?? missing()
     if (length >= sharedBytes) this.#stringCache.delete(slab.cellOf(index))
-    if (number === ownRegion) this.#releaseOwnBuffer(slab.cellOf(index))
+    if (number === ownRegion) this.#freeOwnBuffer(slab.cellOf(index))
     slab.regions[index] = noRegion
     slab.lengths[index] = 0
 
@@ -323,20 +325,20 @@ export class Arena {
     if (waste > this.bytes * wasteShare + slackRegions * regionBytes) this.#compact()
   }
 
-  #releaseOwnBuffer(cell: number): void {
+  #freeOwnBuffer(cell: number): void {
     const buffer = this.#ownBuffers.get(cell) ?? missing()
     this.#ownBuffers.delete(cell)
     this.#ownBytes -= buffer.length
-    this.#releasedBuffers.push(buffer)
+    this.#freedBuffers.push(buffer)
   }
 
   /**
    * Reserves `length` bytes in a region for a record's payload, notes the location in its row, and returns the region.
    */
-  #allocate(slab: TextColumns, index: number, length: number): Region {
+  #allocate(slab: PayloadColumns, index: number, length: number): Region {
     const region = this.#regionFor(length)
     slab.regions[index] = region.number
-    slab.ats[index] = region.used
+    slab.offsets[index] = region.used
     region.used += length
     region.live += length
     slab.ranks[index] = region.cells.length
@@ -357,26 +359,26 @@ export class Arena {
   }
 
   #removeFromRegion(region: Region, rank: number, length: number): void {
-    region.cells.put(rank, -1)
+    region.cells.set(rank, -1)
     region.live -= length
-    if (region.live === 0) this.#free(region)
+    if (region.live === 0) this.#freeRegion(region)
   }
 
   /** Takes an empty region out of use. Its memory can be reused after the current engine step. */
-  #free(region: Region): void {
+  #freeRegion(region: Region): void {
     this.#regions[region.number] = undefined
     this.#freeNumbers.push(region.number)
     if (region === this.#open) this.#open = undefined
-    if (region === this.#leaving) this.#leaving = undefined
+    if (region === this.#compacting) this.#compacting = undefined
     this.#freed.push(region)
   }
 
   /** Compacts the arena a little, by moving some payloads out of its emptiest region. */
   #compact(): void {
-    if (!this.#leaving) this.#chooseRegionToEmpty()
-    const from = this.#leaving
-    // Moving the last payload frees the region and resets `#leaving`, which ends this loop.
-    for (let n = 0; n < maxMoves && from && from === this.#leaving; n++) {
+    if (!this.#compacting) this.#chooseRegionToEmpty()
+    const from = this.#compacting
+    // Moving the last payload frees the region and resets `#compacting`, which ends this loop.
+    for (let n = 0; n < maxMoves && from && from === this.#compacting; n++) {
       const cell = from.cells.at(this.#left) ?? -1
       this.#left++
       if (cell >= 0) this.#move(cell, from)
@@ -390,7 +392,7 @@ export class Arena {
       if (!region || region === this.#open) continue
       if (region.live < (emptiest?.live ?? regionBytes)) emptiest = region
     }
-    this.#leaving = emptiest
+    this.#compacting = emptiest
     this.#left = 0
   }
 
@@ -398,11 +400,11 @@ export class Arena {
   #move(cell: number, from: Region): void {
     const slab = this.slabOf(cell)
     const index = indexOf(cell)
-    const at = slab.ats[index] ?? missing()
+    const at = slab.offsets[index] ?? missing()
     const rank = slab.ranks[index] ?? missing()
     const length = slab.lengths[index] ?? missing()
     const to = this.#allocate(slab, index, length)
-    from.bytes.copy(to.bytes, slab.ats[index] ?? missing(), at, at + length)
+    from.bytes.copy(to.bytes, slab.offsets[index] ?? missing(), at, at + length)
     this.#removeFromRegion(from, rank, length)
   }
 }

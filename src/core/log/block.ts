@@ -2,7 +2,7 @@
 // into single messages again.
 import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
-import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
+import { type Block, ByteSlice, type Mutable, type NewMessage, type Owned, type StampedBlock } from './record.js'
 
 /**
  * The bytes that each record is charged in addition to its payload and its channel name. They cover all its other
@@ -37,20 +37,20 @@ export const sizeOfAll = (blocks: readonly Block[]): number => blocks.reduce((su
  * Copies a payload, starting at byte offset `from`, into a buffer until the payload ends or the buffer is full. Returns
  * the number of bytes copied.
  */
-export const copyContent = (content: ByteString | Piece, target: Buffer, at: number, from = 0): number => {
+export const copyPayload = (content: ByteString | ByteSlice, target: Buffer, at: number, from = 0): number => {
   if (content.length === 0) return 0
   if (typeof content === 'string') return target.write(content.slice(from), at, 'latin1')
   return content.bytes.copy(target, at, content.at + from, content.at + content.length)
 }
 
 /** Concatenates the payloads of these groups of messages into a new buffer. */
-export const joinContent = (blocks: readonly Block[]): Buffer => {
+export const joinPayloads = (blocks: readonly Block[]): Buffer => {
   const bytes = blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
   const content = Buffer.allocUnsafe(bytes)
   let at = 0
   for (const { head, tail } of blocks) {
-    at += copyContent(head, content, at)
-    at += copyContent(tail, content, at)
+    at += copyPayload(head, content, at)
+    at += copyPayload(tail, content, at)
   }
   return content
 }
@@ -72,9 +72,9 @@ const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
 const toBlock = (messages: readonly NewMessage[]): Block => {
   const first = messages[0] ?? missing()
   if (messages.length === 1) return first
-  const content = joinContent(messages)
+  const content = joinPayloads(messages)
   const columns = { channels: messages.map(({ channel }) => channel), lengths: messages.map(({ tail }) => tail.length) }
-  return { ...first, tail: new Piece(content, 0, content.length), columns }
+  return { ...first, tail: new ByteSlice(content, 0, content.length), columns }
 }
 
 /**
@@ -132,16 +132,17 @@ export const blocksAfter = (blocks: readonly StampedBlock[], seq: number): reado
  * V8 copies a substring that is shorter than this. A longer substring is a view, which keeps the whole original string
  * in memory.
  */
-const pieceLength = 13
+const minSlicedLength = 13
 
 /**
  * Returns a copy of a substring that does not keep the original string in memory. The string must have no lone
  * surrogate.
  */
-export const detachString = (text: string): string => (text.length < pieceLength ? text : Buffer.from(text).toString())
+export const detachString = (text: string): string =>
+  text.length < minSlicedLength ? text : Buffer.from(text).toString()
 
 const detachBytes = (text: ByteString): ByteString =>
-  text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
+  text.length < minSlicedLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
 /**
  * Returns a copy of a group of messages that stays valid after the current engine step. The original's payloads may
@@ -157,4 +158,4 @@ export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
  * small buffers, which Node.js allocates from a shared pool.
  */
 export const hasOwnBuffer = ({ columns, tail }: Block): boolean =>
-  columns !== undefined && tail instanceof Piece && tail.length === tail.bytes.buffer.byteLength
+  columns !== undefined && tail instanceof ByteSlice && tail.length === tail.bytes.buffer.byteLength

@@ -5,7 +5,7 @@
 // size depends on how many records are stored and not on the range of their numbers.
 import { missing } from '../../shared/missing.js'
 
-const leastCapacity = 16
+const minCapacity = 16
 
 export class CellIndex {
   #seqs = new Float64Array(0)
@@ -55,7 +55,7 @@ export class CellIndex {
     this.#cells[this.#search(seq)] = -1
     this.#start = this.#skipRemoved(this.#start)
     this.#count--
-    const isMostlyEmpty = 8 * (this.#count + leastCapacity) < this.#cells.length
+    const isMostlyEmpty = 8 * (this.#count + minCapacity) < this.#cells.length
     if (isMostlyEmpty) this.compact()
   }
 
@@ -64,7 +64,7 @@ export class CellIndex {
    * may then be added again.
    */
   compact(): void {
-    const capacity = 2 * this.#count + leastCapacity
+    const capacity = 2 * this.#count + minCapacity
     const seqs = new Float64Array(capacity)
     const cells = new Int32Array(capacity)
 

@@ -188,13 +188,13 @@ export const formatIds = (run: Run): string[] => {
  */
 const writeNextId = (from: number, length: number, timeAt: number, seqAt: number): void => {
   scratch.copyWithin(from, from - length, from)
-  raiseDigit(from + timeAt)
-  raiseDigit(from + seqAt)
+  incrementDigit(from + timeAt)
+  incrementDigit(from + seqAt)
   writeChecksum(from, from + length - checksumLength)
 }
 
 /** Increments the base-64 digit at this offset of the buffer `scratch`. It must not be the highest digit. */
-const raiseDigit = (at: number): void => {
+const incrementDigit = (at: number): void => {
   const value = digitValues[scratch[at] as number] as number
   scratch[at] = digits[value + 1] ?? missing()
 }

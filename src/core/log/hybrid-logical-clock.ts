@@ -78,7 +78,7 @@ export class HybridLogicalClock {
    * True if a Lamport time from a peer is plausible: at most an hour ahead of this node's clock, or of `peerClockMs` if
    * that is later.
    */
-  admits(time: number, nowMs: number, peerClockMs = 0): boolean {
+  isPlausible(time: number, nowMs: number, peerClockMs = 0): boolean {
     const latest = Math.max(this.at(nowMs), peerClockMs * ticksPerMs)
     return Number.isSafeInteger(time) && time >= 0 && time <= latest + maxAheadMs * ticksPerMs
   }

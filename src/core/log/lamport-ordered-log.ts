@@ -82,7 +82,7 @@ export class LamportOrderedLog {
 
   #put(origin: OriginLog): OriginLog {
     this.#byId.set(origin.id, origin)
-    this.arrange()
+    this.assignSlots()
     return origin
   }
 
@@ -92,11 +92,11 @@ export class LamportOrderedLog {
     if (!origin) return
     origin.slot = noSlot
     this.#byId.delete(id)
-    this.arrange()
+    this.assignSlots()
   }
 
   /** Assigns the slots anew. Must be called after an origin's `retirement` or `isRetired` has changed. */
-  arrange(): void {
+  assignSlots(): void {
     this.origins = [...this.#byId.values()].sort((a, b) => Number(a.isRetired) - Number(b.isRetired) || byId(a, b))
     this.ids = this.origins.filter(({ isRetired }) => !isRetired).map((origin) => origin.id)
     this.committed = this.origins.map((origin) => origin.committed)
@@ -151,11 +151,11 @@ export class LamportOrderedLog {
   raiseHorizon(time: number, lossTime = 0): void {
     this.horizon = Math.max(this.horizon, time)
     this.lossHorizon = Math.max(this.lossHorizon, Math.min(lossTime, time))
-    this.passTime(this.horizon)
+    this.advanceTime(this.horizon)
   }
 
   /** Advances the log's time: every record up to this Lamport time is either committed or no longer exists. */
-  passTime(time: number): void {
+  advanceTime(time: number): void {
     if (this.lastTime >= time) return
     this.lastTime = time
     this.lastOrigin = ''
@@ -173,7 +173,7 @@ export class LamportOrderedLog {
    * Returns the Lamport time up to which every record is committed. This can be lower than the time of the last
    * committed record, because an uncommitted record from another node can have the same time.
    */
-  seen(): number {
+  committedTime(): number {
     let time = this.lastTime
     for (const origin of this.origins) {
       const next = origin.committed < origin.received ? origin.at(origin.committed + 1) : undefined
@@ -183,7 +183,7 @@ export class LamportOrderedLog {
   }
 
   /** True if `entry` comes after all committed records. */
-  inOrder(entry: Entry): boolean {
+  isInOrder(entry: Entry): boolean {
     return entry.time > this.lastTime || (entry.time === this.lastTime && entry.origin.id > this.lastOrigin)
   }
 
@@ -200,7 +200,7 @@ export class LamportOrderedLog {
   /** Marks a record as committed. Also moves the end of the total order to the record, unless it is committed late. */
   advance(entry: Entry): void {
     this.advanceTo(entry.origin, entry.seq)
-    if (!this.inOrder(entry)) return
+    if (!this.isInOrder(entry)) return
     this.lastTime = entry.time
     this.lastOrigin = entry.origin.id
   }
@@ -237,7 +237,7 @@ export class LamportOrderedLog {
    * Returns the position for a record that is committed out of order, after a network partition. For each origin node,
    * the position names the last committed record that does not sort after `entry`.
    */
-  cut(entry: Entry): Position {
+  positionOfLate(entry: Entry): Position {
     const seqs = this.origins.map((origin) => {
       if (origin === entry.origin) return entry.seq
       // Records with the same Lamport time are ordered by the ids of their origins.

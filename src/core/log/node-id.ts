@@ -24,7 +24,7 @@ const digits = (number: number, width: number): string => {
  * Creates the id for a new incarnation of a node, from the wall-clock time in milliseconds and a source of random
  * numbers in [0, 1).
  */
-export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
+export const createNodeId = (wallMs: number, random: () => number): NodeId =>
   (digits(wallMs, 8) + digits(Math.floor(random() * 2 ** 36), 6)) as NodeId
 
 /**
@@ -37,7 +37,7 @@ const jetStreamMark = 'z'
  * Returns the id of a JetStream stream: the prefix `z`, 7 characters for its creation time, and 6 for a digest of its
  * name.
  */
-export const makeJetStreamId = (createdMs: number, digest: number): NodeId =>
+export const createJetStreamId = (createdMs: number, digest: number): NodeId =>
   (jetStreamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId
 
 export const isJetStreamId = (id: NodeId): boolean => id.startsWith(jetStreamMark)

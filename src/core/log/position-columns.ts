@@ -54,7 +54,7 @@ export class PositionColumns {
     if (!position) return
 
     const isCached = position === this.#cached
-    this.#baseIndexes[row] = isCached ? (this.#baseIndexes[this.#cachedRow] as number) : this.#findOrAddBase(position)
+    this.#baseIndexes[row] = isCached ? (this.#baseIndexes[this.#cachedRow] as number) : this.#getOrCreateBase(position)
     const base = this.#baseOf(row)
     base.rows++
     if (isShared(position)) this.#storeOffsets(row, position, base.position as SharedPosition)
@@ -87,7 +87,7 @@ export class PositionColumns {
   }
 
   /** Returns the index of a base from which this position can be derived. The position itself may become that base. */
-  #findOrAddBase(position: PositionSource): number {
+  #getOrCreateBase(position: PositionSource): number {
     let freeIndex = this.#bases.length
     for (let i = 0; i < this.#bases.length; i++) {
       const base = this.#bases[i]

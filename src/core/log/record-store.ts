@@ -21,11 +21,11 @@ import type { NodeId } from './node-id.js'
 import { PositionColumns } from './position-columns.js'
 import {
   type Block,
+  ByteSlice,
   type DedupKey,
   isShared,
   type LastValue,
   type Mutable,
-  Piece,
   type Position,
   type PositionSource,
   type Retirement,
@@ -65,18 +65,18 @@ export class Slab {
   /** The size that each record is charged against the retention limit, in bytes. */
   readonly sizes = new Int32Array(slabCells)
   /**
-   * The region of the `Arena` that holds each record's payload. `ats` and `lengths` give the payload's offset and
+   * The region of the `Arena` that holds each record's payload. `offsets` and `lengths` give the payload's offset and
    * length within that region.
    */
   readonly regions = new Int32Array(slabCells).fill(noRegion)
-  readonly ats = new Int32Array(slabCells)
+  readonly offsets = new Int32Array(slabCells)
   readonly lengths = new Int32Array(slabCells)
   /** For each record, the byte offset in its payload at which the message id is inserted on delivery. */
   readonly headLengths = new Int32Array(slabCells)
   /** The ordinal number of each record's payload within its region. */
   readonly ranks = new Int32Array(slabCells)
   /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
-  readonly kept = new Uint8Array(slabCells)
+  readonly retained = new Uint8Array(slabCells)
   readonly channelRefs: (ChannelRef | undefined)[] = emptyColumn.slice()
   readonly positions = new PositionColumns()
   /** The time to live of each record in milliseconds, or -1 if it has none. */
@@ -101,7 +101,7 @@ export class Slab {
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
    * `DedupKeys`.
    */
-  readonly held = new Uint8Array(slabCells)
+  readonly dedupFlags = new Uint8Array(slabCells)
   /**
    * The following columns are optional, and allocated when the first record needs them. `numbers` has three
    * values per record, which `Entry` exposes as `number`, `since` and `preceding`.
@@ -110,7 +110,7 @@ export class Slab {
   attributes: (ByteString | undefined)[] | undefined
   lastValue: (LastValue | undefined)[] | undefined
   /** A stack of the indexes of the free rows in this record table. The lowest indexes are used first. */
-  readonly #free = allFree.slice()
+  readonly #freeRows = allFree.slice()
   #freeCount = slabCells
 
   constructor(readonly number: number) {}
@@ -137,24 +137,24 @@ export class Slab {
   }
 
   /** Reserves a free row of this record table, and returns the row's index. */
-  take(): number {
+  allocate(): number {
     this.#freeCount--
-    return this.#free[this.#freeCount] ?? missing()
+    return this.#freeRows[this.#freeCount] ?? missing()
   }
 
   /** Clears a row, and returns it to the free rows. */
-  give(index: number): void {
+  free(index: number): void {
     this.origins[index] = undefined
     this.seqs[index] = 0
-    this.kept[index] = 0
+    this.retained[index] = 0
     this.channelRefs[index] = undefined
     this.positions.set(index, undefined)
     this.publishers[index] = ''
     this.dedupKeys[index] = undefined
-    this.held[index] = 0
+    this.dedupFlags[index] = 0
     if (this.attributes) this.attributes[index] = undefined
     if (this.lastValue) this.lastValue[index] = undefined
-    this.#free[this.#freeCount] = index
+    this.#freeRows[this.#freeCount] = index
     this.#freeCount++
   }
 }
@@ -178,7 +178,7 @@ export class RecordStore {
    * The storage slots of the records that were released in the current engine step. The slots can be reused once the
    * step ends.
    */
-  #released: number[] = []
+  #freedInStep: number[] = []
   count = 0
   /** Called with the exception when a bug has caused the loss of a record's payload. */
   onFailure: (error: unknown) => void = () => {}
@@ -206,10 +206,10 @@ export class RecordStore {
   }
 
   /** Reserves a row of a record table for a new record in the log of the given node. */
-  take(origin: OriginLog): Entry {
+  allocate(origin: OriginLog): Entry {
     const withSpace = this.#withSpace
     const slab = withSpace.length > 0 ? (withSpace[withSpace.length - 1] as Slab) : this.#addSlab()
-    const entry = new Entry(slab, slab.take())
+    const entry = new Entry(slab, slab.allocate())
     slab.origins[entry.index] = origin
     this.count++
     if (slab.isFull) withSpace.pop()
@@ -225,24 +225,24 @@ export class RecordStore {
   }
 
   /** Releases the cell of a record. The cell can be reused from the next engine step on. */
-  release(cell: number): void {
-    this.#released.push(cell)
+  free(cell: number): void {
+    this.#freedInStep.push(cell)
     this.count--
   }
 
   /** Frees the cells that were released during the engine step, which no accessor can refer to any longer. */
   endStep(): void {
     this.arena.endStep()
-    if (this.#released.length === 0) return
-    for (const cell of this.#released) this.#free(cell)
-    this.#released = []
+    if (this.#freedInStep.length === 0) return
+    for (const cell of this.#freedInStep) this.#recycle(cell)
+    this.#freedInStep = []
   }
 
   /** Makes a cell available for reuse. If its slab is then empty, keeps the slab as a spare or discards it. */
-  #free(cell: number): void {
+  #recycle(cell: number): void {
     const slab = this.#slabOf(cell)
     if (slab.isFull) this.#withSpace.push(slab)
-    slab.give(indexOf(cell))
+    slab.free(indexOf(cell))
     if (!slab.isEmpty) return
     this.#withSpace.splice(this.#withSpace.indexOf(slab), 1)
     if (this.#spare.length < maxSpareSlabs) {
@@ -280,7 +280,7 @@ export const sizeOfRun = (run: Run): number => run.reduce((sum, { size }) => sum
 
 /**
  * An accessor for one stored record, whose data lies in a row of a `Slab`. It is valid until the current engine step
- * ends. `kept` is true while some channel retains the record. A record without a payload is stored only to recognize
+ * ends. `retained` is true while some channel retains the record. A record without a payload is stored only to recognize
  * duplicates.
  */
 export class Entry {
@@ -338,23 +338,23 @@ export class Entry {
     return this.slab.sizes[this.index] ?? missing()
   }
 
-  get kept(): boolean {
-    return this.slab.kept[this.index] !== 0
+  get isRetained(): boolean {
+    return this.slab.retained[this.index] !== 0
   }
 
-  set kept(isKept: boolean) {
-    this.slab.kept[this.index] = isKept ? 1 : 0
+  set isRetained(isRetained: boolean) {
+    this.slab.retained[this.index] = isRetained ? 1 : 0
   }
 
   /**
    * True if the node-wide limits on age and size must not evict this record, as for presence leases. See `Retention`.
    */
   get isPinned(): boolean {
-    return this.slab.kept[this.index] === 2
+    return this.slab.retained[this.index] === 2
   }
 
   set isPinned(isPinned: boolean) {
-    this.slab.kept[this.index] = isPinned ? 2 : 1
+    this.slab.retained[this.index] = isPinned ? 2 : 1
   }
 
   /**
@@ -469,11 +469,11 @@ export class Entry {
   }
 
   get isDedupRecord(): boolean {
-    return this.slab.held[this.index] === 1
+    return this.slab.dedupFlags[this.index] === 1
   }
 
   set isDedupRecord(isDedupRecord: boolean) {
-    this.slab.held[this.index] = isDedupRecord ? 1 : 0
+    this.slab.dedupFlags[this.index] = isDedupRecord ? 1 : 0
   }
 
   /** The message's sequence number at its producer, or 0 if it has no producer. */
@@ -535,7 +535,7 @@ export class Entry {
     this.dedupKey = copy.dedupKey
     this.since = copy.since ?? this.number
     this.preceding = copy.preceding ?? 0
-    if (copy.tail.length === 0) this.strip()
+    if (copy.tail.length === 0) this.freePayload()
   }
 
   /**
@@ -558,7 +558,7 @@ export class Entry {
   }
 
   /** The size of the payload in bytes. */
-  get contentBytes(): number {
+  get payloadBytes(): number {
     return lengthOf(this)
   }
 
@@ -566,13 +566,13 @@ export class Entry {
    * The size of the payload if it is stored in one of the arena's shared memory regions. It is 0 if the payload has a
    * separate buffer or was dropped.
    */
-  get heldBytes(): number {
+  get regionBytes(): number {
     return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
   }
 
   /** Frees the record's payload and attributes. The record itself stays in the log. */
-  strip(): void {
-    this.origin.records.arena.release(this.slab, this.index)
+  freePayload(): void {
+    this.origin.records.arena.free(this.slab, this.index)
     if (this.slab.attributes) this.slab.attributes[this.index] = undefined
   }
 
@@ -582,7 +582,7 @@ export class Entry {
    */
   fail(error: unknown): void {
     const { slab, index, origin } = this
-    this.strip()
+    this.freePayload()
     slab.lengths[index] = 0
     slab.headLengths[index] = 0
     origin.floors.raise('failed', this.seq)
@@ -609,7 +609,7 @@ export class Entry {
       // Two records can be handled as a unit only if their payloads are adjacent in the same memory region.
       (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
-      slab.ats[index] === (other.ats[at] as number) + (other.lengths[at] as number)
+      slab.offsets[index] === (other.offsets[at] as number) + (other.lengths[at] as number)
     )
   }
 
@@ -641,7 +641,7 @@ export class Entry {
     if (run && run.length > 1 && tail !== '') {
       const lengths = run.map(lengthOf)
       const bytes = lengths.reduce((sum, length) => sum + length)
-      record.tail = new Piece(tail.bytes, tail.at, bytes)
+      record.tail = new ByteSlice(tail.bytes, tail.at, bytes)
       record.columns = { channels: run.map((each) => each.channel), lengths }
     }
 
@@ -715,7 +715,7 @@ export class OriginLog {
    * When the latest record of this log arrived. If its node is dead, the log is discarded a few retention periods after
    * this time.
    */
-  touchedMs = 0
+  lastAppendMs = 0
   /** The sequence numbers of the records in this log that channels retain as last values. */
   readonly lastValueSeqs = new Set<number>()
   readonly #cells = new CellIndex()
@@ -768,7 +768,7 @@ export class OriginLog {
     const { tenant, channel, head, tail, columns, dedupKey, number = 0, attributes, ttlMs = -1, publisher = '' } = block
     const entries = new Array<Entry>(countOf(block))
     for (let i = 0; i < entries.length; i++) {
-      const entry = this.records.take(this)
+      const entry = this.records.allocate(this)
       const { slab, index } = entry
       const name = columns?.channels[i] ?? channel
       const length = columns?.lengths[i] ?? (tail.length > 0 ? head.length + tail.length : 0)
@@ -799,10 +799,10 @@ export class OriginLog {
 
     this.received = seq + entries.length - 1
     this.time = time + entries.length - 1
-    this.touchedMs = first.acceptedAtMs
+    this.lastAppendMs = first.acceptedAtMs
 
     try {
-      if (tail.length > 0) this.records.arena.hold(entries, tail, head)
+      if (tail.length > 0) this.records.arena.store(entries, tail, head)
     } catch (error) {
       for (const entry of entries) entry.fail(error)
     }
@@ -816,7 +816,7 @@ export class OriginLog {
   skip(seq: number, time: number, nowMs: number): void {
     this.received = seq
     this.time = Math.max(this.time, time)
-    this.touchedMs = nowMs
+    this.lastAppendMs = nowMs
   }
 
   /**
@@ -831,7 +831,7 @@ export class OriginLog {
   }
 
   /** Truncates the log to its committed records. */
-  cut(): void {
+  truncate(): void {
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
     for (const { seq } of this.between(this.committed)) this.drop(seq)
@@ -850,8 +850,8 @@ export class OriginLog {
   drop(seq: number): void {
     const entry = this.at(seq)
     if (!entry) return
-    entry.strip()
-    this.records.release(entry.cell)
+    entry.freePayload()
+    this.records.free(entry.cell)
     this.#cells.delete(seq)
   }
 
@@ -859,7 +859,7 @@ export class OriginLog {
    * Notes that a channel now retains this record. `oldest()` resumes its search where it last stopped, so the search is
    * moved back if it has already passed this record.
    */
-  keep(seq: number): void {
+  onRetained(seq: number): void {
     for (let i = 0; i < this.#oldest.length; i++) {
       if (seq < (this.#oldest[i] ?? 1)) this.#oldest[i] = seq
     }
@@ -887,7 +887,7 @@ export class OriginLog {
     const from = this.#oldest[search] ?? 1
     for (let entry = this.next(from - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
       this.#oldest[search] = entry.seq
-      if (entry.kept && !entry.isPinned && !passes?.(entry)) return entry
+      if (entry.isRetained && !entry.isPinned && !passes?.(entry)) return entry
     }
     this.#oldest[search] = this.committed + 1
     return undefined
@@ -923,4 +923,8 @@ export class OriginLog {
   }
 }
 
-keepShapes(new Entry(new Slab(0), 0), new OriginLog('' as NodeId, new RecordStore()), new Piece(Buffer.alloc(0), 0, 0))
+keepShapes(
+  new Entry(new Slab(0), 0),
+  new OriginLog('' as NodeId, new RecordStore()),
+  new ByteSlice(Buffer.alloc(0), 0, 0),
+)

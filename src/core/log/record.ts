@@ -19,7 +19,7 @@ export interface MessageBody {
 }
 
 /**
- * The subset of `Buffer` that `Piece` needs. It is declared here because the browser code of the status page imports
+ * The subset of `Buffer` that `ByteSlice` needs. It is declared here because the browser code of the status page imports
  * this file's types, and cannot use Node.js types.
  */
 interface Bytes extends Uint8Array {
@@ -31,15 +31,15 @@ interface Bytes extends Uint8Array {
  * A view of a payload in the buffer where it arrived or is stored. It lets a payload travel from a request to the store
  * and to the peers without becoming a string. It is valid only until the next step, which may overwrite the buffer.
  */
-export class Piece {
+export class ByteSlice {
   constructor(
     readonly bytes: Bytes,
     readonly at: number,
     readonly length: number,
   ) {}
 
-  slice(from: number, end: number): Piece {
-    return new Piece(this.bytes, this.at + from, end - from)
+  slice(from: number, end: number): ByteSlice {
+    return new ByteSlice(this.bytes, this.at + from, end - from)
   }
 
   toString(): ByteString {
@@ -78,7 +78,7 @@ export interface DedupKey {
    * The deduplication window: for this many milliseconds after the publish, a message with the same key counts as a
    * duplicate.
    */
-  readonly holdMs?: number | undefined
+  readonly windowMs?: number | undefined
 }
 
 /**
@@ -93,7 +93,7 @@ export interface NewMessage {
    * `MessageBody`.
    */
   readonly head: ByteString
-  readonly tail: ByteString | Piece
+  readonly tail: ByteString | ByteSlice
   /**
    * The user named by the publisher's token or API key, which lets every node attribute its memory usage to publishers.
    * All messages without a user are attributed to a single publisher.

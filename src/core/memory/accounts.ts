@@ -86,7 +86,7 @@ class Account implements Evictable {
   readonly shares: Retained
   readonly messages = new MessageList()
   /** The publisher's channels that have no messages left, in the order in which they became empty. */
-  dead: { readonly channels: Set<Channel>; readonly share: Share<Evictable> } | undefined
+  emptyChannels: { readonly channels: Set<Channel>; readonly share: Share<Evictable> } | undefined
 
   constructor(
     readonly accounts: Accounts,
@@ -125,9 +125,9 @@ class Account implements Evictable {
   /**
    * Removes this publisher's empty channels, oldest first, while `isNeeded` returns true. Returns false if it has none.
    */
-  dropDead(isNeeded: () => boolean): boolean {
-    if (!this.dead?.channels.size) return false
-    for (const channel of this.dead.channels) {
+  dropEmptyChannels(isNeeded: () => boolean): boolean {
+    if (!this.emptyChannels?.channels.size) return false
+    for (const channel of this.emptyChannels.channels) {
       this.accounts.store.drop(channel)
       if (!isNeeded()) break
     }
@@ -248,7 +248,7 @@ export class Accounts {
         entry?.publisher === publisher && entry.tenant === tenant && retentionOf(entry) === retention
       let end = start + 1
       while (isAlike(entries[end])) end++
-      update(this.#findOrAddAccount({ tenant, retention }, publisher), entries.slice(start, end))
+      update(this.#getOrCreateAccount({ tenant, retention }, publisher), entries.slice(start, end))
       start = end
     }
   }
@@ -268,7 +268,7 @@ export class Accounts {
     if (messages.isEmpty) this.#addTotal(0, -costs.account)
     shares.bytes.add(-sumOf(entries, sizeOf))
     shares.heap.add(-sumOf(entries, heapOf))
-    this.#closeIfEmpty(account)
+    this.#deleteIfEmpty(account)
   }
 
   /**
@@ -277,16 +277,19 @@ export class Accounts {
    */
   assign(channel: Channel, publisher: string | undefined): void {
     if (channel.publisher === publisher && channel.ring.length > 1) return
-    const previous = channel.publisher === undefined ? undefined : this.#findOrAddAccount(channel, channel.publisher)
-    const next = publisher === undefined ? undefined : this.#findOrAddAccount(channel, publisher)
+    const previous = channel.publisher === undefined ? undefined : this.#getOrCreateAccount(channel, channel.publisher)
+    const next = publisher === undefined ? undefined : this.#getOrCreateAccount(channel, publisher)
     channel.publisher = next?.publisher
 
-    // A channel without messages is also listed in `dead`, from which channels are removed first.
-    if (previous?.dead?.channels.delete(channel)) previous.dead.share.add(-costs.channel)
+    // A channel without messages is also listed in `emptyChannels`, from which channels are removed first.
+    if (previous?.emptyChannels?.channels.delete(channel)) previous.emptyChannels.share.add(-costs.channel)
     if (next && channel.ring.length === 0) {
-      next.dead ??= { channels: new Set(), share: new Share<Evictable>(this.usage.eviction.dead, next) }
-      next.dead.channels.add(channel)
-      next.dead.share.add(costs.channel)
+      next.emptyChannels ??= {
+        channels: new Set(),
+        share: new Share<Evictable>(this.usage.eviction.emptyChannels, next),
+      }
+      next.emptyChannels.channels.add(channel)
+      next.emptyChannels.share.add(costs.channel)
     }
 
     if (next) this.#chargeChannel(next, channel)
@@ -314,13 +317,13 @@ export class Accounts {
       channels.add(-costs.account)
       this.usage.memory.add(channel.tenant, -costs.account)
     }
-    this.#closeIfEmpty(account)
+    this.#deleteIfEmpty(account)
   }
 
   /**
    * Returns a publisher's account within a tenant and retention rule, and creates whichever of the three is missing.
    */
-  #findOrAddAccount({ tenant: name, retention }: Pick<Channel, 'tenant' | 'retention'>, publisher: string): Account {
+  #getOrCreateAccount({ tenant: name, retention }: Pick<Channel, 'tenant' | 'retention'>, publisher: string): Account {
     let tenant = this.#tenants.get(name)
     let rule = tenant?.rules.get(retention)
     const existing = rule?.publishers.get(publisher)
@@ -336,7 +339,7 @@ export class Accounts {
   }
 
   /** Deletes an account that has neither messages nor channels, and its rule and tenant if they are then empty too. */
-  #closeIfEmpty({ messages, shares, tenant, rule, publisher }: Account): void {
+  #deleteIfEmpty({ messages, shares, tenant, rule, publisher }: Account): void {
     if (!messages.isEmpty || shares.channels.amount > 0) return
     rule.publishers.delete(publisher)
     if (rule.publishers.size === 0) tenant.rules.delete(rule.retention)

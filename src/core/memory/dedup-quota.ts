@@ -20,7 +20,7 @@ export interface DedupAccount {
   readonly name: string
   readonly tenant: string
   readonly user: string
-  readonly budget: DedupQuota
+  readonly quota: DedupQuota
   readonly store: { releaseAll(dedupRecords: DedupRecords): void }
   /**
    * Maps each of this user's idempotency keys or producers to the records that are retained to detect its duplicates.

@@ -22,7 +22,7 @@ export interface Evictable {
    * Removes the publisher's empty channels, oldest first, while `isNeeded` returns true. Returns false if the publisher
    * has no empty channels.
    */
-  dropDead(isNeeded: () => boolean): boolean
+  dropEmptyChannels(isNeeded: () => boolean): boolean
 }
 
 /**
@@ -49,7 +49,7 @@ interface ChannelLimit {
 /**
  * When a limit on channels is nearly reached, the channels created by publishers are evicted only while they use more
  * than this fraction of the limit. Below that, the shortage is due to subscribers' channels. Channels without messages
- * (`dead`) have a much lower threshold, because removing them loses no messages.
+ * (`emptyChannels`) have a much lower threshold, because removing them loses no messages.
  */
 export const channelShares = { withMessages: 0.5, dead: 0.05 }
 
@@ -64,7 +64,7 @@ const lastResort = { free: 0.1, own: 0.25 }
  * A publisher's new channels are not refused while eviction will make space for them. Eviction has fallen behind if
  * less than the fraction `free` of a limit is left, or if publishers' channels use more than the fraction `all`.
  */
-const keepingUp = { free: 0.05, all: 0.6 }
+const churnLimits = { free: 0.05, all: 0.6 }
 
 /**
  * Per-publisher accounting of retained messages is on only while the messages use more than these fractions of their
@@ -90,7 +90,7 @@ const urgentGrowth = 1.02
  */
 const reportMs = 60_000
 
-/** The excess that a lowered limit may cause at one time, as a fraction of `unacknowledgedBytes`. */
+/** The excess that a lowered limit may cause at one time, as a fraction of `maxUnacknowledgedBytes`. */
 const shrinkShare = 0.5
 
 export class Eviction implements Retained {
@@ -98,7 +98,7 @@ export class Eviction implements Retained {
   readonly heap = new Share<Evictable>()
   readonly channels = new Share<Evictable>()
   /** The heap memory of the channels that have no messages left. It is included in the total, `channels`. */
-  readonly dead = new Share<Evictable>()
+  readonly emptyChannels = new Share<Evictable>()
   /**
    * The stores that may have messages which are not yet charged to their publishers. Those messages must be charged
    * before the heaviest publisher can be determined.
@@ -121,9 +121,9 @@ export class Eviction implements Retained {
   /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
   #lastEvictedAccount: Evictable | undefined
   /**
-   * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by `fitChannels`.
+   * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by `evictChannelsToLimit`.
    */
-  #fitted = 0
+  #checkedChannelBytes = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
   constructor(
@@ -139,7 +139,7 @@ export class Eviction implements Retained {
    * make the node refuse publishes.
    */
   limitTo(bytes: number): void {
-    const lowest = Math.min(this.maxBytes, this.total.bytes - this.options.unacknowledgedBytes * shrinkShare)
+    const lowest = Math.min(this.maxBytes, this.total.bytes - this.options.maxUnacknowledgedBytes * shrinkShare)
     this.maxBytes = Math.max(bytes, lowest)
     if (this.excess > 0) this.isBehind = true
   }
@@ -165,24 +165,24 @@ export class Eviction implements Retained {
 
   /**
    * Evicts retained messages until they fit within the memory limits, or the step's work budget is used up. Any
-   * remaining excess counts towards `unacknowledgedBytes`, which applies backpressure to publishers. If the excess
-   * outgrows the limit for `unacknowledgedBytes` too, the work budget is ignored, because a long step is better than
+   * remaining excess counts towards `maxUnacknowledgedBytes`, which applies backpressure to publishers. If the excess
+   * outgrows the limit for `maxUnacknowledgedBytes` too, the work budget is ignored, because a long step is better than
    * running out of memory. That can happen while a node replicates from a node with more memory.
    */
-  fitMessages(): void {
+  evictToLimit(): void {
     const { total, maxBytes } = this
     const hasSpareBytes = total.bytes < maxBytes * chargedFrom.bytes
     const hasSpareHeap = total.heap < this.maxHeap * chargedFrom.heap
     if (hasSpareBytes && hasSpareHeap) return
-    while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
+    while (this.#chargeAll() && this.excess > 0 && this.#mayEvict()) {
       const { largest } = total.bytes > maxBytes ? this.bytes : this.heap
       if (!largest?.evictOldest(this.excess)) return
       this.#lastEvictedAccount = largest
     }
   }
 
-  #mayFit(): boolean {
-    return this.excess > this.options.unacknowledgedBytes || this.mayContinue()
+  #mayEvict(): boolean {
+    return this.excess > this.options.maxUnacknowledgedBytes || this.mayContinue()
   }
 
   /**
@@ -191,7 +191,7 @@ export class Eviction implements Retained {
    */
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
-      if (!this.#mayFit()) return false
+      if (!this.#mayEvict()) return false
       const maxCount = (this.options.maxStepWork - this.work) / chargeWork
       const count = this.uncharged.at(-1)?.chargeNext(maxCount)
       if (count) this.work += count * chargeWork
@@ -205,17 +205,17 @@ export class Eviction implements Retained {
    * messages, which empties more channels. However, no message is evicted while other publishers' empty channels still
    * use significant capacity.
    */
-  fitChannels(): void {
+  evictChannelsToLimit(): void {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
       const { name } = account.tenant
-      this.#fitted = this.channels.amount
+      this.#checkedChannelBytes = this.channels.amount
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
       if (!isNeeded()) return
 
       // Remove empty channels first: the heaviest publisher's own, and then those of other publishers.
-      if (account.dropDead(isNeeded)) continue
-      const hasManyEmptyChannels = this.#isCrowded(name, channelShares.dead, this.dead)
-      if (hasManyEmptyChannels && this.dead.largest?.dropDead(isNeeded)) continue
+      if (account.dropEmptyChannels(isNeeded)) continue
+      const hasManyEmptyChannels = this.#isCrowded(name, channelShares.dead, this.emptyChannels)
+      if (hasManyEmptyChannels && this.emptyChannels.largest?.dropEmptyChannels(isNeeded)) continue
 
       const mustEvictMessages =
         this.#isCrowded(name, channelShares.withMessages) ||
@@ -229,7 +229,7 @@ export class Eviction implements Retained {
    * may empty a channel. Returns false if the publisher has nothing left to evict.
    */
   evictChannels(account: Evictable, isNeeded: () => boolean): boolean {
-    return account.dropDead(() => isNeeded() && this.mayContinue()) || this.#evictOldest(account)
+    return account.dropEmptyChannels(() => isNeeded() && this.mayContinue()) || this.#evictOldest(account)
   }
 
   #evictOldest(account: Evictable): boolean {
@@ -243,7 +243,7 @@ export class Eviction implements Retained {
    * True if eviction will free `bytes` for new channels by removing this publisher's own oldest channels, before anyone
    * else runs out of capacity.
    */
-  makesSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {
+  willFreeSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {
     const { largest } = this.channels
     const isHeaviest = largest?.tenant.name === tenant && largest.publisher === publisher
     if (!isHeaviest) return false
@@ -251,9 +251,9 @@ export class Eviction implements Retained {
     if (!willBeEvicted) return false
 
     // Eviction makes space in time only if it has not fallen behind.
-    if (this.#isCrowded(tenant, keepingUp.all)) return false
+    if (this.#isCrowded(tenant, churnLimits.all)) return false
     return this.channelLimits.every(({ limit, unitBytes }) =>
-      limit.hasReserveAfter(tenant, bytes / unitBytes, keepingUp.free),
+      limit.hasReserveAfter(tenant, bytes / unitBytes, churnLimits.free),
     )
   }
 
@@ -261,9 +261,9 @@ export class Eviction implements Retained {
    * Requests an immediate eviction pass if channel memory has grown quickly while a limit on channels is nearly
    * reached. Must be called whenever a channel gets its first message.
    */
-  channelAdded(tenant: string): void {
+  onChannelAdded(tenant: string): void {
     if (this.isBehind) return
-    const hasGrownQuickly = this.channels.amount > this.#fitted * urgentGrowth
+    const hasGrownQuickly = this.channels.amount > this.#checkedChannelBytes * urgentGrowth
     this.isBehind = hasGrownQuickly && this.#isCrowded(tenant, channelShares.dead)
   }
 

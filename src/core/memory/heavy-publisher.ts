@@ -14,10 +14,10 @@ import type { Evictable, Eviction } from './eviction.js'
 export const examinedShare = 1 / 16
 
 /** The most dedup keys that are evicted before the user's keys are compared with its channels again. */
-const keysAtOnce = 1000
+const maxKeysPerEviction = 1000
 
 /** The channels and dedup keys of one user in one tenant. */
-interface Holder {
+interface PublisherUsage {
   readonly tenant: string
   /** One account for each retention rule. */
   readonly channels: Evictable[]
@@ -27,7 +27,7 @@ interface Holder {
 
 interface HeavyPublisherContext {
   readonly eviction: Eviction
-  readonly budgets: readonly DedupQuota[]
+  readonly dedupQuotas: readonly DedupQuota[]
   /** The memory of one dedup key, in bytes. */
   readonly keyBytes: number
   readonly maxPublisherMemory: number
@@ -35,7 +35,7 @@ interface HeavyPublisherContext {
 
 export class HeavyPublisher {
   /** The user who is giving memory back, and how many bytes it may keep. */
-  #shrinking: { readonly holder: Holder; readonly maxBytes: number } | undefined
+  #shrinking: { readonly holder: PublisherUsage; readonly maxBytes: number } | undefined
 
   constructor(private readonly context: HeavyPublisherContext) {}
 
@@ -75,8 +75,8 @@ export class HeavyPublisher {
       const keys = largestOf(holder.keys, ({ size }) => size)
       const hasMoreKeys = keys && keys.size * keyBytes > (channels ? channelBytesOf(channels) : 0)
       if (hasMoreKeys) {
-        const count = Math.min(Math.ceil(excessBytes() / keyBytes), keysAtOnce)
-        keys.budget.evictOldest(keys, count, results)
+        const count = Math.min(Math.ceil(excessBytes() / keyBytes), maxKeysPerEviction)
+        keys.quota.evictOldest(keys, count, results)
         eviction.work += count
         continue
       }
@@ -86,11 +86,11 @@ export class HeavyPublisher {
     this.#shrinking = undefined
   }
 
-  #findHeaviest(): Holder | undefined {
-    const { eviction, budgets, keyBytes, maxPublisherMemory } = this.context
+  #findHeaviest(): PublisherUsage | undefined {
+    const { eviction, dedupQuotas, keyBytes, maxPublisherMemory } = this.context
     const minBytes = maxPublisherMemory * examinedShare
-    const holders = new Map<string, Holder>()
-    const open = (tenant: string, user: string): Holder => {
+    const holders = new Map<string, PublisherUsage>()
+    const open = (tenant: string, user: string): PublisherUsage => {
       const name = `${tenant}\0${user}`
       const holder = holders.get(name) ?? { tenant, channels: [], keys: [] }
       holders.set(name, holder)
@@ -100,7 +100,7 @@ export class HeavyPublisher {
     for (const account of eviction.channels.ownersAbove(minBytes)) {
       if (!isBackend(account.publisher)) open(account.tenant.name, account.publisher).channels.push(account)
     }
-    for (const budget of budgets) {
+    for (const budget of dedupQuotas) {
       for (const account of budget.accountsAbove(minBytes / keyBytes)) {
         if (!isBackend(account.user)) open(account.tenant, account.user).keys.push(account)
       }
@@ -108,7 +108,7 @@ export class HeavyPublisher {
     return largestOf([...holders.values()], (holder) => this.#bytesOf(holder))
   }
 
-  #bytesOf({ channels, keys }: Holder): number {
+  #bytesOf({ channels, keys }: PublisherUsage): number {
     const channelBytes = channels.reduce((sum, account) => sum + channelBytesOf(account), 0)
     const keyCount = keys.reduce((sum, { size }) => sum + size, 0)
     return channelBytes + keyCount * this.context.keyBytes

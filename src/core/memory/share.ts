@@ -3,18 +3,18 @@
 // retention rule, and then by publisher.
 
 /**
- * An amount of one resource, which also counts towards the parent share `whole`. Only the leaves of the tree have an
+ * An amount of one resource, which also counts towards the parent share `parent`. Only the leaves of the tree have an
  * owner.
  */
 export class Share<Owner> {
   amount = 0
   /** The child shares whose amount is not zero, as a binary max-heap. */
-  readonly #parts: Share<Owner>[] = []
-  /** The index of this share in the heap of its parent share, `whole`. */
+  readonly #children: Share<Owner>[] = []
+  /** The index of this share in the heap of its parent share, `parent`. */
   #index = 0
 
   constructor(
-    readonly whole?: Share<Owner>,
+    readonly parent?: Share<Owner>,
     readonly owner?: Owner,
   ) {}
 
@@ -23,7 +23,7 @@ export class Share<Owner> {
    * resource is unused.
    */
   get largest(): Owner | undefined {
-    return this.owner ?? this.#parts[0]?.largest
+    return this.owner ?? this.#children[0]?.largest
   }
 
   /** Returns the owners whose amount exceeds `least`. Shares that are too small to contain one are not visited. */
@@ -34,7 +34,7 @@ export class Share<Owner> {
 
   /** Searches the child share at this index of the heap, and the smaller ones below it. */
   #ownersAboveFrom(index: number, least: number): Owner[] {
-    const part = this.#parts[index]
+    const part = this.#children[index]
     if (!part || part.amount <= least) return []
     const left = this.#ownersAboveFrom(2 * index + 1, least)
     const right = this.#ownersAboveFrom(2 * index + 2, least)
@@ -46,17 +46,17 @@ export class Share<Owner> {
    * owners.
    */
   add(amount: number): void {
-    const { whole } = this
-    if (whole && this.amount === 0) {
-      this.#index = whole.#parts.length
-      whole.#parts.push(this)
+    const { parent } = this
+    if (parent && this.amount === 0) {
+      this.#index = parent.#children.length
+      parent.#children.push(this)
     }
     this.amount += amount
-    if (!whole) return
+    if (!parent) return
     // A share that has dropped to zero is removed from the heap, and the heap's last share moves into its slot.
-    const moved = this.amount === 0 ? (whole.#parts.pop() as Share<Owner>) : this
-    if (moved.amount > 0) whole.#sift(moved, this.#index)
-    whole.add(amount)
+    const moved = this.amount === 0 ? (parent.#children.pop() as Share<Owner>) : this
+    if (moved.amount > 0) parent.#sift(moved, this.#index)
+    parent.add(amount)
   }
 
   /** Moves a child share up or down from this index until the max-heap order is restored. */
@@ -67,23 +67,23 @@ export class Share<Owner> {
       if (this.#amountAt(parent) >= part.amount) break
       index = this.#move(parent, index)
     }
-    for (let child = 2 * index + 1; child < this.#parts.length; child = 2 * index + 1) {
+    for (let child = 2 * index + 1; child < this.#children.length; child = 2 * index + 1) {
       if (this.#amountAt(child + 1) > this.#amountAt(child)) child++
       if (this.#amountAt(child) <= part.amount) break
       index = this.#move(child, index)
     }
-    this.#parts[index] = part
+    this.#children[index] = part
     part.#index = index
   }
 
   #amountAt(index: number): number {
-    return this.#parts[index]?.amount ?? 0
+    return this.#children[index]?.amount ?? 0
   }
 
   /** Moves a child share to another index of the heap, and returns the index that has become free. */
   #move(from: number, to: number): number {
-    const part = this.#parts[from] as Share<Owner>
-    this.#parts[to] = part
+    const part = this.#children[from] as Share<Owner>
+    this.#children[to] = part
     part.#index = to
     return from
   }

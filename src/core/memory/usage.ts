@@ -47,7 +47,7 @@ export const includedFloors = 4
 export const messageShare = 0.25
 
 /** The fractions of the limits on memory and on channels that eviction keeps free for new channels. */
-const keptFree = { memory: 0.4, channels: 0.2 }
+const reservedFree = { memory: 0.4, channels: 0.2 }
 
 /**
  * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. These budgets are in addition
@@ -59,7 +59,7 @@ const dedupShares = { keys: 0.25, producers: 0.1 }
  * The maximum number of channel subscriptions of one user. It bounds the work for a publish, which visits all affected
  * subscriptions without yielding.
  */
-export const subscriptionsPerPrincipal = 250_000
+export const maxSubscriptionsPerPrincipal = 250_000
 
 /**
  * The fraction of its memory limit and connection limit that a node does not advertise as capacity for subscribers.
@@ -77,7 +77,7 @@ export type Reclaimable = WaitingSubscription | Channel
 export class Usage {
   readonly channels: Quota<never>
   readonly subscriptions: Quota<Reclaimable>
-  readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
+  readonly dedupQuotas: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Reclaimable>
   readonly eviction: Eviction
@@ -88,7 +88,7 @@ export class Usage {
   /** The quota for last values, which the first `LastValues` creates. */
   lastValues: Quota<never> | undefined
   readonly subscribers: Quota<Reclaimable>
-  readonly holdings = new UsageByPrincipal<Reclaimable>()
+  readonly byPrincipal = new UsageByPrincipal<Reclaimable>()
   /**
    * Each user's presence leases and patterns. They cause work for as long as they exist, so their number is limited.
    */
@@ -96,8 +96,8 @@ export class Usage {
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
   readonly #maxUserMemory: number
-  /** The column of `holdings` with the part of each user's `memory` that is for the channels that it has created. */
-  readonly #createdColumn = this.holdings.addColumn()
+  /** The column of `byPrincipal` with the part of each user's `memory` that is for the channels that it has created. */
+  readonly #createdColumn = this.byPrincipal.addColumn()
 
   /** Derives all of the node's quotas and memory budgets from its options. A `maxMemory` of 0 means no limit. */
   constructor(options: CoreOptions) {
@@ -105,23 +105,23 @@ export class Usage {
     const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>
       new DedupQuota(kind, Math.min(options.maxKeys, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
     this.#maxUserMemory = options.maxUserMemory
-    this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
-    this.subscribers = new Quota(options.maxSubscribers, options, this.holdings)
-    this.subscriptions = new Quota(options.maxSubscriptions, options, this.holdings)
-    this.memory = new Quota(maxMemory * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
+    this.dedupQuotas = { keys: createBudget('keys'), producers: createBudget('producers') }
+    this.subscribers = new Quota(options.maxSubscribers, options, this.byPrincipal)
+    this.subscriptions = new Quota(options.maxSubscriptions, options, this.byPrincipal)
+    this.memory = new Quota(maxMemory * (1 - messageShare), options, this.byPrincipal, shareLimits.wideReserve)
     this.channels = new Quota(options.maxChannels, options)
-    this.unconfirmed = new Headroom(options.unacknowledgedBytes)
+    this.unconfirmed = new Headroom(options.maxUnacknowledgedBytes)
     this.revocations = new Revocations(maxMemory, options.maxTenantShare)
     const maxMarkers = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))
     this.markers = new SharedLimit(maxMarkers, options.maxTenantShare / 100)
     const maxMessageHeap = Math.min(maxMemory * messageShare, options.maxMessages * costs.message)
     this.eviction = new Eviction(options, maxMessageHeap, [
-      { limit: this.memory, unitBytes: 1, free: keptFree.memory },
-      { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
+      { limit: this.memory, unitBytes: 1, free: reservedFree.memory },
+      { limit: this.channels, unitBytes: costs.channel, free: reservedFree.channels },
     ])
     this.heavyPublisher = new HeavyPublisher({
       eviction: this.eviction,
-      budgets: Object.values(this.budgets),
+      dedupQuotas: Object.values(this.dedupQuotas),
       keyBytes: costs.key,
       maxPublisherMemory: options.maxPublisherMemory,
     })
@@ -130,7 +130,7 @@ export class Usage {
   /** An estimate of how many more subscribers of any tenant fit into the memory, for load balancing. */
   get memoryCapacity(): number {
     const { memory } = this
-    const bytes = Number.isFinite(memory.max) ? memory.leastCapacity - memory.max * capacityMargin : memory.max
+    const bytes = Number.isFinite(memory.max) ? memory.minCapacity - memory.max * capacityMargin : memory.max
     return Math.floor(bytes / (costs.subscriber + costs.channel))
   }
 
@@ -142,7 +142,7 @@ export class Usage {
   }
 
   #subscriberBytesOf(principal: string): number {
-    return this.memory.usedByPrincipal(principal) - this.holdings.amountOf(principal, this.#createdColumn)
+    return this.memory.usedByPrincipal(principal) - this.byPrincipal.amountOf(principal, this.#createdColumn)
   }
 
   /** Charges a channel's principal for `bytes` more of that channel's memory. A negative amount releases memory. */
@@ -150,7 +150,7 @@ export class Usage {
     const { tenant, principal } = channel
     this.memory.add(tenant, 0, principal, bytes)
     if (principal !== undefined && !(channel instanceof Pattern))
-      this.holdings.add(principal, this.#createdColumn, bytes)
+      this.byPrincipal.add(principal, this.#createdColumn, bytes)
   }
 
   /**
@@ -169,9 +169,9 @@ export class Usage {
    * Returns a refusal if a limit forbids this subscriber to wait on this many channels, or undefined if it may wait.
    */
   checkSubscriber({ principal, headBytes = 0 }: Subscriber, tenant: string, channels: number): Refusal | undefined {
-    if (this.subscriptions.usedByPrincipal(principal) + channels > subscriptionsPerPrincipal)
+    if (this.subscriptions.usedByPrincipal(principal) + channels > maxSubscriptionsPerPrincipal)
       return overUserQuota(
-        `a user may subscribe to at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
+        `a user may subscribe to at most ${maxSubscriptionsPerPrincipal} channels at a node: give each user a sub`,
       )
     const bytes = costs.subscriber + channels * costs.subscription
     const charged = bytes + headBytes + channels * costs.channel
@@ -220,7 +220,7 @@ export class Usage {
     this.subscribers.add(tenant, 1, principal)
     this.subscriptions.add(tenant, channels.length, principal)
     this.memory.add(tenant, bytesOf(subscription), principal, chargeOf(subscription))
-    this.holdings.track(principal, subscription)
+    this.byPrincipal.track(principal, subscription)
   }
 
   /** Undoes `chargeSubscriber` for a subscriber that has stopped waiting. */
@@ -230,7 +230,7 @@ export class Usage {
     this.subscribers.add(tenant, -1, principal)
     this.subscriptions.add(tenant, -channels.length, principal)
     this.memory.add(tenant, -bytesOf(subscription), principal, -chargeOf(subscription))
-    this.holdings.untrack(principal, subscription)
+    this.byPrincipal.untrack(principal, subscription)
   }
 }
 

@@ -32,7 +32,7 @@ export class AbsentObservers {
   }
 
   /** Notes that these observers are following a member now. */
-  see(observers: readonly ObserverState[]): void {
+  recordFollowing(observers: readonly ObserverState[]): void {
     for (const observer of observers) {
       const key = `${observer.name}\0${observer.url}`
       this.#sightings.delete(key)
@@ -47,7 +47,7 @@ export class AbsentObservers {
   /** Notes the current observers, and forgets those that must have stopped serving because of their lag. */
   check(): void {
     const { allObservers, options, now } = this.mesh
-    this.see(allObservers)
+    this.recordFollowing(allObservers)
 
     const mayFollowMissingMember = this.#isMemberMissing
     for (const [key, sighting] of this.#sightings) {
@@ -66,7 +66,7 @@ export class AbsentObservers {
   get #isMemberMissing(): boolean {
     const { detector, now } = this.mesh
     const silent = [...detector.all()].filter((peer) => !detector.isAlive(peer, now.ms))
-    return silent.some(({ id, superseded }) => !superseded && !detector.isGone(id, now.ms))
+    return silent.some(({ id, superseded }) => !superseded && !detector.isDead(id, now.ms))
   }
 }
 

@@ -4,7 +4,7 @@
 // Between view changes, a member copies records from the nodes outside its view. If those nodes form the cluster that
 // this node has fallen behind, this node leaves its own view, stops serving clients, and commits the records as they
 // arrive, like a learner in etcd. Its heartbeats report when it has caught up, and only then is it proposed for a view.
-// During the view change, `ViewChange` calls `target` to copy the remaining records.
+// During the view change, `ViewChange` calls `tryReachTarget` to copy the remaining records.
 
 import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
@@ -12,7 +12,7 @@ import type { PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'
-import { isMate } from './proposal.js'
+import { isFellowMember } from './proposal.js'
 
 /**
  * What a view change has decided about one node's log, such as up to which record this node must copy it, and from
@@ -54,14 +54,14 @@ const graceMs = 1000
  * If the node from which a lagging node copies (its leader) falls silent and no other node is ready, the lagging node
  * waits this many times `suspectTimeoutMs` for it.
  */
-const leaderSilences = 10
+const leaderTimeouts = 10
 
 type CatchUpContext = MemberContext & {
   /**
    * Stops serving clients and leaves the current view, in order to copy the records of the larger or more up-to-date
    * view of `leader`.
    */
-  stepOut(leader: PeerState): void
+  leaveView(leader: PeerState): void
 }
 
 /** Decides whether this node lags behind another view, and copies the records that it lacks. */
@@ -97,7 +97,7 @@ export class CatchUp {
   /** The reachable nodes that are not active members of this node's view. */
   get #outsiders(): PeerState[] {
     const { detector, viewChange, self, now } = this.mesh
-    return detector.reachable(now.ms).filter((peer) => !isMate(peer, viewChange.view, self))
+    return detector.reachable(now.ms).filter((peer) => !isFellowMember(peer, viewChange.view, self))
   }
 
   /**
@@ -107,14 +107,14 @@ export class CatchUp {
   get currentWith(): NodeId[] {
     const { receiver, now } = this.mesh
     const isCurrent = (peer: PeerState): boolean =>
-      (!peer.state.ready && this.#lackOf(peer).length === 0) ||
+      (!peer.state.ready && this.#findLogsAhead(peer).length === 0) ||
       now.ms < (receiver.transfers.get(peer.id)?.currentUntilMs ?? 0)
     return this.#outsiders.filter(isCurrent).map(({ id }) => id)
   }
 
   /** Returns the logs in which this peer is ahead of this node, each with the peer's last sequence number. */
-  #lackOf({ state }: PeerState): LogEnd[] {
-    return state.have.filter(([id, seq]) => id !== this.mesh.self && this.mesh.staging.reach(id) < seq)
+  #findLogsAhead({ state }: PeerState): LogEnd[] {
+    return state.have.filter(([id, seq]) => id !== this.mesh.self && this.mesh.staging.endOf(id) < seq)
   }
 
   /** Decides whether this node lags behind another view, and opens and closes transfers accordingly. */
@@ -122,7 +122,7 @@ export class CatchUp {
     const { viewChange, receiver, staging, detector, isCaughtUp, self } = this.mesh
     if (isCaughtUp) {
       for (const peer of detector.all()) {
-        const servesSeparately = peer.linked && peer.state.ready && !isMate(peer, viewChange.view, self)
+        const servesSeparately = peer.linked && peer.state.ready && !isFellowMember(peer, viewChange.view, self)
         if (servesSeparately && !this.#announced.has(peer.state)) this.#apart.add(peer)
       }
     }
@@ -133,7 +133,7 @@ export class CatchUp {
     const wasCopying = leader === this.leader && viewChange.isCopying
     this.leader = leader
     if (leader && !wasCopying) {
-      this.mesh.stepOut(leader)
+      this.mesh.leaveView(leader)
       staging.drop()
       receiver.transfers.clear()
     }
@@ -161,10 +161,10 @@ export class CatchUp {
     if (this.#apart.size === 0 || this.leader || options.quorum > 1) return false
 
     const mayRun = ({ id, superseded, refused }: PeerState): boolean =>
-      !superseded && !refused && !detector.isGone(id, now.ms)
-    const running = viewChange.hasSteppedOut ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)
+      !superseded && !refused && !detector.isDead(id, now.ms)
+    const running = viewChange.hasLeftView ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)
     const isHeld = ([origin, seq]: LogEnd): boolean =>
-      seq <= tombstones.held(origin) ||
+      seq <= tombstones.heldUpTo(origin) ||
       running.some(({ state }) => state.have.some(([id, end]) => id === origin && end >= seq))
     // Every member of a view holds what that view has acknowledged, so one surviving member is enough.
     const survives = (member: NodeId): boolean => member === self || running.some(({ id }) => id === member)
@@ -226,7 +226,7 @@ export class CatchUp {
   #awaits(leader: PeerState): boolean {
     const { isCaughtUp, viewChange, detector, options, now } = this.mesh
     const mayReturn =
-      leader.state.ready && detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs)
+      leader.state.ready && detector.isRunning(leader, now.ms, leaderTimeouts * options.suspectTimeoutMs)
     if (!mayReturn) return false
     // A node that was started without `--join` cannot discard the records that it has copied in order to join a
     // cluster. If it went on alone with that partial copy, it would have to report a gap, and after reconnecting, every
@@ -235,26 +235,26 @@ export class CatchUp {
     // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
     // Also wait a moment for a closed link to be restored, because going on alone would cause a gap.
     if (leader.linked) return !detector.isAlive(leader, now.ms)
-    return now.ms - leader.heardMs < options.suspectTimeoutMs
+    return now.ms - leader.lastReceivedMs < options.suspectTimeoutMs
   }
 
   /** Returns how many live nodes are ready in the same view as this peer. */
   #countSide({ state: { view } }: PeerState): number {
     const { detector, now } = this.mesh
-    return detector.living(now.ms).filter(({ state }) => state.ready && sameView(state.view, view)).length
+    return detector.listAlive(now.ms).filter(({ state }) => state.ready && sameView(state.view, view)).length
   }
 
   /** True if the view of this peer has more nodes than this node's view, or as many nodes and more records. */
   #isGreater(peer: PeerState): boolean {
     const { detector, viewChange, staging, self, now } = this.mesh
-    const mates = detector.living(now.ms).filter((each) => isMate(each, viewChange.view, self))
+    const mates = detector.listAlive(now.ms).filter((each) => isFellowMember(each, viewChange.view, self))
     const moreNodes = this.#countSide(peer) - (mates.length + 1)
     if (moreNodes !== 0) return moreNodes > 0
 
     const theirs = new Map(peer.state.have)
     const ids = new Set([...theirs.keys(), ...this.mesh.orderedLog.allIds])
     let moreRecords = 0
-    for (const id of ids) moreRecords += (theirs.get(id) ?? 0) - staging.reach(id)
+    for (const id of ids) moreRecords += (theirs.get(id) ?? 0) - staging.endOf(id)
     return moreRecords > 0
   }
 
@@ -270,7 +270,7 @@ export class CatchUp {
       runningFirst.find(({ state }) => state.ready && sameView(state.view, view))
     return outsiders.filter((peer) => {
       const first = firstOf(peer)
-      return first ? first === peer : this.#lackOf(peer).length > 0
+      return first ? first === peer : this.#findLogsAhead(peer).length > 0
     })
   }
 
@@ -281,7 +281,7 @@ export class CatchUp {
    */
   #copyFrom(peer: PeerState): void {
     const { receiver, staging } = this.mesh
-    const until = peer.state.ready ? [] : this.#lackOf(peer)
+    const until = peer.state.ready ? [] : this.#findLogsAhead(peer)
     // The buffer for copied records can fill up if two groups of nodes keep failing to merge into one view. In that
     // case, empty the buffer and start copying again.
     if (peer.state.ready && staging.isFull) {
@@ -318,18 +318,18 @@ export class CatchUp {
    * Processes a received catch-up page. If this node is lagging and not in a view change, the page's records are
    * committed immediately.
    */
-  take(from: NodeId, page: Page): void {
-    const { receiver, staging, viewChange, lamport, orderedLog } = this.mesh
+  onPage(from: NodeId, page: Page): void {
+    const { receiver, staging, viewChange, clock, orderedLog } = this.mesh
     const { leader } = this
     const isCommitting = from === leader?.id && viewChange.isCopying
-    const result = receiver.take(from, page, isCommitting)
+    const result = receiver.onPage(from, page, isCommitting)
     if (result === 'broken') this.check()
-    if (result !== 'taken') return
+    if (result !== 'accepted') return
     this.#unfinished = page.remaining > 0 ? from : undefined
     if (!isCommitting || !staging.hasWholeBatches) return
 
     staging.commit()
-    for (const { time } of orderedLog.origins) lamport.witness(time)
+    for (const { time } of orderedLog.origins) clock.witness(time)
 
     // If the leader's view shares no member with the view from which the earlier records came, no single view is known
     // to have committed all copied records.
@@ -342,8 +342,8 @@ export class CatchUp {
    * If all records that the new view requires have arrived, moves them into the log and returns true. Otherwise
    * requests the missing records and returns false.
    */
-  target(sync: Sync, decisions: readonly Decision[]): boolean {
-    const { lamport, staging, tombstones, receiver, now } = this.mesh
+  tryReachTarget(sync: Sync, decisions: readonly Decision[]): boolean {
+    const { clock, staging, tombstones, receiver, now } = this.mesh
     for (const [id] of sync.target) tombstones.revive(id, now.ms)
 
     // Determine which records are missing, and from which member to request them.
@@ -372,7 +372,7 @@ export class CatchUp {
     staging.move(sync.target)
     // Advance the Lamport clock past these records now, even though the view may never be installed. If the other
     // nodes fail, this node is left alone with the records, and its new records must sort after them.
-    lamport.witness(sync.time)
+    clock.witness(sync.time)
     const hasRecords = sync.target.some(([, seq]) => seq > 0)
     if (sync.members.length > 1 && hasRecords) this.#heldTarget = true
     return true
@@ -386,7 +386,7 @@ export class CatchUp {
   #usableUpTo({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
     const { orderedLog, staging, tombstones } = this.mesh
     const origin = orderedLog.get(id)
-    let usableUpTo = tombstones.held(id)
+    let usableUpTo = tombstones.heldUpTo(id)
     if (origin && !ours) {
       for (const entry of origin.between(origin.committed, decided)) {
         if (!entry.positionSource) usableUpTo = Math.min(usableUpTo, entry.seq - 1)
@@ -397,7 +397,7 @@ export class CatchUp {
     // to messages that no member of the new view has.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
     if (usableUpTo < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
-    return staging.reach(id, usableUpTo)
+    return staging.endOf(id, usableUpTo)
   }
 
   /**
@@ -418,7 +418,7 @@ export class CatchUp {
    * Called when a view with these members is installed. Closes the transfers from the members, because normal
    * replication takes over.
    */
-  installed(members: readonly NodeId[]): void {
+  onInstalled(members: readonly NodeId[]): void {
     const { receiver } = this.mesh
     this.leader = undefined
     for (const id of members) receiver.transfers.delete(id)
@@ -426,7 +426,7 @@ export class CatchUp {
       const hasMerged = peer.state.members.some((id) => members.includes(id))
       if (hasMerged) this.#apart.delete(peer)
     }
-    receiver.done()
+    receiver.resetProgress()
   }
 
   /**
@@ -436,7 +436,7 @@ export class CatchUp {
   dropUncommitted(members: readonly NodeId[]): void {
     for (const origin of this.mesh.orderedLog.origins) {
       if (members.includes(origin.id) || origin.received === origin.committed) continue
-      origin.cut()
+      origin.truncate()
       this.#dropIf(origin.id, () => true)
       this.mesh.receiver.transfers.clear()
     }
@@ -462,7 +462,7 @@ export class CatchUp {
  * in the log yet.
  */
 export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] =>
-  [...new Set([...orderedLog.allIds, ...staging.ids])].map((id) => [id, staging.reach(id)])
+  [...new Set([...orderedLog.allIds, ...staging.ids])].map((id) => [id, staging.endOf(id)])
 
 /**
  * Returns what the view change has decided about each log, according to its `sync` message. `self` is this node, and

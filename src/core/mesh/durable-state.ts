@@ -32,7 +32,7 @@ const tooOld = (channel: string): string =>
 
 type DurableContext = MemberContext & {
   readonly own: OwnLog
-  readonly gossip: { touch(): void }
+  readonly gossip: { scheduleHeartbeat(): void }
   readonly clocks: { readonly checkedWallMs: number }
 }
 
@@ -65,7 +65,7 @@ export class DurableState implements SavedState {
   }
 
   get clockMs(): number {
-    return Math.ceil(this.mesh.lamport.at(this.mesh.now.ms) / ticksPerMs)
+    return Math.ceil(this.mesh.clock.at(this.mesh.now.ms) / ticksPerMs)
   }
 
   get wallMs(): number {
@@ -116,19 +116,19 @@ export class DurableState implements SavedState {
    * value.
    */
   load(values: Iterable<SavedValue>, saved: SaveTime, hasSameOptions: boolean): void {
-    const { store, options, lamport, now } = this.mesh
+    const { store, options, clock, now } = this.mesh
     const stoppedMs = now.wall - saved.wallMs
     const latest = new Map<string, SavedValue>()
     let bytes = 0
     for (const value of values) {
       const { tenant, channel, lastValue } = value
       // New values must be ordered after the restored ones, even if the wall clock has gone back.
-      lamport.witness(lastValue.original.time)
+      clock.witness(lastValue.original.time)
 
       // A purge applies before anything is restored, because the file holds the purged values until it is rewritten.
       const isMarker = isMarkerName(channel)
       if (isMarker) store.channels.purges.learn(value, lastValue.original.time)
-      store.channels.lastValues.noteFormerRule(value, saved.clockMs + Math.max(0, stoppedMs))
+      store.channels.lastValues.recordFormerRule(value, saved.clockMs + Math.max(0, stoppedMs))
 
       // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lifetimeMs`,
       // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
@@ -153,7 +153,7 @@ export class DurableState implements SavedState {
       else latest.delete(key)
     }
 
-    lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
+    clock.advanceClock(Math.floor(clock.time / ticksPerMs), now.ms)
     this.#pending = [...latest.values()].filter((value) => !this.#applyPurge(value)).reverse()
     this.#saved = saved
     this.#hasServed = false
@@ -190,7 +190,7 @@ export class DurableState implements SavedState {
       bytes += own.appendCopy(aged)
       if (bytes >= options.maxPeerBatchBytes) break
     }
-    if (!this.isRestoring) gossip.touch()
+    if (!this.isRestoring) gossip.scheduleHeartbeat()
   }
 
   snapshot(): Slices {
@@ -212,13 +212,13 @@ export class DurableState implements SavedState {
     let bytes = 0
     for (const { value } of channels) {
       if (!value) continue
-      const marker = mesh.store.channels.purges.covering(value.tenant, value.channel, orderPositionOf(value).time)
+      const marker = mesh.store.channels.purges.findCovering(value.tenant, value.channel, orderPositionOf(value).time)
       const isPurged = marker !== undefined
       if (isPurged) continue
 
       // A slice is encoded like the records of a log, so it needs rising sequence numbers and Lamport times.
       const seq = slice.length + 1
-      const time = mesh.lamport.at(mesh.now.ms) + seq
+      const time = mesh.clock.at(mesh.now.ms) + seq
       slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time })
       bytes += value.size
       if (seq < sliceValues && bytes < mesh.options.maxPeerBatchBytes) continue
@@ -241,4 +241,4 @@ function* channelsWithValues(origins: readonly OriginLog[]): Generator<Channel> 
 }
 
 const sizeOf = ({ channel, attributes, head, tail }: SavedValue): number =>
-  costOf({ channel, attributes, contentBytes: head.length + tail.length })
+  costOf({ channel, attributes, payloadBytes: head.length + tail.length })

@@ -8,12 +8,12 @@ import type { Heartbeat, MemberState } from '../peer-messages.js'
 import { collectLogEnds } from './catch-up.js'
 
 /** After a change, the next heartbeat is sent early, but at least this long after the previous one. */
-const newsMs = 20
+const minEarlyIntervalMs = 20
 /**
  * Every Nth heartbeat carries the states of all known nodes, where N is this number. The other heartbeats carry only
  * the sender's state.
  */
-const wholeEvery = 4
+const fullStateEvery = 4
 
 interface GossipContext extends MemberContext {
   readonly clocks: Clocks
@@ -30,21 +30,21 @@ interface GossipContext extends MemberContext {
 export class Gossip {
   #counter = 0
   #sentMs = Number.NEGATIVE_INFINITY
-  #sentHears = ''
+  #sentReceivesFrom = ''
   #sentProgress = ''
-  #news = true
+  #hasChanges = true
   /** The number of heartbeats that were sent on schedule, and not early because of a change. */
   #count = 0
 
   constructor(private readonly mesh: GossipContext) {}
 
   get nextMs(): number {
-    return this.#sentMs + (this.#news ? newsMs : this.mesh.options.heartbeatMs)
+    return this.#sentMs + (this.#hasChanges ? minEarlyIntervalMs : this.mesh.options.heartbeatMs)
   }
 
   /** Requests an early heartbeat, because something has changed that the peers should know. */
-  touch(): void {
-    this.#news = true
+  scheduleHeartbeat(): void {
+    this.#hasChanges = true
   }
 
   /**
@@ -54,7 +54,7 @@ export class Gossip {
   checkProgress(): void {
     const { leader, currentWith } = this.mesh.catchUp
     const progress = [leader?.id, ...currentWith].join()
-    if (progress !== this.#sentProgress) this.touch()
+    if (progress !== this.#sentProgress) this.scheduleHeartbeat()
     this.#sentProgress = progress
   }
 
@@ -72,29 +72,29 @@ export class Gossip {
     // describe processes that have already exited.
     const senderState = heartbeat.states.find(({ id }) => id === from)
     if (senderState) {
-      clocks.heard(senderState)
+      clocks.onHeartbeat(senderState)
       const isDuplicate = senderState.name === options.name && senderState.id !== self && !senderState.leaving
       if (isDuplicate) this.mesh.resolveDuplicateName(senderState)
     }
 
-    const hasNews = fresh.length > 0 || detector.heard(now.ms).join() !== this.#sentHears
-    if (hasNews) this.touch()
+    const hasNews = fresh.length > 0 || detector.listReceivedFrom(now.ms).join() !== this.#sentReceivesFrom
+    if (hasNews) this.scheduleHeartbeat()
   }
 
   /** Sends a heartbeat if one is due, and returns whether it did. */
   tick(): boolean {
     const { detector, now, results } = this.mesh
     if (now.ms < this.nextMs) return false
-    const hears = detector.heard(now.ms)
-    this.#sentHears = hears.join()
+    const receivesFrom = detector.listReceivedFrom(now.ms)
+    this.#sentReceivesFrom = receivesFrom.join()
     this.#sentMs = now.ms
 
-    if (!this.#news) this.#count++
-    const isWhole = this.#news || this.#count % wholeEvery === 0 || detector.hasBrokenLinks(now.ms)
-    this.#news = false
+    if (!this.#hasChanges) this.#count++
+    const isWhole = this.#hasChanges || this.#count % fullStateEvery === 0 || detector.hasBrokenLinks(now.ms)
+    this.#hasChanges = false
 
     this.#counter++
-    const own = memberState(this.mesh, hears, this.#counter)
+    const own = memberState(this.mesh, receivesFrom, this.#counter)
     const message: Heartbeat = { type: 'heartbeat', states: isWhole ? [own, ...detector.gossip(now.ms)] : [own] }
     if (detector.links.length > 0) results.emit({ type: 'send', to: detector.links, message })
     return true
@@ -102,8 +102,8 @@ export class Gossip {
 }
 
 /** Returns the state with which this node describes itself in a heartbeat. */
-const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: number): MemberState => {
-  const { self, options, lamport, viewChange, catchUp, now } = mesh
+const memberState = (mesh: MemberContext, receivesFrom: readonly NodeId[], counter: number): MemberState => {
+  const { self, options, clock, viewChange, catchUp, now } = mesh
   const { name, address, url } = options
   const { roster, isOut, promised } = viewChange
   const { members } = viewChange.view
@@ -115,11 +115,20 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
   // A joining node reports a clock that is at least as late as its newest record. It may hold records from an earlier
   // cluster whose clock was ahead, and peers would otherwise reject those records as coming from the future.
-  const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
-  const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
+  const heldMs = mesh.isCaughtUp ? 0 : clock.time / ticksPerMs
+  const clocks = { wallMs: now.wall, clusterMs: Math.max(clock.clockMs(now.ms), heldMs) }
   const copies = { have: collectLogEnds(mesh), isLagging, currentWith: catchUp.currentWith }
   const { isRestoring } = mesh.durable
-  return { ...own, view, members, hears, ...copies, isRestoring, observers: mesh.followers.known, clocks }
+  return {
+    ...own,
+    view,
+    members,
+    receivesFrom: receivesFrom,
+    ...copies,
+    isRestoring,
+    observers: mesh.followers.known,
+    clocks,
+  }
 }
 
 /**
@@ -157,14 +166,14 @@ export class Clocks {
    * Processes the clock readings in a peer's heartbeat: notes how far the peer's wall clock is off, and follows its
    * cluster clock if the peer is ready.
    */
-  heard({ clocks, ready, id }: MemberState): void {
-    const { lamport, detector, now, isCaughtUp } = this.mesh
+  onHeartbeat({ clocks, ready, id }: MemberState): void {
+    const { clock, detector, now, isCaughtUp } = this.mesh
     const peer = detector.get(id)
     if (!peer) return
     peer.wallAheadMs = clocks.wallMs - now.wall
     if (!ready) return
-    if (isCaughtUp) lamport.advanceClock(clocks.clusterMs, now.ms)
-    else lamport.setClock(clocks.clusterMs, now.ms)
+    if (isCaughtUp) clock.advanceClock(clocks.clusterMs, now.ms)
+    else clock.setClock(clocks.clusterMs, now.ms)
   }
 
   /**
@@ -172,13 +181,13 @@ export class Clocks {
    * clocks, or at the time of the newest record that this node holds if that is later.
    */
   start(): void {
-    const { lamport, now } = this.mesh
-    lamport.setClock(now.wall + medianOf([0, ...this.#differences]), now.ms)
-    lamport.advanceClock(lamport.time / ticksPerMs, now.ms)
+    const { clock, now } = this.mesh
+    clock.setClock(now.wall + medianOf([0, ...this.#differences]), now.ms)
+    clock.advanceClock(clock.time / ticksPerMs, now.ms)
   }
 
   /** Records the time at which a new view is installed. */
-  installed(): void {
+  onInstalled(): void {
     this.viewSinceMs = Math.min(...this.#all)
   }
 
@@ -199,8 +208,8 @@ export class Clocks {
   }
 
   get #all(): readonly number[] {
-    const { lamport, now } = this.mesh
-    return [lamport.clockMs(now.ms), now.wall, ...this.#differences.map((aheadMs) => now.wall + aheadMs)]
+    const { clock, now } = this.mesh
+    return [clock.clockMs(now.ms), now.wall, ...this.#differences.map((aheadMs) => now.wall + aheadMs)]
   }
 
   /** Logs a warning, once, if this node's wall clock differs from those of most other nodes. */
@@ -227,6 +236,6 @@ export class Clocks {
   /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */
   get #differences(): readonly number[] {
     const { detector, now } = this.mesh
-    return detector.living(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
+    return detector.listAlive(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
   }
 }

@@ -8,7 +8,7 @@ import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type Entry, lastOf } from '../log/record-store.js'
 import type { Sync } from '../peer-messages.js'
-import type { Repeat } from '../retention/dedup-keys.js'
+import type { Duplicate } from '../retention/dedup-keys.js'
 import type { CatchUp, Decision } from './catch-up.js'
 import type { OwnLog } from './own-log.js'
 import type { Replication } from './replication.js'
@@ -24,7 +24,7 @@ interface InstallContext extends MemberContext {
  * them in the same order.
  */
 export const install = (mesh: InstallContext, sync: Sync, decisions: readonly Decision[]): void => {
-  const { orderedLog, lamport, store, tombstones, own, catchUp, now } = mesh
+  const { orderedLog, clock, store, tombstones, own, catchUp, now } = mesh
   const { members, ends } = sync
   const before = orderedLog.position()
   checkTarget(mesh, sync)
@@ -40,20 +40,20 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // before committing the remaining records, and those of this view afterwards.
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
 
-  // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
+  // Drop the records that a node accepted while it was partitioned from the majority. `advanceToEnds` skips their sequence
   // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
   // skipping them earlier would give other messages different ids on different nodes.
   const trimmedDecisions = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, trimmedDecisions)
-  passEnds(orderedLog, decisions)
+  advanceToEnds(orderedLog, decisions)
   catchUp.dropUncommitted(members)
-  own.passed(mesh.origin.committed)
+  own.settleUpTo(mesh.origin.committed)
   mesh.staging.finish()
-  catchUp.installed(members)
+  catchUp.onInstalled(members)
 
   // Apply what the members have agreed on about the logs of dead and returned nodes.
   for (const [id, seq] of sync.returned) {
-    const origin = tombstones.returned(id, seq)
+    const origin = tombstones.onReturned(id, seq)
     if (origin) store.channels.forget(origin, seq)
   }
   forget(mesh, sync)
@@ -62,8 +62,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
 
   // Start the new view.
-  lamport.witness(Math.max(sync.time, sync.horizon))
-  lamport.advanceClock(sync.time / ticksPerMs, now.ms)
+  clock.witness(Math.max(sync.time, sync.horizon))
+  clock.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0
   mesh.replication.begin(sync.target)
   store.subscribers.wake(before)
@@ -125,16 +125,16 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     const decision = byId.get(origin.id)
     return positionSource === undefined && decision?.ours === true && seq <= decision.decided
   }
-  const confirmIfOwn = (entry: Entry, first: Repeat | undefined): void => {
-    if (entry.origin === mesh.origin) mesh.own.committed([entry], first)
+  const confirmIfOwn = (entry: Entry, first: Duplicate | undefined): void => {
+    if (entry.origin === mesh.origin) mesh.own.onCommitted([entry], first)
   }
   const commit = (entry: Entry, logs = decisions): void => {
-    const inOrder = orderedLog.inOrder(entry)
-    if (inOrder) {
-      for (const { id, to } of logs) passHoles(orderedLog, id, to, entry.time)
+    const isInOrder = orderedLog.isInOrder(entry)
+    if (isInOrder) {
+      for (const { id, to } of logs) skipHoles(orderedLog, id, to, entry.time)
     }
     orderedLog.advance(entry)
-    entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
+    entry.positionSource = isInOrder ? orderedLog.positionSourceOf(entry) : orderedLog.positionOfLate(entry)
     confirmIfOwn(entry, store.commit([entry]))
   }
   const committedElsewhere = entries.filter(({ positionSource }) => positionSource !== undefined)
@@ -155,15 +155,15 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   // Pass 3. First skip the sequence numbers of records that other nodes committed and evicted before this node could
   // copy them. The ids of the records that are committed next must come after those numbers.
   for (const { id, to, decided } of decisions)
-    passHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
+    skipHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
   for (const entry of entries) {
     if (entry.positionSource === undefined) commit(entry)
   }
-  passEnds(orderedLog, decisions)
+  advanceToEnds(orderedLog, decisions)
 }
 
 /** Marks each log as committed up to the end that the view requires, including evicted and dropped records. */
-const passEnds = (orderedLog: LamportOrderedLog, decisions: readonly Decision[]): void => {
+const advanceToEnds = (orderedLog: LamportOrderedLog, decisions: readonly Decision[]): void => {
   for (const { id, to } of decisions) {
     const origin = orderedLog.get(id)
     if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))
@@ -174,7 +174,7 @@ const passEnds = (orderedLog: LamportOrderedLog, decisions: readonly Decision[])
  * Advances a log's committed position past missing records, which another node has evicted, provided that their Lamport
  * time is at most `time`.
  */
-const passHoles = (orderedLog: LamportOrderedLog, id: NodeId, to: number, time: number): void => {
+const skipHoles = (orderedLog: LamportOrderedLog, id: NodeId, to: number, time: number): void => {
   const origin = orderedLog.get(id)
   if (origin === undefined) return
   const end = Math.min(to, origin.received)

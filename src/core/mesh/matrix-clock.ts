@@ -41,9 +41,9 @@ export class MatrixClock {
     return this.#ackVectors[this.indexOf(member)]?.[this.indexOf(origin)] ?? missing()
   }
 
-  note(from: NodeId, ackVector: readonly number[]): void {
+  record(from: NodeId, ackVector: readonly number[]): void {
     const pending = this.#pending[this.indexOf(from)]
-    if (pending) raise(pending, ackVector)
+    if (pending) mergeInto(pending, ackVector)
   }
 
   /**
@@ -58,7 +58,7 @@ export class MatrixClock {
       const ackVector = this.#ackVectors[member]
       if (member === this.#me || !id || !pending || !ackVector) continue
       if (receivedOf(id) < (pending[member] ?? missing())) continue
-      if (raise(ackVector, pending)) changed = true
+      if (mergeInto(ackVector, pending)) changed = true
     }
     return changed
   }
@@ -78,7 +78,7 @@ export class MatrixClock {
 }
 
 /** Raises each entry of `ackVector` to the same entry of `by`. Returns true if any entry has changed. */
-const raise = (ackVector: number[], by: readonly number[]): boolean => {
+const mergeInto = (ackVector: number[], by: readonly number[]): boolean => {
   let raised = false
   for (let k = 0; k < ackVector.length; k++) {
     const value = by[k] ?? missing()

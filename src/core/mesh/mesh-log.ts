@@ -6,7 +6,7 @@
 // the same messages in the same order, and a publish is acknowledged only when every member holds it.
 
 import type { Refusal } from '../../shared/errors.js'
-import { Publishing } from '../admission.js'
+import { Admission } from '../admission.js'
 import { ClusterLog, type MemberContext, type PeerInput } from '../cluster/cluster-log.js'
 import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
 import { HybridLogicalClock, type Now } from '../log/hybrid-logical-clock.js'
@@ -73,13 +73,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly behindMs = 0
   readonly isObserver = false
   readonly origin: OriginLog
-  readonly lamport: HybridLogicalClock
+  readonly clock: HybridLogicalClock
   readonly detector: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
   readonly viewChange: ViewChange
   readonly own: OwnLog
-  readonly publishing: Publishing
+  readonly admission: Admission
   readonly replication: Replication
   readonly catchUp: CatchUp
   readonly gossip: Gossip
@@ -96,13 +96,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.#startedMs = now.ms
     this.isCaughtUp = options.founder
     this.origin = this.orderedLog.add(self)
-    this.lamport = new HybridLogicalClock(now)
+    this.clock = new HybridLogicalClock(now)
     this.detector = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)
     this.viewChange = new ViewChange(this)
     this.own = new OwnLog(this)
-    this.publishing = new Publishing({
+    this.admission = new Admission({
       ...context,
       log: this.own,
       channels: () => this.store.channels,
@@ -111,7 +111,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       // missing from the set of records that the new members agree on.
       isOpen: () => !this.viewChange.frozen,
       replicas: () => this.viewChange.view.members.length,
-      unconfirmedBytes: () => this.own.uncommittedBytes + this.publishing.queue.bytes,
+      unconfirmedBytes: () => this.own.uncommittedBytes + this.admission.queue.bytes,
     })
     this.replication = new Replication(this)
     this.catchUp = new CatchUp(this)
@@ -147,7 +147,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   /** The clock readings that this node sends to its observers, in whole milliseconds. */
   get clockTimes(): SourceClocks {
     return {
-      clusterMs: Math.floor(this.lamport.clockMs(this.now.ms)),
+      clusterMs: Math.floor(this.clock.clockMs(this.now.ms)),
       viewSinceMs: Math.max(0, Math.floor(this.viewSinceMs)),
       latestMs: Math.floor(this.latestMs),
     }
@@ -162,7 +162,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   protected get reportedObservers(): readonly ObserverState[] {
-    return this.detector.living(this.now.ms).flatMap(({ state }) => state.observers)
+    return this.detector.listAlive(this.now.ms).flatMap(({ state }) => state.observers)
   }
 
   /**
@@ -209,7 +209,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   get clockMs(): number {
-    return this.lamport.clockMs(this.now.ms)
+    return this.clock.clockMs(this.now.ms)
   }
 
   get #nextCheckMs(): number {
@@ -218,13 +218,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** The earliest time at which any component of the mesh needs a timer tick. */
   override get nextMs(): number {
-    const { gossip, publishing, followers } = this
+    const { gossip, admission, followers } = this
     const { replicator } = this.replication
     return Math.min(
       this.#mayRestore ? this.now.ms + restoreMs : this.#nextCheckMs,
       gossip.nextMs,
       replicator.nextMs,
-      publishing.nextMs,
+      admission.nextMs,
       followers.nextMs,
       super.nextMs,
     )
@@ -245,12 +245,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   publish(publish: Publish): void {
-    this.publishing.publish(publish)
+    this.admission.publish(publish)
     this.replication.commit()
     this.followers.flush(this.now.ms)
   }
 
-  forwarded(from: NodeId, { observer, number, messages, ack, minReplicas }: Forward): void {
+  onForward(from: NodeId, { observer, number, messages, ack, minReplicas }: Forward): void {
     const publisher = new ForwardedPublisher(from, { observer, number })
     this.publish({ type: 'publish', publisher, messages, ack, minReplicas })
   }
@@ -261,27 +261,27 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     switch (input.type) {
       case 'received':
         // The last report of an observer may be withdrawn before the next periodic check.
-        if (input.message.type === 'observers') this.#absentObservers.see(input.message.observers)
+        if (input.message.type === 'observers') this.#absentObservers.recordFollowing(input.message.observers)
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
         else this.#dispatch(input.from, input.message)
         this.followers.flush(ms)
         break
       case 'receiving':
-        this.detector.heardFrom(input.from, ms)
+        this.detector.recordReceipt(input.from, ms)
         break
       case 'linked':
-        this.detector.link(input.peer, true, ms)
-        this.replication.replicator.relinked(input.peer, ms)
-        this.gossip.touch()
+        this.detector.setLink(input.peer, true, ms)
+        this.replication.replicator.onRelinked(input.peer, ms)
+        this.gossip.scheduleHeartbeat()
         this.#runTimers()
         break
       case 'unlinked':
-        this.detector.link(input.peer, false, ms)
-        this.gossip.touch()
-        this.followers.unlinked(input.peer)
+        this.detector.setLink(input.peer, false, ms)
+        this.gossip.scheduleHeartbeat()
+        this.followers.onUnlinked(input.peer)
         break
       case 'refused':
-        this.detector.refused(input.peer)
+        this.detector.onConnectionRefused(input.peer)
         this.viewChange.check()
         break
       case 'dialled':
@@ -301,20 +301,20 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    */
   #dispatch(from: NodeId, message: MemberMessage): void {
     const { detector, now, results, self } = this
-    detector.heardFrom(from, now.ms)
+    detector.recordReceipt(from, now.ms)
     if (message.type !== 'relay') {
-      if (message.type !== 'heartbeat') detector.noteRoute(from, true, now.ms)
-      this.#takeMessage(from, message)
+      if (message.type !== 'heartbeat') detector.recordRoute(from, true, now.ms)
+      this.#onMessage(from, message)
     } else if (message.to === self) {
-      detector.noteRoute(message.from, false, now.ms)
-      this.#takeMessage(message.from, message.message)
+      detector.recordRoute(message.from, false, now.ms)
+      this.#onMessage(message.from, message.message)
     } else if (message.from === from && detector.get(message.to)?.linked) {
       results.emit({ type: 'send', to: [message.to], message })
     }
   }
 
   /** Passes a message that the member `from` has written to the component that handles its type. */
-  #takeMessage(from: NodeId, message: Direct): void {
+  #onMessage(from: NodeId, message: Direct): void {
     const { viewChange, catchUp } = this
     switch (message.type) {
       case 'heartbeat':
@@ -324,7 +324,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         viewChange.check()
         break
       case 'batch':
-        this.#takeBatch(from, message)
+        this.#onBatch(from, message)
         break
       case 'propose':
         viewChange.onPropose(from, message.id, message.members)
@@ -345,13 +345,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         viewChange.onInstall(from, message.id)
         break
       case 'fetch':
-        this.fetched(from, message)
+        this.onFetch(from, message)
         break
       case 'page':
-        this.#takePage(from, message)
+        this.#onPage(from, message)
         break
       case 'leave':
-        this.#takeLeave(from, message.promised)
+        this.#onLeave(from, message.promised)
         break
       default:
         ignoreUnknown(message)
@@ -359,7 +359,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   /** Passes a member's records on to replication, if they belong to the current view and no view change is running. */
-  #takeBatch(from: NodeId, batch: RecordBatch): void {
+  #onBatch(from: NodeId, batch: RecordBatch): void {
     const { viewChange, replication } = this
     // If a member sends records that belong to the view which this node is waiting to install, then that view has
     // already begun. Install it here too, even if the `install` message was lost.
@@ -372,34 +372,34 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    * Passes a page of copied records on to catch-up. Closes the link instead if the page has a time far in the future,
    * or records of this node that this node never wrote.
    */
-  #takePage(from: NodeId, page: Page): void {
-    const { lamport, detector, origin, now } = this
+  #onPage(from: NodeId, page: Page): void {
+    const { clock, detector, origin, now } = this
     const peerClockMs = detector.get(from)?.state.clocks.clusterMs
     const isPossible = ({ origin: id, to, time }: PagePart): boolean =>
-      lamport.admits(time, now.ms, peerClockMs) && (id !== origin.id || to <= origin.received)
-    if (page.parts.every(isPossible)) this.catchUp.take(from, page)
-    else this.results.hangup(from, 'copies of records that cannot exist')
-    this.viewChange.fetched()
+      clock.isPlausible(time, now.ms, peerClockMs) && (id !== origin.id || to <= origin.received)
+    if (page.parts.every(isPossible)) this.catchUp.onPage(from, page)
+    else this.results.disconnect(from, 'copies of records that cannot exist')
+    this.viewChange.onFetched()
     this.gossip.checkProgress()
   }
 
   /** Leaves the current view and stops serving clients, in order to catch up with the view of `leader`. */
-  stepOut(leader: PeerState): void {
-    this.viewChange.stepOut(leader)
+  leaveView(leader: PeerState): void {
+    this.viewChange.leaveView(leader)
     this.readiness.checkService()
     // This node will acknowledge no publishes for a while, so time out the waiting publishes now. Their clients can
     // then try another node.
-    this.publishing.expire(Number.POSITIVE_INFINITY)
+    this.admission.expire(Number.POSITIVE_INFINITY)
   }
 
   /**
    * Marks a peer as leaving. Its heartbeat counter is set to the maximum, so that no older gossip can undo the mark.
    */
-  #takeLeave(from: NodeId, view: ViewId): void {
+  #onLeave(from: NodeId, view: ViewId): void {
     const { detector, gossip, viewChange, now } = this
     const peer = detector.get(from)
     peer?.update({ ...peer.state, leaving: true, ready: false, view, counter: Number.MAX_SAFE_INTEGER }, now.ms)
-    gossip.touch()
+    gossip.scheduleHeartbeat()
     viewChange.check()
   }
 
@@ -413,17 +413,17 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { ms } = this.now
     // With every heartbeat, also tell the members how far this node holds each log, in case the last report was lost.
     const hasSentHeartbeat = this.gossip.tick()
-    if (hasSentHeartbeat) this.replication.replicator.touch()
+    if (hasSentHeartbeat) this.replication.replicator.scheduleAck()
     if (ms >= this.#nextCheckMs) this.#checkCluster(ms)
     // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
-    const hasResumed = this.publishing.expire(ms)
+    const hasResumed = this.admission.expire(ms)
     if (hasResumed) this.replication.commit()
     if (this.#mayRestore) this.#restore()
     this.replication.flush()
     this.receiver.tick()
     this.sender.flush()
-    this.barrier.release()
+    this.barrier.resumeDue()
   }
 
   #restore(): void {
@@ -438,9 +438,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { replicator } = replication
 
     // Update what is known about the other nodes.
-    detector.noteCheck(nowMs)
-    for (const id of detector.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
-    detector.noteOtherViews(viewChange.view.members, nowMs)
+    detector.recordCheck(nowMs)
+    for (const id of detector.drainRerouted(viewChange.view.members, nowMs)) replicator.onRerouted(id, nowMs)
+    detector.recordOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.#absentObservers.check()
     this.tombstones.findLaterRecords(nowMs)
@@ -450,20 +450,20 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     for (const peer of detector.all()) {
       if (late.includes(peer.id)) peer.lateMs = nowMs
     }
-    viewChange.stalled(replicator.stalled(nowMs, this.detector.suspectMs))
+    viewChange.excludeStalled(replicator.findStalled(nowMs, this.detector.suspectMs))
 
     // Advance catch-up, the view change and readiness.
     this.catchUp.check()
     this.gossip.checkProgress()
     if (this.catchUp.detectLoss()) viewChange.announceLoss()
     viewChange.tick()
-    if (!viewChange.hasSteppedOut) replication.resend()
+    if (!viewChange.hasLeftView) replication.resend()
     const hasFounded = this.readiness.check()
-    if (hasFounded) this.#found()
+    if (hasFounded) this.#bootstrap()
     this.clocks.check()
 
     if (!this.serves || viewChange.busy) return
-    this.own.carryValues()
+    this.own.copyValuesForward()
     replication.commit()
   }
 
@@ -471,7 +471,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    * Founds a cluster. If this node still holds records that it has copied from an earlier cluster, every subscriber
    * with an existing cursor gets a gap, because the copy may lack that cluster's last messages.
    */
-  #found(): void {
+  #bootstrap(): void {
     this.clocks.start()
     const { orderedLog, viewChange } = this
     const isOrphan = ({ id, received }: OriginLog): boolean => received > 0 && !viewChange.view.members.includes(id)
@@ -481,8 +481,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
     const { detector, results } = this
-    detector.noteRoster(this.viewChange.roster, nowMs)
-    const living = detector.living(nowMs)
+    detector.recordRoster(this.viewChange.roster, nowMs)
+    const living = detector.listAlive(nowMs)
     detector.remove(this.info.removed, nowMs)
     for (const { state } of living) detector.remove(state.info.removed, nowMs)
 
@@ -513,7 +513,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const direct: NodeId[] = []
     for (const id of to) {
       const peer = detector.get(id)
-      const via = peer && detector.neighbourFor(peer, this.now.ms)
+      const via = peer && detector.chooseRelay(peer, this.now.ms)
       if (via) results.emit({ type: 'send', to: [via.id], message: { type: 'relay', from: self, to: id, message } })
       else direct.push(id)
     }
@@ -521,15 +521,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   protected leave(): void {
-    this.publishing.expire(Number.POSITIVE_INFINITY)
-    this.#sayGoodbye()
+    this.admission.expire(Number.POSITIVE_INFINITY)
+    this.#sendLeave()
   }
 
   get hasLeft(): boolean {
-    return !this.detector.living(this.now.ms).some(({ state }) => state.members.includes(this.self))
+    return !this.detector.listAlive(this.now.ms).some(({ state }) => state.members.includes(this.self))
   }
 
-  #sayGoodbye(): void {
+  #sendLeave(): void {
     const { viewChange, results, detector } = this
     viewChange.isOut = true
     results.emit({ type: 'send', to: detector.links, message: { type: 'leave', promised: viewChange.promised } })
@@ -549,7 +549,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     }
 
     install(this, sync, decisions)
-    this.clocks.installed()
+    this.clocks.onInstalled()
     this.isCaughtUp ||= sync.ready
 
     const members = view.members.map((id) => this.#nameOf(id))
@@ -557,9 +557,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (sync.roster.hasLoss) this.results.report('memory_lost', { effect: 'every subscriber receives a gap' })
 
     this.readiness.checkService()
-    this.publishing.release()
+    this.admission.resume()
     this.replication.commit()
-    this.gossip.touch()
+    this.gossip.scheduleHeartbeat()
   }
 
   #nameOf(id: NodeId): string {
@@ -575,7 +575,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const stays = this.isCaughtUp === other.ready ? this.self > other.id : this.isCaughtUp
     if (stays || this.viewChange.isOut) return
     this.draining = true
-    this.#sayGoodbye()
+    this.#sendLeave()
     this.results.report('duplicate_node_name', { name: other.name, address: other.address })
     const reason = `another node of the cluster is named ${other.name}: give each node a unique --name`
     this.results.emit({ type: 'stop', reason, isBroken: false })
@@ -589,7 +589,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** Describes this node, its view and its peers, for `/cluster` and the metrics. */
   status(now: Now): LogState {
-    const { viewChange, publishing, allObservers } = this
+    const { viewChange, admission, allObservers } = this
     const { refusals } = this.readiness.dialled
     const { aheadSeconds } = this.clocks
     const { id, members } = viewChange.view
@@ -607,9 +607,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       counters: { views: viewChange.installs },
       gauges: {
         subscribers: this.store.subscribers.waiting,
-        publishing: publishing.size,
+        publishing: admission.size,
         unacknowledged_bytes: this.own.uncommittedBytes,
-        queued_bytes: publishing.queue.bytes,
+        queued_bytes: admission.queue.bytes,
         staged_bytes: this.staging.bytes,
         observers: this.followers.known.length,
       },
@@ -619,10 +619,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   /** Returns the status of this node and of every peer that it knows, sorted by name. */
   #memberStatuses(nowMs: number): MemberStatus[] {
     const { self, detector, viewChange, replication, serves: ready, info } = this
-    const alive = [self, ...detector.living(nowMs).map((peer) => peer.id)]
-    // Returns the live nodes from which the live node `id` receives nothing directly. `hears` lists those it does.
-    const unheardBy = (id: NodeId, hears: readonly NodeId[]): NodeId[] =>
-      alive.includes(id) ? alive.filter((other) => other !== id && !hears.includes(other)) : []
+    const alive = [self, ...detector.listAlive(nowMs).map((peer) => peer.id)]
+    // Returns the live nodes from which the live node `id` receives nothing directly. `receivesFrom` lists those it does.
+    const listUnreachableFrom = (id: NodeId, receivesFrom: readonly NodeId[]): NodeId[] =>
+      alive.includes(id) ? alive.filter((other) => other !== id && !receivesFrom.includes(other)) : []
     const others = [...detector.all()].filter((peer) => !peer.superseded && !detector.isForgotten(peer, nowMs))
     const statuses = others.map(
       (peer): MemberStatus => ({
@@ -634,10 +634,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         lag: replication.replicator.lag(peer.id),
         ...peer.state.info,
         heard_ms: Math.round(nowMs - peer.aliveMs),
-        unheard: unheardBy(peer.id, peer.state.hears),
+        unheard: listUnreachableFrom(peer.id, peer.state.receivesFrom),
       }),
     )
-    const unheard = unheardBy(self, detector.heard(nowMs))
+    const unheard = listUnreachableFrom(self, detector.listReceivedFrom(nowMs))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
 
     // Also list the voting nodes from which this node has never received a heartbeat, such as a node that crashed
@@ -646,7 +646,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes]) {
       const isListed = all.some((known) => known.name === name)
-      if (!isListed && !detector.isGone(id, nowMs)) all.push({ id, name, address: '', url: '', ...absent })
+      if (!isListed && !detector.isDead(id, nowMs)) all.push({ id, name, address: '', url: '', ...absent })
     }
     return all.sort(byName)
   }

@@ -8,7 +8,7 @@ import { countOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Block } from '../log/record.js'
 import { lastOf, type Run, sizeOfRun } from '../log/record-store.js'
-import { completeDedupKeys, type Repeat } from '../retention/dedup-keys.js'
+import { completeDedupKeys, type Duplicate } from '../retention/dedup-keys.js'
 import { copyOf } from '../retention/last-values.js'
 import type { Outcome, Publish } from '../step.js'
 
@@ -16,7 +16,7 @@ import type { Outcome, Publish } from '../step.js'
  * Members take turns copying the last values of dead origins into their own logs. This is the length of one turn. If
  * two turns overlap, a few values are copied twice.
  */
-const carryTurnMs = 2000
+const copyTurnMs = 2000
 
 const timedOut: Outcome = {
   ok: false,
@@ -36,8 +36,8 @@ export class OwnLog implements PublishLog {
    * limit, publishes are refused.
    */
   uncommittedBytes = 0
-  /** The sequence number of the newest record that `carryValues` has appended to this log. */
-  #carriedSeq = 0
+  /** The sequence number of the newest record that `copyValuesForward` has appended to this log. */
+  #copiedSeq = 0
 
   constructor(private readonly mesh: MemberContext) {
     const { results, options } = mesh
@@ -52,7 +52,7 @@ export class OwnLog implements PublishLog {
     const { origin, orderedLog, options } = this.mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
-    const completeDedupKey = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
+    const completeDedupKey = completeDedupKeys(orderedLog.committedTime(), Math.ceil(options.retentionMs))
     for (const block of blocks) {
       const dedupKey = completeDedupKey(block.dedupKey)
       for (const entry of this.#stamp(block)) entry.dedupKey = dedupKey
@@ -64,15 +64,15 @@ export class OwnLog implements PublishLog {
     // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to be
     // partitioned from the majority drops the messages that only it holds, so the publish must wait for the other
     // members.
-    if (ack === 'local' && this.mesh.options.quorum === 1) this.#confirmAtOnce(publish)
+    if (ack === 'local' && this.mesh.options.quorum === 1) this.#confirmLocally(publish)
     else this.pending.add(publish)
   }
 
   /** Gives a block its Lamport times and sequence numbers, appends it to this node's log, and returns its records. */
   #stamp(block: Block): Run {
-    const { origin, lamport, store, results } = this.mesh
+    const { origin, clock, store, results } = this.mesh
     const { nowMs } = results
-    const time = lamport.stamp(nowMs, countOf(block))
+    const time = clock.stamp(nowMs, countOf(block))
     const run = origin.append(block, origin.received + 1, time, nowMs, store.channels)
     for (const entry of run) {
       const { channelRef: channel } = entry
@@ -88,19 +88,19 @@ export class OwnLog implements PublishLog {
    * origins can be discarded. Only one frame of copies is uncommitted at a time, so that client publishes are not
    * delayed behind many copies. Purge markers that this member has extended are copied in the same way.
    */
-  carryValues(): void {
-    const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.mesh
+  copyValuesForward(): void {
+    const { origin, viewChange, tombstones, detector, clock, options, store, now } = this.mesh
     const { members } = viewChange.view
-    const turn = Math.floor(lamport.clockMs(now.ms) / carryTurnMs)
+    const turn = Math.floor(clock.clockMs(now.ms) / copyTurnMs)
     const isOwnTurn = members[turn % members.length] === origin.id
-    const hasUncommittedCopies = origin.committed < this.#carriedSeq
+    const hasUncommittedCopies = origin.committed < this.#copiedSeq
     if (!isOwnTurn || hasUncommittedCopies || store.channels.lastValues.count === 0) return
 
-    const dueLogs = tombstones.due(detector, members, members, now.ms)
+    const dueLogs = tombstones.findDue(detector, members, members, now.ms)
     let bytes = 0
-    for (const entry of store.channels.lastValues.toCarry(dueLogs)) {
+    for (const entry of store.channels.lastValues.findValuesToCopy(dueLogs)) {
       bytes += this.appendCopy(copyOf(entry, store.orderedLog, now.ms))
-      this.#carriedSeq = origin.received
+      this.#copiedSeq = origin.received
       if (bytes >= options.maxPeerBatchBytes) return
     }
   }
@@ -114,22 +114,22 @@ export class OwnLog implements PublishLog {
    * Acknowledges a publish with `ack: 'local'` before its commit. The ids are provisional: messages of other nodes may
    * still be ordered before them.
    */
-  #confirmAtOnce({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
+  #confirmLocally({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
     const { orderedLog, origin, results } = this.mesh
     const { origins, seqs, time } = orderedLog.position()
     fresh.forEach((message, i) => {
       const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
       ids[message] = formatPosition({ time, origins, seqs: own })
     })
-    results.published(publisher, { ok: true, ids: ids as string[], replicas: 1, duplicates })
+    results.settlePublish(publisher, { ok: true, ids: ids as string[], replicas: 1, duplicates })
   }
 
   /**
    * Called when consecutive records from one of this node's publishes are committed. If they are duplicates of an
    * earlier publish, `original` describes the original message.
    */
-  committed(run: Run, original: Repeat | undefined): void {
-    this.passed(run[0].seq - 1)
+  onCommitted(run: Run, original: Duplicate | undefined): void {
+    this.settleUpTo(run[0].seq - 1)
     const publish = this.pending.first
     if (!publish || run[0].seq < publish.firstSeq) return
     publish.confirm(run[0].seq - publish.firstSeq, run, original)
@@ -141,7 +141,7 @@ export class OwnLog implements PublishLog {
    * Responds to the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
    * those records itself, because they were dropped, or another node has already committed and evicted them.
    */
-  passed(seq: number): void {
+  settleUpTo(seq: number): void {
     const { pending } = this
     while (pending.first && pending.first.lastSeq <= seq) pending.settle(pending.first, pending.first.outcome(1))
   }

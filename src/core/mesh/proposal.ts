@@ -30,7 +30,7 @@ const hasBeenInView = (view: ViewId): boolean => view.ballot > 0
  * True if this peer is still an active member of `view`, together with the node `self`. That is no longer the case once
  * the peer leaves the view to catch up, or installs a later view without `self`.
  */
-export const isMate = ({ id, state }: PeerState, view: View, self: NodeId): boolean => {
+export const isFellowMember = ({ id, state }: PeerState, view: View, self: NodeId): boolean => {
   if (!view.members.includes(id)) return false
   const isStateOutdated = compareViews(state.view, view.id) < 0
   return isStateOutdated || (!state.isLagging && state.members.includes(self))
@@ -49,11 +49,11 @@ export class TargetView {
    * `currentWith` lists the nodes outside the current view with which this node has nearly caught up. `isServing` is
    * true if clients would have to wait for the view change.
    */
-  now(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
+  chooseMembers(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
     const { self } = this.members
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
     reachable.sort((a, b) => (a.id < b.id ? -1 : 1))
-    const mates = reachable.filter((peer) => isMate(peer, view, self))
+    const mates = reachable.filter((peer) => isFellowMember(peer, view, self))
 
     // Find the groups of outside nodes that are nearly caught up with this view, and this view with them.
     const ours = [{ id: self, currentWith }, ...mates.map(({ state }) => state)]
@@ -73,7 +73,7 @@ export class TargetView {
     const chosen: PeerState[] = []
     for (const peer of reachable) {
       if (!mates.includes(peer) && !guests.includes(peer)) continue
-      if (chosen.every((other) => this.members.connected(other, peer, nowMs))) chosen.push(peer)
+      if (chosen.every((other) => this.members.areConnected(other, peer, nowMs))) chosen.push(peer)
     }
     return [self, ...chosen.map(({ id }) => id)].sort()
   }
@@ -87,7 +87,7 @@ export class TargetView {
   }
 
   /** True if a live member of this node's view reports being in a different view. */
-  divided(view: View, nowMs: number): boolean {
+  isDivided(view: View, nowMs: number): boolean {
     return view.members.some((id) => {
       const peer = this.members.get(id)
       return peer !== undefined && this.members.isAlive(peer, nowMs) && !sameView(peer.state.view, view.id)
@@ -122,7 +122,7 @@ export class Proposal {
   sync: Sync | undefined
   sentMs: number
   /** When a member last responded to this proposal. The proposal's timeouts are measured from this time. */
-  movedMs: number
+  lastResponseMs: number
   /** When the last member's state arrived, and the members began to copy the records that they lack. */
   concludedMs = Number.POSITIVE_INFINITY
 
@@ -134,7 +134,7 @@ export class Proposal {
     readonly startedMs: number,
   ) {
     this.sentMs = startedMs
-    this.movedMs = startedMs
+    this.lastResponseMs = startedMs
   }
 
   /** True if a response for the view `id` from the node `from` belongs to this proposal. */
@@ -152,10 +152,15 @@ export class Proposal {
    * Returns the members that have not responded to the proposal in time. A member of the current view that is known to
    * be alive gets the longer timeout `suspectMs` (rule R9).
    */
-  overdue(nowMs: number, options: CoreOptions, suspectMs: number, isLivingMember: (id: NodeId) => boolean): NodeId[] {
+  findOverdue(
+    nowMs: number,
+    options: CoreOptions,
+    suspectMs: number,
+    isLivingMember: (id: NodeId) => boolean,
+  ): NodeId[] {
     if (nowMs - this.startedMs > proposalLimitMs(options)) return this.silent
     const { proposeMs } = options
-    const waitedMs = nowMs - this.movedMs
+    const waitedMs = nowMs - this.lastResponseMs
     const timeoutMs = this.sync ? 3 * proposeMs : proposeMs
     if (waitedMs <= timeoutMs) return []
     return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
@@ -341,7 +346,7 @@ export class Proposal {
  * placeholder id that is unique to that member. See `Sync.views`.
  */
 const orderOf = (id: NodeId, state: State | undefined): ViewId =>
-  state && !state.hasSteppedOut ? state.view : { ballot: 0, proposer: id }
+  state && !state.hasLeftView ? state.view : { ballot: 0, proposer: id }
 
 /** Groups nodes by their view. A lagging node has left its view, and so forms a group of its own. */
 const groupSides = (peers: readonly PeerState[]): PeerState[][] => {

@@ -12,7 +12,7 @@ import type { CatchUp } from './catch-up.js'
  * If a ready peer falls silent, a starting node waits this many times `suspectTimeoutMs` for the peer before it founds
  * a cluster of its own.
  */
-const silences = 10
+const silenceTimeouts = 10
 
 export const tooFewMembers = (count: number, { quorum }: CoreOptions): Refusal => ({
   code: 'not_ready',
@@ -68,7 +68,7 @@ export class Readiness {
     const { length } = viewChange.view.members
     const members = Math.min(length, viewChange.tooFew ?? length)
     if (length > 1) this.#hadPeer = true
-    const lack = members < options.quorum ? this.#explainLack(members) : undefined
+    const lack = members < options.quorum ? this.#explainNoQuorum(members) : undefined
     if (!lack) this.awaited = []
     this.mesh.setUnavailable(this.#chooseRefusal(lack))
   }
@@ -83,7 +83,7 @@ export class Readiness {
 
     // A node that has left its view to catch up serves no clients until it is in a new view, even if the node from
     // which it was copying is gone.
-    if (!viewChange.hasSteppedOut) return undefined
+    if (!viewChange.hasLeftView) return undefined
     return isCaughtUp ? lagging : notCaughtUp
   }
 
@@ -99,7 +99,7 @@ export class Readiness {
   }
 
   /** Returns the refusal for a node that has only `count` members, too few for a quorum. Also updates `awaited`. */
-  #explainLack(count: number): Refusal {
+  #explainNoQuorum(count: number): Refusal {
     const { viewChange, detector, options, now, self } = this.mesh
     const reachable = [self, ...detector.reachable(now.ms).map(({ id }) => id)]
     this.awaited = reachable.length < options.quorum ? [] : viewChange.quorumWith(reachable).awaited
@@ -111,7 +111,7 @@ export class Readiness {
     this.checkService()
     const { detector, viewChange, now } = this.mesh
     if (this.mesh.isCaughtUp || viewChange.frozen) return false
-    if (this.mayFound) {
+    if (this.mayBootstrap) {
       // This node may hold a partial copy of the logs of a cluster that has since died. The list of members that could
       // complete the copy is empty, because this node founds the new cluster alone. So any such copy is dropped.
       this.mesh.catchUp.dropOrphans([])
@@ -123,22 +123,22 @@ export class Readiness {
     const { view } = viewChange
     const isReadyMember = ({ id, state }: PeerState): boolean =>
       state.ready && view.members.includes(id) && sameView(state.view, view.id)
-    this.mesh.isCaughtUp = detector.living(now.ms).some(isReadyMember)
+    this.mesh.isCaughtUp = detector.listAlive(now.ms).some(isReadyMember)
     return false
   }
 
   /** True if this node has searched for `bootstrapMs` without finding a cluster, and is the oldest running node. */
-  get mayFound(): boolean {
+  get mayBootstrap(): boolean {
     const { detector, options, now, self } = this.mesh
     // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
     // one.
-    const waitMs = silences * options.suspectTimeoutMs
+    const waitMs = silenceTimeouts * options.suspectTimeoutMs
     const mayReturn = (peer: PeerState): boolean =>
       peer.state.ready && !peer.superseded && detector.isRunning(peer, now.ms, waitMs)
     if ([...detector.all()].some(mayReturn)) return false
 
     const hasSearched = !this.#isNew && this.#isAlone
-    return hasSearched && detector.living(now.ms).every(({ id }) => id > self)
+    return hasSearched && detector.listAlive(now.ms).every(({ id }) => id > self)
   }
 
   /** True during the first `bootstrapMs`, in which a running cluster and this node are expected to find each other. */
@@ -154,6 +154,6 @@ export class Readiness {
   get expectsCluster(): boolean {
     const { detector, options, now } = this.mesh
     if (this.#hadPeer || options.address === '') return false
-    return this.#isNew || detector.living(now.ms).some(({ state }) => state.ready)
+    return this.#isNew || detector.listAlive(now.ms).some(({ state }) => state.ready)
   }
 }

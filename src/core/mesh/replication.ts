@@ -56,12 +56,12 @@ export class Replication {
    * batch is invalid, the link is closed instead.
    */
   receive(from: NodeId, batch: RecordBatch): void {
-    const { orderedLog, lamport, own, store, results, now } = this.mesh
+    const { orderedLog, clock, own, store, results, now } = this.mesh
     const origin = orderedLog.get(from)
     if (!origin || !this.#matrixClock.has(from)) return
     const fault = this.#findViolation(origin, batch, now.ms)
     if (fault) {
-      results.hangup(from, fault)
+      results.disconnect(from, fault)
       return
     }
 
@@ -69,13 +69,13 @@ export class Replication {
       if (block.seq !== origin.received + 1) break
       const run = origin.append(block, block.seq, block.time, now.ms, store.channels)
       own.uncommittedBytes += sizeOfRun(run)
-      lamport.witness(origin.time)
+      clock.witness(origin.time)
     }
 
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
-    if (batch.records.length > 0) this.replicator.touch()
-    this.#takeAckVector(from, batch.ackVector, now.ms)
+    if (batch.records.length > 0) this.replicator.scheduleAck()
+    this.#onAckVector(from, batch.ackVector, now.ms)
     this.commit()
   }
 
@@ -83,9 +83,9 @@ export class Replication {
    * Enters a member's acknowledgements into the matrix clock, and tells the replicator how far the member holds this
    * node's log.
    */
-  #takeAckVector(from: NodeId, ackVector: readonly number[], nowMs: number): void {
+  #onAckVector(from: NodeId, ackVector: readonly number[], nowMs: number): void {
     const { orderedLog, origin } = this.mesh
-    this.#matrixClock.note(from, ackVector)
+    this.#matrixClock.record(from, ackVector)
     const hasAdvanced = this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))
     if (!hasAdvanced) return
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
@@ -110,10 +110,10 @@ export class Replication {
       time = lastTimeOf(block)
     }
 
-    const { lamport } = this.mesh
+    const { clock } = this.mesh
     // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
     // The first messages of a new cluster can arrive before this node knows the cluster's clock.
-    const isAdmitted = lamport.admits(time, nowMs) || lamport.admits(time, nowMs, this.mesh.latestMs)
+    const isAdmitted = clock.isPlausible(time, nowMs) || clock.isPlausible(time, nowMs, this.mesh.latestMs)
     return isAdmitted ? undefined : 'a clock that is hours ahead'
   }
 
@@ -167,12 +167,12 @@ export class Replication {
   #commitRun(run: Run): void {
     const entry = run[0]
     const { orderedLog, store, own, origin, results } = this.mesh
-    if (!orderedLog.inOrder(entry))
+    if (!orderedLog.isInOrder(entry))
       results.stopBroken(`I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`)
     own.uncommittedBytes -= sizeOfRun(run)
     orderedLog.commit(run)
     const original = store.commit(run)
-    if (entry.origin === origin) own.committed(run, original)
+    if (entry.origin === origin) own.onCommitted(run, original)
   }
 
   /** Sends this node's new records and acknowledgements to the other members, if a send is due. */

@@ -22,12 +22,12 @@ interface ReplicationProgress {
    * When the member last made progress, or had nothing left to acknowledge. The timeout for a stalled member is
    * measured from this time.
    */
-  stillMs: number
+  lastProgressMs: number
   /**
    * Delays before this time do not count against the member, because this node was paused or had to find another route
    * to the member.
    */
-  excusedMs: number
+  exemptUntilMs: number
   retryMs: number
   resentMs: number
   /**
@@ -80,8 +80,8 @@ export class Replicator {
     const start = {
       sent: held,
       confirmed: held,
-      stillMs: nowMs,
-      excusedMs: nowMs,
+      lastProgressMs: nowMs,
+      exemptUntilMs: nowMs,
       retryMs: options.retransmitMs,
       resentMs: nowMs,
       rerouted: false,
@@ -90,7 +90,7 @@ export class Replicator {
   }
 
   /** Makes the next flush send this node's acknowledgements, even if there are no new records to send. */
-  touch(): void {
+  scheduleAck(): void {
     this.#owesAckVector = true
   }
 
@@ -188,7 +188,7 @@ export class Replicator {
     if (!member || seq <= member.confirmed) return
     member.confirmed = seq
     member.sent = Math.max(member.sent, seq)
-    member.stillMs = nowMs
+    member.lastProgressMs = nowMs
     member.retryMs = this.options.retransmitMs
     member.resentMs = nowMs
     member.rerouted = false
@@ -202,7 +202,7 @@ export class Replicator {
    * Called when the link to a member was replaced. Frames on the old link are lost, so the records that the member has
    * not acknowledged are sent again.
    */
-  relinked(peer: NodeId, nowMs: number): void {
+  onRelinked(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
     if (!member) return
     member.sent = member.confirmed
@@ -215,14 +215,14 @@ export class Replicator {
    * Called when messages to a member start taking a different route, directly or through a relay. Resends the records
    * that the member has not acknowledged, and restarts its timeout, but only for the first route change.
    */
-  rerouted(peer: NodeId, nowMs: number): void {
+  onRerouted(peer: NodeId, nowMs: number): void {
     const member = this.#member(peer)
     if (!member) return
-    this.relinked(peer, nowMs)
+    this.onRelinked(peer, nowMs)
     if (member.rerouted) return
     member.rerouted = true
-    member.stillMs = nowMs
-    member.excusedMs = nowMs
+    member.lastProgressMs = nowMs
+    member.exemptUntilMs = nowMs
   }
 
   /**
@@ -231,7 +231,7 @@ export class Replicator {
   retransmit(ackVector: readonly number[], nowMs: number, send: SendBatch): void {
     for (const member of this.#members) {
       if (member.confirmed >= member.sent) {
-        member.stillMs = nowMs
+        member.lastProgressMs = nowMs
         member.resentMs = nowMs
       } else if (nowMs - member.resentMs >= member.retryMs) {
         member.resentMs = nowMs
@@ -252,13 +252,13 @@ export class Replicator {
    * for `longMs`, or if it lags by `longMs` while at least half of the view keeps up. If fewer members keep up, the
    * cause is more likely this node itself.
    */
-  stalled(nowMs: number, longMs: number): NodeId[] {
+  findStalled(nowMs: number, longMs: number): NodeId[] {
     const keepingUp = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
     const isHalfKeepingUp = 2 * (keepingUp + 1) >= this.view.members.length
     const isStalled = (member: ReplicationProgress): boolean => {
       if (member.confirmed >= member.sent) return false
-      const hasNoProgress = nowMs - member.stillMs >= longMs
-      const isLagging = nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)
+      const hasNoProgress = nowMs - member.lastProgressMs >= longMs
+      const isLagging = nowMs - member.exemptUntilMs >= longMs && this.#isOld(member, nowMs - longMs)
       return hasNoProgress || (isHalfKeepingUp && isLagging)
     }
     return this.#members.filter(isStalled).map(({ peer }) => peer)
@@ -276,8 +276,8 @@ export class Replicator {
    */
   resetTimers(nowMs: number): void {
     for (const member of this.#members) {
-      member.stillMs = nowMs
-      member.excusedMs = nowMs
+      member.lastProgressMs = nowMs
+      member.exemptUntilMs = nowMs
     }
   }
 

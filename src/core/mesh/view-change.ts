@@ -22,7 +22,7 @@ import {
   type ViewId,
 } from '../peer-messages.js'
 import { type CatchUp, collectDecisions, type Decision } from './catch-up.js'
-import { isMate, Proposal, proposalLimitMs, TargetView } from './proposal.js'
+import { isFellowMember, Proposal, proposalLimitMs, TargetView } from './proposal.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const debounceMs = 100
@@ -38,7 +38,7 @@ const searchMs = 500
  */
 const dividedMs = 400
 /** The minimum time between installing a view and proposing the next. */
-const holdMs = 400
+const minViewAgeMs = 400
 const resendMs = 60
 /** The minimum time before a new proposal, after a member has rejected the last one. */
 const retryAfterNackMs = 100
@@ -64,7 +64,7 @@ type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
 
 interface ViewChangeContext extends MemberContext {
   readonly catchUp: CatchUp
-  readonly readiness: { readonly mayFound: boolean }
+  readonly readiness: { readonly mayBootstrap: boolean }
   install(sync: Sync, decisions: readonly Decision[]): void
 }
 
@@ -82,7 +82,7 @@ export class ViewChange {
    */
   frozen = false
   /** True from when this node leaves its view to catch up with another view, until it installs a new view. */
-  hasSteppedOut = false
+  hasLeftView = false
   /**
    * True while this node has left its view to catch up and is not in a view change. It may then commit the copied
    * records as they arrive.
@@ -142,13 +142,13 @@ export class ViewChange {
   }
 
   /** Leaves the current view and abandons any view change in progress, in order to catch up with `leader`. */
-  stepOut(leader: PeerState): void {
+  leaveView(leader: PeerState): void {
     // This node is about to copy from a separately founded cluster, so subscribers must be told that they may have
     // missed messages (rule R11). Record that now: if the node being copied crashes, the next view change cannot tell
     // which cluster the copied records came from.
-    if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#noteLoss()
+    if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#recordLoss()
     this.frozen = true
-    this.hasSteppedOut = true
+    this.hasLeftView = true
     this.isCopying = true
     this.#proposal = undefined
     this.#sync = undefined
@@ -157,11 +157,11 @@ export class ViewChange {
 
   /** Starts a view change after which every subscriber with an existing cursor receives a gap. */
   announceLoss(): void {
-    this.#noteLoss()
+    this.#recordLoss()
     if (!this.isOut) this.#propose(this.#wantedMembers)
   }
 
-  #noteLoss(): void {
+  #recordLoss(): void {
     this.#accepted = { ...this.#accepted, roster: { ...this.roster, hasLoss: true } }
   }
 
@@ -180,7 +180,7 @@ export class ViewChange {
     // Once a joining node has told the proposer that it holds all records (`synced`), it waits longer for the new view.
     // If it gave up, the members would install the view anyway, and could commit nothing without its acknowledgements.
     const isAlive = (id: NodeId): boolean => id === self || detector.isAlive(detector.get(id), this.#nowMs)
-    const isCountedOn = this.hasSteppedOut && this.#synced && this.#sync?.members.every(isAlive)
+    const isCountedOn = this.hasLeftView && this.#synced && this.#sync?.members.every(isAlive)
     const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
     return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < limitMs
   }
@@ -191,8 +191,8 @@ export class ViewChange {
     // With `--quorum`, the first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form
     // no view among themselves. Otherwise, when they reached their real cluster, it would treat them as a separate
     // cluster and report a gap.
-    if (options.quorum > 1 && !isCaughtUp && !readiness.mayFound) return [self]
-    return this.#targetView.now(this.view, catchUp.currentWith, this.#nowMs, serves)
+    if (options.quorum > 1 && !isCaughtUp && !readiness.mayBootstrap) return [self]
+    return this.#targetView.chooseMembers(this.view, catchUp.currentWith, this.#nowMs, serves)
   }
 
   /**
@@ -210,7 +210,7 @@ export class ViewChange {
   tick(): void {
     if (this.isOut) return
     if (this.#proposal) this.#continueProposal(this.#proposal)
-    else if (this.mesh.catchUp.leader) this.fetched()
+    else if (this.mesh.catchUp.leader) this.onFetched()
     else if (this.frozen) this.#replaceStalledProposal()
     else this.#proposeIfNeeded()
   }
@@ -228,7 +228,7 @@ export class ViewChange {
     const mesh = this.mesh
     const wanted = this.#wantedMembers
     const differs = wanted.length !== this.view.members.length || wanted.some((id, i) => id !== this.view.members[i])
-    const divided = this.#targetView.divided(this.view, this.#nowMs)
+    const divided = this.#targetView.isDivided(this.view, this.#nowMs)
     // A node that was partitioned or paused needs a new view even if the list of members is unchanged. It may have
     // missed messages, and only a view change makes it fetch them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
@@ -249,7 +249,7 @@ export class ViewChange {
     const settleMs = differs ? delayMs : dividedMs + this.#changeMs
     // Each older node gets its turn to propose first, and the turns grow longer with each failed attempt.
     const timeoutMs = settleMs + rank * this.#turnMs * (1 + this.#attempts)
-    const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
+    const mayPropose = this.#nowMs - this.#installedMs >= minViewAgeMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(wanted)
   }
 
@@ -263,11 +263,11 @@ export class ViewChange {
     const members = this.view.members
     // Change the view without delay if a voting node has left or was removed. Only a view change takes it off the
     // roster of voters, and until then quorums are computed with the old cluster size.
-    if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
+    if (this.roster.nodes.some(({ id }) => detector.isDead(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     if (this.#nowMs - this.#installedMs <= restMs) return false
-    if (tombstones.expired(detector, members, members, this.#nowMs).length > 0) return true
-    return tombstones.retiring(detector, members, members, this.#nowMs).length > 0
+    if (tombstones.findExpired(detector, members, members, this.#nowMs).length > 0) return true
+    return tombstones.proposeRetirements(detector, members, members, this.#nowMs).length > 0
   }
 
   /**
@@ -280,7 +280,7 @@ export class ViewChange {
     if (isOwnProposal && this.#nowMs < this.#retryMs) return
     const wanted = this.#wantedMembers
     const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * this.#turnMs
-    if (this.#nowMs - this.#promisedMs < timeoutMs) this.fetched()
+    if (this.#nowMs - this.#promisedMs < timeoutMs) this.onFetched()
     else this.#propose(wanted)
   }
 
@@ -298,7 +298,8 @@ export class ViewChange {
     this.#attempts++
     this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
     const id = { ballot: this.#ballot, proposer: mesh.self }
-    const isGuest = (peer: PeerState): boolean => members.includes(peer.id) && !isMate(peer, this.view, mesh.self)
+    const isGuest = (peer: PeerState): boolean =>
+      members.includes(peer.id) && !isFellowMember(peer, this.view, mesh.self)
     const guests = [...mesh.detector.all()].filter(isGuest).map((peer) => peer.id)
     const proposal = new Proposal(id, members, guests, this.#nowMs)
     mesh.results.report('view_proposed', { view: id.ballot, members })
@@ -326,7 +327,7 @@ export class ViewChange {
       return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     // Collect the digests of every node's `--quorum`. If they differ, the cluster is being resized.
-    const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isGone(id, this.#nowMs))
+    const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isDead(id, this.#nowMs))
     const infos = [this.mesh.info, ...peers.map(({ state }) => state.info)]
     const quorums = infos.flatMap((info) => info.settings[quorumSetting] ?? [])
 
@@ -334,7 +335,7 @@ export class ViewChange {
       quorum: options.quorum,
       isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
       isResizing: new Set(quorums).size > 1,
-      isGone: (id) => detector.isGone(id, this.#nowMs),
+      isDead: (id) => detector.isDead(id, this.#nowMs),
       silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })
   }
@@ -410,9 +411,9 @@ export class ViewChange {
       const outranksProposer = (id < from && !isLate) || (isJoining && member.state.ready)
       if (!outranksProposer || !member.mayJoin(this.#nowMs)) return false
       // This node may be waiting longer for the member, because it is slow itself. The proposer need not do so, too.
-      const isSilent = this.#nowMs - member.heardMs >= this.mesh.options.suspectTimeoutMs
+      const isSilent = this.#nowMs - member.lastReceivedMs >= this.mesh.options.suspectTimeoutMs
       if (isSilent) return false
-      return isMate(member, this.view, this.mesh.self) && this.mesh.detector.direct(member, this.#nowMs)
+      return isFellowMember(member, this.view, this.mesh.self) && this.mesh.detector.isDirect(member, this.#nowMs)
     })
   }
 
@@ -425,7 +426,7 @@ export class ViewChange {
     if (!proposal?.concerns(id, from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
     // No competing proposal explains the rejection, so the member would probably reject the next proposal too.
-    if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, minExcludeMs, maxExcludeMs)
+    if (ballot < id.ballot) this.mesh.detector.get(from)?.onRejection(this.#nowMs, minExcludeMs, maxExcludeMs)
     this.#abandon(retryAfterNackMs)
   }
 
@@ -437,7 +438,7 @@ export class ViewChange {
     const proposal = this.#proposal
     if (!proposal?.concerns(state.id, from) || proposal.sync) return
     proposal.states.set(from, state)
-    proposal.movedMs = this.#nowMs
+    proposal.lastResponseMs = this.#nowMs
     if (proposal.silent.length > 0) return
 
     const { self, tombstones, isCaughtUp, options } = this.mesh
@@ -446,7 +447,7 @@ export class ViewChange {
     // responses can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
       this.tooFew = options.quorum - 1
-      this.#abandon(holdMs)
+      this.#abandon(minViewAgeMs)
       return
     }
 
@@ -478,7 +479,7 @@ export class ViewChange {
    * Checks again whether this node has all records that the proposed view requires, and requests any that are missing.
    * Called when fetched records arrive, and periodically in case a request was lost.
    */
-  fetched(): void {
+  onFetched(): void {
     if (!this.#synced) this.#fetchAndConfirm()
   }
 
@@ -486,7 +487,7 @@ export class ViewChange {
   #fetchAndConfirm(): void {
     const sync = this.#sync
     if (!sync) return
-    if (!this.#synced) this.#synced = this.mesh.catchUp.target(sync, this.#decisions)
+    if (!this.#synced) this.#synced = this.mesh.catchUp.tryReachTarget(sync, this.#decisions)
     if (!this.#synced) return
     this.#accepted = { accepted: sync.id, closed: sync.closed, roster: sync.roster }
     if (sync.id.proposer === this.mesh.self) this.onSynced(this.mesh.self, sync.id)
@@ -500,7 +501,7 @@ export class ViewChange {
     const proposal = this.#proposal
     if (!proposal?.concerns(id, from) || !proposal.sync) return
     proposal.synced.add(from)
-    proposal.movedMs = this.#nowMs
+    proposal.lastResponseMs = this.#nowMs
     if (proposal.silent.length > 0) return
     this.#broadcast({ type: 'install', id }, proposal)
     this.onInstall(this.mesh.self, id)
@@ -517,7 +518,7 @@ export class ViewChange {
 
     this.view = { id: sync.id, members: sync.members }
     this.frozen = false
-    this.hasSteppedOut = false
+    this.hasLeftView = false
     this.pausedTooLong = false
     this.tooFew = undefined
     const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
@@ -545,7 +546,7 @@ export class ViewChange {
     // (`guests`). Even if the node that is still copying is an existing member, it is copying records that the joining
     // nodes brought, since the existing members already had nearly the same records.
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
-    const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, detector.suspectMs, isLivingMember)
+    const overdue = isSlow ? guests : proposal.findOverdue(this.#nowMs, options, detector.suspectMs, isLivingMember)
     if (overdue.length > 0) {
       for (const id of overdue) {
         const maxMs = serves && guests.includes(id) ? maxExcludeMs : minExcludeMs
@@ -556,7 +557,7 @@ export class ViewChange {
       return
     }
 
-    this.fetched()
+    this.onFetched()
     if (this.#nowMs - proposal.sentMs < resendMs) return
     proposal.sentMs = this.#nowMs
     const silent = proposal.silent.filter((id) => id !== this.mesh.self)
@@ -574,7 +575,7 @@ export class ViewChange {
    * Temporarily excludes these members from views if they are alive but do not acknowledge records, because they would
    * block every publish (rule R9).
    */
-  stalled(ids: readonly NodeId[]): void {
+  excludeStalled(ids: readonly NodeId[]): void {
     // Do not exclude slow members during a view change, or if the remaining members would be too few to form a view.
     // With too few members, the slow member would stay in the view anyway, and would be excluded again and again.
     if (this.frozen || this.tooFew !== undefined) return
@@ -591,20 +592,23 @@ export class ViewChange {
    * Returns this node's response to a proposal with these members: how far this node holds and has committed each log.
    */
   #describeState(id: ViewId, members: readonly NodeId[]): State {
-    const { orderedLog, lamport, tombstones, isCaughtUp, now } = this.mesh
+    const { orderedLog, clock, tombstones, isCaughtUp, now } = this.mesh
     return {
       type: 'state',
       id,
       view: this.view.id,
-      hasSteppedOut: this.hasSteppedOut,
+      hasLeftView: this.hasLeftView,
       have: orderedLog.logEnds(),
       committed: orderedLog.committed.slice(),
       // A joining node reports the time of its newest record instead of the current time, because its clock is not
       // synchronized with the cluster yet.
-      time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
+      time: isCaughtUp ? clock.at(now.ms) : clock.time,
       ready: isCaughtUp,
-      expired: tombstones.expired(this.mesh.detector, this.view.members, members, now.ms),
-      retired: [...tombstones.retired, ...tombstones.retiring(this.mesh.detector, this.view.members, members, now.ms)],
+      expired: tombstones.findExpired(this.mesh.detector, this.view.members, members, now.ms),
+      retired: [
+        ...tombstones.retired,
+        ...tombstones.proposeRetirements(this.mesh.detector, this.view.members, members, now.ms),
+      ],
       horizon: orderedLog.horizon,
       lossHorizon: orderedLog.lossHorizon,
       forgotten: tombstones.forgotten,

@@ -40,7 +40,7 @@ export class FollowedLog {
   begin(following: Following): boolean {
     const { orderedLog, tombstones, store, staging } = this.log
     const { committed, lost, forgotten, horizon, time, deadEnds } = following
-    const lacksRecords = committed.some(([id, seq]) => staging.reach(id) < seq)
+    const lacksRecords = committed.some(([id, seq]) => staging.endOf(id) < seq)
     if (lacksRecords) return false
 
     const before = orderedLog.position()
@@ -60,7 +60,7 @@ export class FollowedLog {
     tombstones.retire(following.retired)
     store.raiseHorizon(horizon, before, following.lossHorizon)
 
-    orderedLog.passTime(time)
+    orderedLog.advanceTime(time)
     store.subscribers.wake(before)
     return true
   }
@@ -74,7 +74,7 @@ export class FollowedLog {
     const existing = orderedLog.get(id)
     if (existing && existing.forgotten >= seq) return
     const isKept = isNamed || orderedLog.received(id) > seq
-    const origin = isKept ? tombstones.returned(id, seq) : tombstones.forget(id, seq)
+    const origin = isKept ? tombstones.onReturned(id, seq) : tombstones.forget(id, seq)
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
   }
 
@@ -82,9 +82,9 @@ export class FollowedLog {
    * Commits the records that the followed node has just committed. Returns false if this observer lacks earlier
    * records. The caller must call `wake` in the same step.
    */
-  take({ before, runs }: Committed, nowMs: number): boolean {
+  onCommitted({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.log
-    const lacksRecords = before.some(([id, seq]) => tombstones.held(id) < seq)
+    const lacksRecords = before.some(([id, seq]) => tombstones.heldUpTo(id) < seq)
     const lacksLogs = runs.some(({ origin }) => !orderedLog.has(origin))
     if (lacksRecords || lacksLogs) return false
     if (runs.length === 0) return true
@@ -105,7 +105,7 @@ export class FollowedLog {
     return true
   }
 
-  /** Delivers to the waiting subscribers all messages that `take` has committed since the last call of this method. */
+  /** Delivers to the waiting subscribers all messages that `onCommitted` has committed since the last call of this method. */
   wake(): void {
     if (this.#unwoken) this.log.store.subscribers.wake(this.#unwoken.before, this.#unwoken.isInOrder)
     this.#unwoken = undefined

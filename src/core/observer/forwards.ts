@@ -124,7 +124,7 @@ export class Forwards {
         'unacknowledged_bytes',
         'too many messages are waiting for confirmation by the members',
       )
-      results.published(publisher, { ok: false, ...refusal, unknown: false })
+      results.settlePublish(publisher, { ok: false, ...refusal, unknown: false })
       return
     }
     const pending: Pending = { forward, publisher, sinceMs, bytes, sentTo: undefined }
@@ -155,7 +155,7 @@ export class Forwards {
   /**
    * Fails the publishes that were sent to this peer with `outcome_unknown`, because the peer will no longer respond.
    */
-  lost(peer: NodeId): void {
+  onSourceLost(peer: NodeId): void {
     for (const [name, pending] of this.#pending) {
       if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
     }
@@ -165,7 +165,7 @@ export class Forwards {
    * Handles the outcome of a forwarded publish. It must come from the node to which the publish was sent, even if this
    * observer now follows a different node.
    */
-  decided(from: NodeId, forwarded: Forwarded): void {
+  onOutcome(from: NodeId, forwarded: Forwarded): void {
     const pending = this.#pending.get(nameOf(forwarded))
     if (pending?.sentTo !== from) return
     const { outcome } = forwarded
@@ -188,7 +188,7 @@ export class Forwards {
   }
 
   /** Responds to the publishers whose messages this observer has now committed. */
-  committed(): void {
+  onCommitted(): void {
     for (const [name, pending] of this.#pending) this.#settle(name, pending)
   }
 
@@ -220,7 +220,7 @@ export class Forwards {
   #end(name: string, { bytes, publisher, sinceMs }: Pending, outcome: Outcome): void {
     this.bytes -= bytes
     this.#pending.delete(name)
-    this.observer.results.published(publisher, outcome, sinceMs)
+    this.observer.results.settlePublish(publisher, outcome, sinceMs)
   }
 
   /** Ends the publishes that have reached their time limit without an outcome. */

@@ -90,7 +90,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   #reportedMs = Number.NEGATIVE_INFINITY
   #pingedMs = Number.NEGATIVE_INFINITY
   /** When this observer last asked its source for the records that it lacks. */
-  #askedMs = 0
+  #requestedMs = 0
   /**
    * This observer is known to hold everything that a member had committed by this time. The observer's lag is measured
    * from this time.
@@ -220,13 +220,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * Handles the response to a ping. A response from the source updates this observer's lag and the waiting reads. A
    * response from another node may show that it would be a better source.
    */
-  #takePong(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
+  #onPong(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
     const { source } = this
     if (from === source.id) {
-      this.barrier.learn(sentMs, have)
+      this.barrier.onPong(sentMs, have)
       if (source.isComplete && isFollowed) this.#updateLag(sentMs, behindMs)
     }
-    const isBetterThanSource = source.rank(from, rank, this.now.ms)
+    const isBetterThanSource = source.setRank(from, rank, this.now.ms)
     if (isBetterThanSource) this.#leaveSource()
   }
 
@@ -236,7 +236,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     else this.forwards.append(publish)
   }
 
-  forwarded(from: NodeId, forward: Forward): void {
+  onForward(from: NodeId, forward: Forward): void {
     this.forwards.relay(from, forward)
   }
 
@@ -250,17 +250,17 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
         this.#dispatch(input.from, input.message)
         break
       case 'receiving':
-        if (input.from === this.source.id) this.source.sends(this.now.ms)
+        if (input.from === this.source.id) this.source.resetTimeout(this.now.ms)
         break
       case 'linked':
-        this.forwards.lost(input.peer)
+        this.forwards.onSourceLost(input.peer)
         this.source.linked(input.peer)
         this.#ping([input.peer])
         this.#chooseSource()
         break
       case 'unlinked':
-        this.followers.unlinked(input.peer)
-        this.forwards.lost(input.peer)
+        this.followers.onUnlinked(input.peer)
+        this.forwards.onSourceLost(input.peer)
         this.source.candidates.delete(input.peer)
         if (this.source.id === input.peer) this.#leaveSource()
         break
@@ -275,20 +275,20 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   /** Passes a message from another node to its handler. */
   #dispatch(from: NodeId, message: PeerMessage): void {
     // These messages come from the nodes that this observer follows or could follow.
-    if (message.type === 'pong') this.#takePong(from, message)
-    else if (message.type === 'forwarded') this.forwards.decided(from, message)
-    else if (from === this.source.id) this.#takeFromSource(from, message)
+    if (message.type === 'pong') this.#onPong(from, message)
+    else if (message.type === 'forwarded') this.forwards.onOutcome(from, message)
+    else if (from === this.source.id) this.#onSourceMessage(from, message)
 
     // These messages come from observers that follow this observer.
-    if (message.type === 'fetch' && message.purpose === 'follow') this.fetched(from, message)
+    if (message.type === 'fetch' && message.purpose === 'follow') this.onFetch(from, message)
     if (isOfObserver(message)) this.followers.receive(from, message)
   }
 
   /** Handles a message from the node that this observer follows. */
-  #takeFromSource(from: NodeId, message: PeerMessage): void {
+  #onSourceMessage(from: NodeId, message: PeerMessage): void {
     switch (message.type) {
       case 'page':
-        this.#takePage(from, message)
+        this.#onPage(from, message)
         break
       case 'following':
         if (message.transfer === this.receiver.transfers.get(from)?.request.transfer) this.#finishCatchUp(message)
@@ -313,15 +313,15 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * Buffers the records in one frame of the transfer. An observer that is not serving clients commits them
    * immediately.
    */
-  #takePage(from: NodeId, page: Page): void {
+  #onPage(from: NodeId, page: Page): void {
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
     // Stop serving clients when the buffer for copied records is full. Freeing the buffer means committing an
     // incomplete copy of the log, which clients must not see.
     if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
-    const result = this.receiver.take(from, { ...page, parts }, isCommitting)
+    const result = this.receiver.onPage(from, { ...page, parts }, isCommitting)
     if (result === 'ignored') return
-    this.source.sends(this.now.ms)
+    this.source.resetTimeout(this.now.ms)
     if (result === 'broken') this.#requestMissing()
     else if (isCommitting) this.staging.commit()
   }
@@ -331,14 +331,14 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     const { ms } = this.now
     this.#commitCollected()
     if (this.source.id && ms >= this.source.nextMs) {
-      this.forwards.lost(this.source.id)
+      this.forwards.onSourceLost(this.source.id)
       this.#leaveSource()
     }
     this.#chooseSource()
     this.forwards.expire(ms)
     this.receiver.tick()
     this.sender.flush()
-    this.barrier.release()
+    this.barrier.resumeDue()
     if (ms >= this.#reportedMs + pingOthersMs) this.#reportAndPing()
     else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }
@@ -363,7 +363,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    */
   #requestMissing(): void {
     this.source.isComplete = false
-    this.#askedMs = this.now.ms
+    this.#requestedMs = this.now.ms
     if (this.source.id) this.receiver.open(this.source.id, 'follow', this.staging.logEnds())
   }
 
@@ -381,18 +381,18 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     }
 
     this.receiver.transfers.clear()
-    this.receiver.done()
-    const isNews = this.source.hear(following.memberHeartbeat, ms)
+    this.receiver.resetProgress()
+    const isNews = this.source.onHeartbeat(following.memberHeartbeat, ms)
     this.source.isComplete = true
     this.#clocks = following.clocks
     this.#clocksMs = ms
     this.viewMembers = following.members
     this.isCaughtUp = true
-    this.#updateLag(this.#askedMs, following.behindMs)
+    this.#updateLag(this.#requestedMs, following.behindMs)
     // Make this node's own followers resynchronize, but only if the response carried a new member heartbeat. Otherwise
     // observers that follow each other in a cycle would make each other resynchronize endlessly.
     if (isNews) this.followers.restart()
-    this.forwards.committed()
+    this.forwards.onCommitted()
   }
 
   /**
@@ -430,7 +430,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       if (this.source.isComplete) this.#commit(message)
     }
     this.log.wake()
-    this.forwards.committed()
+    this.forwards.onCommitted()
   }
 
   /**
@@ -439,10 +439,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    */
   #commit(message: Committed): void {
     const { ms } = this.now
-    const isNews = this.source.hear(message.memberHeartbeat, ms)
-    const isApplied = this.log.take(message, ms)
+    const isNews = this.source.onHeartbeat(message.memberHeartbeat, ms)
+    const isApplied = this.log.onCommitted(message, ms)
     if (!isApplied) this.#requestMissing()
-    else if (isNews) this.followers.pass(message)
+    else if (isNews) this.followers.broadcast(message)
   }
 
   /**
@@ -538,12 +538,12 @@ class FollowedSource {
    * When the followed node last passed on a new member heartbeat. Initially, this is the time when that node was
    * chosen.
    */
-  #heardMs = Number.NEGATIVE_INFINITY
+  #lastHeartbeatMs = Number.NEGATIVE_INFINITY
 
   constructor(private readonly context: LogContext) {}
 
   get nextMs(): number {
-    if (this.id) return this.#heardMs + this.context.options.suspectTimeoutMs
+    if (this.id) return this.#lastHeartbeatMs + this.context.options.suspectTimeoutMs
     const availableMs = [...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs)
     return Math.min(...availableMs)
   }
@@ -557,7 +557,7 @@ class FollowedSource {
    * followed node for the second time in a row. Once is not enough, because after a view change the members' ranks
    * change at slightly different times.
    */
-  rank(peer: NodeId, rank: number, nowMs: number): boolean {
+  setRank(peer: NodeId, rank: number, nowMs: number): boolean {
     const candidate = this.candidates.get(peer)
     const source = this.id && this.candidates.get(this.id)
     if (!candidate) return false
@@ -590,7 +590,7 @@ class FollowedSource {
     const best = available.filter(([, candidate]) => rankOf(candidate) === topRank)
     const chosen = best[Math.floor(random() * best.length)]
     this.id = chosen?.[0]
-    this.#heardMs = nowMs
+    this.#lastHeartbeatMs = nowMs
     return this.id
   }
 
@@ -598,15 +598,15 @@ class FollowedSource {
    * Restarts the timeout for the followed node while it is sending the records that this observer lacks. That transfer
    * may take a long time, and carries none of the member heartbeats that normally restart the timeout.
    */
-  sends(nowMs: number): void {
-    this.#heardMs = nowMs
+  resetTimeout(nowMs: number): void {
+    this.#lastHeartbeatMs = nowMs
   }
 
   /**
    * Records a member heartbeat. Returns false if this heartbeat, or a later heartbeat from the same member, has already
    * arrived.
    */
-  hear(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
+  onHeartbeat(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
     const { member, counter } = memberHeartbeat
     if (counter <= (this.#heartbeatCounters.get(member) ?? 0)) return false
     // Reinsert the member, so that the map stays ordered from least to most recently seen.
@@ -615,7 +615,7 @@ class FollowedSource {
     const [oldest] = this.#heartbeatCounters.keys()
     if (this.#heartbeatCounters.size > maxHeartbeatCounters && oldest) this.#heartbeatCounters.delete(oldest)
     this.memberHeartbeat = memberHeartbeat
-    this.#heardMs = nowMs
+    this.#lastHeartbeatMs = nowMs
     return true
   }
 }

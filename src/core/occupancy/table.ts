@@ -17,7 +17,7 @@ interface Reporter {
   heartbeat: Heartbeat
   heartbeatMs: number
   /** True if the last heartbeat shows that the cluster has had no recent outage. See `OccupancyTable.isSettled`. */
-  vouches?: boolean
+  isSettled?: boolean
   /**
    * A cap on the counts that this process reports. It is infinite while the process runs. Once the process has stopped
    * or is silent, the cap is a value of `absent`, so that its former clients are no longer counted.
@@ -76,7 +76,7 @@ export class OccupancyTable {
 
   /** True if the table is up to date, and clients have had time to reconnect since the cluster's last outage. */
   isSettled(nowMs: number): boolean {
-    const vouches = (each: Reporter): boolean => each.vouches === true && !this.#isSilent(each, nowMs)
+    const vouches = (each: Reporter): boolean => each.isSettled === true && !this.#isSilent(each, nowMs)
     return this.isCurrent(nowMs) && !this.lacksLeases() && [...this.#reporters.values()].some(vouches)
   }
 
@@ -98,7 +98,7 @@ export class OccupancyTable {
     const record = ring.at(0)
     if (!record || record.expiresMs <= nowMs) return
     const [id = ''] = channel.split('\0')
-    const reporter = this.#findOrAddReporter(id)
+    const reporter = this.#getOrCreateReporter(id)
     this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
 
     const { tail, expiresMs } = record
@@ -131,7 +131,7 @@ export class OccupancyTable {
   }
 
   /** Returns the reporter with this id. A new reporter's clients are not counted until its first heartbeat arrives. */
-  #findOrAddReporter(id: string): Reporter {
+  #getOrCreateReporter(id: string): Reporter {
     const existing = this.#reporters.get(id)
     if (existing) return existing
     const reporter: Reporter = {
@@ -145,15 +145,15 @@ export class OccupancyTable {
     return reporter
   }
 
-  /** Records a process's heartbeat, and whether it shows that the cluster has had no recent outage (`vouches`). */
+  /** Records a process's heartbeat, and whether it shows that the cluster has had no recent outage (`isSettled`). */
   #applyHeartbeat(reporter: Reporter, heartbeat: Heartbeat, writtenMs: number, hasPrevious: boolean): void {
     // After a process has missed heartbeats, its next heartbeat may be a retry from before an outage. Such a heartbeat
     // does not prove that the cluster has kept running.
     const isOutdated = hasPrevious && this.#isSilent(reporter, writtenMs)
-    if (isOutdated) reporter.vouches = false
-    // A process that stops keeps its previous `vouches` until it counts as silent. During a rolling restart, the other
+    if (isOutdated) reporter.isSettled = false
+    // A process that stops keeps its previous `isSettled` until it counts as silent. During a rolling restart, the other
     // nodes may have started too recently to be settled themselves.
-    else if (heartbeat !== 'stopped') reporter.vouches = heartbeat === 'settled'
+    else if (heartbeat !== 'stopped') reporter.isSettled = heartbeat === 'settled'
     reporter.heartbeat = heartbeat
     reporter.heartbeatMs = writtenMs
   }
@@ -174,9 +174,9 @@ export class OccupancyTable {
     bucket.digests = undefined
     this.revision++
     bucket.revision = this.revision
-    keepIf(listings.length > 0, bucket.names, name, listings)
-    keepIf(bucket.names.size > 0, buckets, index, bucket)
-    keepIf(buckets.size > 0, this.#scopes, scope, buckets)
+    setOrDelete(listings.length > 0, bucket.names, name, listings)
+    setOrDelete(bucket.names.size > 0, buckets, index, bucket)
+    setOrDelete(buckets.size > 0, this.#scopes, scope, buckets)
   }
 
   /** Removes expired leases, and notices the processes that have fallen silent. */
@@ -228,7 +228,7 @@ export class OccupancyTable {
    */
   count(scope: Scope, name: string): number | undefined {
     const listings = this.#find(scope, name)
-    const sum = listings.reduce((all, each) => all + Math.max(0, believedCountOf(each)), 0)
+    const sum = listings.reduce((all, each) => all + Math.max(0, cappedCountOf(each)), 0)
     if (listings.some(isActive)) return Math.max(1, sum)
     return listings.some(({ count }) => count !== absent.inGrace) ? undefined : 0
   }
@@ -236,12 +236,12 @@ export class OccupancyTable {
   /** True if another process has a subscriber with this name. */
   isElsewhere(scope: Scope, name: string): boolean {
     const own = this.#reporters.get(this.self)
-    return this.#find(scope, name).some((each) => each.reporter !== own && believedCountOf(each) > 0)
+    return this.#find(scope, name).some((each) => each.reporter !== own && cappedCountOf(each) > 0)
   }
 
   /** Returns the ids of the running nodes that can send webhooks, oldest first. */
   listSenders(): string[] {
-    const running = this.#find(senders, senders).filter((each) => believedCountOf(each) > 0)
+    const running = this.#find(senders, senders).filter((each) => cappedCountOf(each) > 0)
     return running.map(({ reporter }) => reporter.id).sort()
   }
 
@@ -298,12 +298,12 @@ export class OccupancyTable {
   }
 }
 
-const believedCountOf = ({ count, reporter }: Listing): number => Math.min(count, reporter.maxCount)
+const cappedCountOf = ({ count, reporter }: Listing): number => Math.min(count, reporter.maxCount)
 
-const isActive = (listing: Listing): boolean => believedCountOf(listing) !== absent.inGrace
+const isActive = (listing: Listing): boolean => cappedCountOf(listing) !== absent.inGrace
 
 /** Sets a map's entry if `isKept` is true, and deletes the entry otherwise. */
-const keepIf = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): void => {
+const setOrDelete = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): void => {
   if (isKept) map.set(key, value)
   else map.delete(key)
 }

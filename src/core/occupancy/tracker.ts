@@ -115,7 +115,7 @@ export class OccupancyTracker {
       this.#quota.add(tenant, 0, tracked.departure?.principal, -1)
       tracked.departure = undefined
       tracked.subscribers++
-      this.#touch(tracked, principal)
+      this.#markChanged(tracked, principal)
       return tracked
     })
   }
@@ -124,7 +124,7 @@ export class OccupancyTracker {
   offerToSend(): void {
     const tracked = this.#addName('', `${senders}\0${senders}`)
     tracked.subscribers = 1
-    this.#touch(tracked, undefined)
+    this.#markChanged(tracked, undefined)
   }
 
   /**
@@ -155,19 +155,19 @@ export class OccupancyTracker {
       tracked.subscribers--
       if (tracked.subscribers === 0) tracked.departure = { isExpected, principal }
       else this.#quota.add(tracked.tenant, 0, principal, -1)
-      this.#touch(tracked, principal)
+      this.#markChanged(tracked, principal)
     }
   }
 
   /** Marks a name for the next report, and records which user has changed it. */
-  #touch(tracked: TrackedName, principal: string | undefined): void {
+  #markChanged(tracked: TrackedName, principal: string | undefined): void {
     const principals = this.#changing.get(tracked)
     if (principals) principals.push(principal)
     else this.#changing.set(tracked, [principal])
   }
 
   /** Called when the log has stored or dropped a lease of any process. */
-  changed(channel: Channel, nowMs: number): void {
+  onLeaseChanged(channel: Channel, nowMs: number): void {
     this.table.apply(channel, nowMs)
     // If the log holds other content for a lease of this process than was last written, write the lease again. That
     // happens when an earlier write, whose outcome was unknown, is stored after the latest write.

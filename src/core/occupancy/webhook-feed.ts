@@ -123,7 +123,7 @@ export class WebhookFeed {
    */
   next(nowMs: number, hasTrackingMismatch = false): WebhookBatch | undefined {
     this.isBehind = false
-    const keepsTerm = this.#keepsTerm(nowMs)
+    const keepsTerm = this.#continuesTerm(nowMs)
     if (!keepsTerm || hasTrackingMismatch) this.#endTerm(nowMs)
     if (this.#isPosting || nowMs < this.#dueMs) return undefined
 
@@ -159,7 +159,7 @@ export class WebhookFeed {
 
     if (status === conflict) {
       this.#endTerm(nowMs)
-      this.#noteStoredVersion(storedVersion)
+      this.#recordStoredVersion(storedVersion)
     }
     const backoffMs = Math.min(maxRetryMs, firstRetryMs * 2 ** this.failures)
     this.failures++
@@ -167,7 +167,7 @@ export class WebhookFeed {
   }
 
   /** Remembers the version that a 409 has named. The next term will pass it, so the backoff starts again. */
-  #noteStoredVersion(version: string): void {
+  #recordStoredVersion(version: string): void {
     const foreignPart = version.replace(/(-\d{16}){1,4}$/, '')
     const isUsable = version !== '' && foreignPart.length <= webhookLimits.versionLength
     if (!isUsable || version === this.#storedVersion) return
@@ -186,7 +186,7 @@ export class WebhookFeed {
    * Updates `isSender`. Returns true if this node may continue its term: it is the sender, no other node can have sent
    * webhooks since the last call, and the occupancy table is settled.
    */
-  #keepsTerm(nowMs: number): boolean {
+  #continuesTerm(nowMs: number): boolean {
     const { table, times, self } = this.tracker
     const candidates = table.listSenders()
     const hasNewcomer = candidates.some((id) => !this.#candidates.includes(id))
@@ -253,19 +253,19 @@ export class WebhookFeed {
 
 /** Returns a batch of the oldest unconfirmed events, or undefined if there are none. */
 const createBatch = ({ events, position }: Term, maxBytes: number): WebhookBatch | undefined => {
-  const taken: PendingEvent[] = []
+  const included: PendingEvent[] = []
   let bytes = 0
   for (const event of events) {
     bytes += event.bytes
-    if (bytes > maxBytes && taken.length > 0) break
-    taken.push(event)
+    if (bytes > maxBytes && included.length > 0) break
+    included.push(event)
   }
 
-  const last = taken.at(-1)
+  const last = included.at(-1)
   if (!last) return undefined
   const id = `msg_${formatVersion(position, last.sequence)}`
-  const body = `{"events":[${taken.map(({ json }) => json).join(',')}]}`
-  return { id, body, count: taken.length }
+  const body = `{"events":[${included.map(({ json }) => json).join(',')}]}`
+  return { id, body, count: included.length }
 }
 
 /** Forgets the batch that the endpoint has confirmed, and its events. */

@@ -62,7 +62,7 @@ interface LocalSession extends Writer {
    * - `closed`: a subscriber has disconnected.
    * - `shortened`: after a disconnect, a lease with a shorter lifetime was sent, and may need to be sent again.
    */
-  news: 'asked' | 'closed' | 'shortened' | undefined
+  pendingEvent: 'asked' | 'closed' | 'shortened' | undefined
   /** When the lease is next checked for renewal. */
   dueMs: number
   /**
@@ -129,7 +129,7 @@ export class Leases {
    * user's state, which may be the only remaining record of a newer update. So if the stored copy is newer, this
    * returns a message with that copy's content. Otherwise it returns `message` unchanged.
    */
-  keepLaterCopy(message: NewMessage): NewMessage {
+  preferLaterCopy(message: NewMessage): NewMessage {
     const { tenant, channel, tail } = message
     if (presenceKindOf(channel) !== 'copy') return message
     const record = this.find(tenant, channel)?.ring.at(0)
@@ -144,7 +144,7 @@ export class Leases {
    * Called when any node has written this presence lease, or the lease has expired. If this node serves the lease's
    * session, it schedules a new check of the lease.
    */
-  changed({ tenant, name }: Channel): void {
+  onLeaseChanged({ tenant, name }: Channel): void {
     const localSession = this.#localSessions.get(`${tenant}\0${name}`)
     if (localSession) localSession.dueMs = 0
   }
@@ -162,14 +162,14 @@ export class Leases {
   }
 
   /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
-  hold({ subscriber, tenant, memberships = [], isPush }: Subscribe, nowMs: number): void {
+  setMemberships({ subscriber, tenant, memberships = [], isPush }: Subscribe, nowMs: number): void {
     const isNewConnection = isPush && !this.#bySubscriber.has(subscriber)
     const reconnectingUntilMs = isNewConnection ? nowMs + this.options.presenceGraceMs : 0
-    this.release(subscriber, true, nowMs)
+    this.endMemberships(subscriber, true, nowMs)
     if (memberships.length === 0) return
 
     const localSessions = memberships.map((each) =>
-      this.#openLocalSession(leaseTenantOf(tenant), each, reconnectingUntilMs),
+      this.#getOrCreateSession(leaseTenantOf(tenant), each, reconnectingUntilMs),
     )
     this.#bySubscriber.set(subscriber, localSessions)
     for (const localSession of localSessions) {
@@ -178,12 +178,12 @@ export class Leases {
       // A further attempt of a client that is still reconnecting extends its time to reconnect.
       if (isNewConnection && nowMs < localSession.reconnectingUntilMs)
         localSession.reconnectingUntilMs = reconnectingUntilMs
-      this.#note(localSession, 'asked')
+      this.#recordEvent(localSession, 'asked')
     }
   }
 
   /** Finds or creates the local session for a room membership, and updates its member entry. */
-  #openLocalSession(tenant: string, membership: Membership, reconnectingUntilMs: number): LocalSession {
+  #getOrCreateSession(tenant: string, membership: Membership, reconnectingUntilMs: number): LocalSession {
     const { entry } = membership
     const key = detachString(`${tenant}\0${leaseName(membership)}`)
     const localSession = this.#localSessions.get(key) ?? {
@@ -192,7 +192,7 @@ export class Leases {
       name: key.slice(tenant.length + 1),
       entry,
       subscribers: new Set<Subscriber>(),
-      news: undefined,
+      pendingEvent: undefined,
       dueMs: 0,
       renewedUntilMs: 0,
       reconnectingUntilMs,
@@ -207,19 +207,19 @@ export class Leases {
    * Ends a subscriber's memberships. `hasLeft` is true if the client disconnected, which shortens its leases unless
    * it has just reconnected (see `reconnectingUntilMs`). It is false if this node is moving the client elsewhere.
    */
-  release(subscriber: Subscriber, hasLeft: boolean, nowMs: number): void {
+  endMemberships(subscriber: Subscriber, hasLeft: boolean, nowMs: number): void {
     const localSessions = this.#localSessions.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
     if (!localSessions) return
     this.#bySubscriber.delete(subscriber)
     for (const localSession of localSessions) {
       if (nowMs >= localSession.reconnectingUntilMs) localSession.reconnectingUntilMs = 0
       const wasMember = localSession.subscribers.delete(subscriber)
-      if (wasMember && hasLeft) this.#note(localSession, 'closed')
+      if (wasMember && hasLeft) this.#recordEvent(localSession, 'closed')
     }
   }
 
-  #note(localSession: LocalSession, news: LocalSession['news']): void {
-    localSession.news = news
+  #recordEvent(localSession: LocalSession, news: LocalSession['pendingEvent']): void {
+    localSession.pendingEvent = news
     localSession.dueMs = 0
   }
 
@@ -246,8 +246,8 @@ export class Leases {
   #checkSession(localSession: LocalSession, nowMs: number, out: OwnPublishes, isBlind: boolean): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { tenant, name, subscribers, principal } = localSession
-    const mustShortenAgain = localSession.news === 'shortened' && localSession.hasFailed
-    const news = mustShortenAgain ? 'closed' : localSession.news
+    const mustShortenAgain = localSession.pendingEvent === 'shortened' && localSession.hasFailed
+    const news = mustShortenAgain ? 'closed' : localSession.pendingEvent
 
     // Remove the subscribers whose polls have received a response. Unlike a disconnect, a completed poll causes no
     // `cancel` input that would remove the subscriber.
@@ -276,7 +276,7 @@ export class Leases {
       this.chargeRoom(principal, tenant, name)
     }
 
-    localSession.news = undefined
+    localSession.pendingEvent = undefined
     if (this.mayBeOutdated(nowMs)) {
       // Write nothing after a long pause of this node, because the user may have left through another node meanwhile.
       if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
@@ -310,7 +310,7 @@ export class Leases {
       // When a client disconnects, its presence lease is not ended, but shortened to expire after the grace period. If
       // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)
-      localSession.news = 'shortened'
+      localSession.pendingEvent = 'shortened'
     } else {
       this.#localSessions.delete(localSession.key)
     }

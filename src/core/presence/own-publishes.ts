@@ -90,7 +90,7 @@ export class OwnPublishes {
   }
 
   /** Returns one publish for each batch that was collected since the last call. */
-  take(): readonly Publish[] {
+  drain(): readonly Publish[] {
     const batches = this.#batches
     this.#batches = []
     this.#open.clear()

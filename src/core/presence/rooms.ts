@@ -121,9 +121,9 @@ export class Rooms {
 
   /**
    * Called when a room's member list or one of its presence records has changed. Updates the room's index of channels,
-   * and schedules a check of the room. `isKept` is false if the channel no longer has a message.
+   * and schedules a check of the room. `isRetained` is false if the channel no longer has a message.
    */
-  changed(channel: Channel, isKept: boolean): void {
+  onChannelChanged(channel: Channel, isRetained: boolean): void {
     const isLease = kindOf(channel.tenant) === 'leases'
     const tenant = publicTenantOf(channel.tenant)
     const name = isLease ? channel.name.slice(0, channel.name.indexOf('\0')) : channel.name
@@ -142,11 +142,11 @@ export class Rooms {
     // Detect a plain renewal, where a lease is rewritten with the same content. It does not change the member list, so
     // the room need not be checked before the lease expires.
     const checkedContent = room.records.get(channel)
-    const isRenewal = isKept && checkedContent !== undefined && checkedContent === channel.ring.at(0)?.tail
+    const isRenewal = isRetained && checkedContent !== undefined && checkedContent === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
 
-    if (!isLease) room.list = isKept ? channel : undefined
-    else if (isKept) room.records.set(channel, isRenewal ? checkedContent : undefined)
+    if (!isLease) room.list = isRetained ? channel : undefined
+    else if (isRetained) room.records.set(channel, isRenewal ? checkedContent : undefined)
     else room.records.delete(channel)
 
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
@@ -245,14 +245,14 @@ export class Rooms {
   #checkRoom(room: RoomState, nowMs: number, out: OwnPublishes): void {
     const lastRecord = room.list?.ring.at(0)
     const lastList = parseList(lastRecord)
-    const census = this.#takeCensus(room, nowMs)
+    const census = this.#collectCensus(room, nowMs)
     const isPresent = (id: string): boolean =>
       census.leases.has(id) || this.#staysListed(room, census.ends.get(id), nowMs)
 
     // The state of a user who is listed only because of an outage is left alone. Another announcer may have erased it.
     for (const [id, state] of census.states) {
-      if (census.leases.has(id)) this.#keepState(room, state, 'present', out)
-      else if (!isPresent(id)) this.#keepState(room, state, lastList.members?.has(id) ? 'left' : 'absent', out)
+      if (census.leases.has(id)) this.#refreshState(room, state, 'present', out)
+      else if (!isPresent(id)) this.#refreshState(room, state, lastList.members?.has(id) ? 'left' : 'absent', out)
     }
 
     // Build the list. A room that is too large gets only a count.
@@ -287,7 +287,7 @@ export class Rooms {
   }
 
   /** Reads all records of a room, and schedules the room's next check for when the first lease expires. */
-  #takeCensus(room: RoomState, nowMs: number): Census {
+  #collectCensus(room: RoomState, nowMs: number): Census {
     const { leases, ends, states } = new Census()
     room.dueMs = Number.POSITIVE_INFINITY
     for (const channel of room.records.keys()) {
@@ -324,7 +324,7 @@ export class Rooms {
    * goes to a separate `copy` channel and carries the state's version, so it cannot overwrite a concurrent update from
    * the user.
    */
-  #keepState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
+  #refreshState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { tenant, channel, acceptedAtMs, ttlMs = 0 } = record
     if (text === '') return

@@ -92,7 +92,7 @@ export abstract class ChannelMap {
       work += 1 + (channel.name.length >> 5)
       if (!glob.matches(channel.name) || pattern.channels.has(channel)) continue
 
-      const livePatterns = channel.patterns.filter(({ gone }) => !gone)
+      const livePatterns = channel.patterns.filter(({ isRemoved }) => !isRemoved)
       channel.patterns = [...livePatterns, pattern]
       work += linkWork + channel.patterns.length
       this.#link(pattern, channel)
@@ -110,7 +110,7 @@ export abstract class ChannelMap {
   #link(pattern: Pattern, channel: Channel): void {
     pattern.channels.add(channel)
     pattern.isAllLastValue &&= channel.isLastValue
-    pattern.cover(channel)
+    pattern.inheritFloors(channel)
     this.addHeap(pattern, costs.match)
   }
 
@@ -133,7 +133,7 @@ export abstract class ChannelMap {
   protected index(channel: Channel): void {
     if (isMarkerName(channel.name)) return
     const tenant = this.#findTenant(channel.tenant)
-    const patterns = tenant?.patterns.matching(channel.name) ?? []
+    const patterns = tenant?.patterns.findMatching(channel.name) ?? []
     tenant?.names?.add(channel)
     if (patterns.length > 0) channel.patterns = patterns.slice()
     for (const pattern of patterns) this.#link(pattern, channel)

@@ -53,7 +53,7 @@ export abstract class ChannelRegistry extends ChannelMap {
   protected readonly accounts: Accounts
   protected nowMs = 0
   /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
-  readonly #released: Channel[] = []
+  readonly #removalQueue: Channel[] = []
 
   constructor(
     readonly orderedLog: LamportOrderedLog,
@@ -89,10 +89,10 @@ export abstract class ChannelRegistry extends ChannelMap {
     if (needsMaintenance && principal !== undefined) refusal = this.#checkMaintenance(principal, [...names])
     refusal ??= usage.check('memory', tenant, bytes, principal)
     refusal ??= usage.check('channels', tenant, names.size, principal)
-    if (refusal && !usage.eviction.makesSpace(tenant, items[0]?.publisher, bytes)) return refusal
+    if (refusal && !usage.eviction.willFreeSpace(tenant, items[0]?.publisher, bytes)) return refusal
 
     for (const name of names) {
-      const channel = this.open(tenant, name)
+      const channel = this.getOrCreate(tenant, name)
       const reservedMs = isPatternName(name) ? patternIdleMs : options.publishTimeoutMs
       channel.reservedUntilMs = Math.ceil(nowMs + reservedMs)
       if (channel.principal === undefined) this.#chargeTo(principal, channel, needsMaintenance)
@@ -116,10 +116,10 @@ export abstract class ChannelRegistry extends ChannelMap {
 
   /** Charges a channel to `principal` instead of its previous principal. */
   #chargeTo(principal: string | undefined, channel: Channel, needsMaintenance = false): void {
-    const { channels, maintenance, holdings } = this.usage
+    const { channels, maintenance, byPrincipal } = this.usage
     const { tenant, heapBytes, principal: previous } = channel
     maintenance.untrack(previous, channel)
-    holdings.untrack(previous, channel)
+    byPrincipal.untrack(previous, channel)
     // The tenant's usage stays the same (the amount 0). Only the user's charge moves.
     this.usage.chargeChannel(channel, -heapBytes)
     channels.add(tenant, 0, previous, -1)
@@ -128,7 +128,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     this.usage.chargeChannel(channel, heapBytes)
     channels.add(tenant, 0, principal, 1)
     if (needsMaintenance) maintenance.track(principal, channel)
-    if (channel instanceof Pattern) holdings.track(principal, channel)
+    if (channel instanceof Pattern) byPrincipal.track(principal, channel)
   }
 
   /** True if the channel is already counted or reserved. For a pattern, the call also extends the reservation. */
@@ -173,7 +173,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     // that string, and it gets longer with each origin, so it is charged as well.
     const idBytes = lastEvicted?.kind === 'copied' ? lastEvicted.id.length : 0
     const bytes = Math.max(0, floors.size - includedFloors) * costs.floor + idBytes
-    if (bytes === floorBytes || channel.gone) return
+    if (bytes === floorBytes || channel.isRemoved) return
 
     // The publisher's account must release exactly the amount that it was charged. So remove the channel from the
     // account with its old size, and add it again with its new size.
@@ -184,7 +184,7 @@ export abstract class ChannelRegistry extends ChannelMap {
   }
 
   /** Returns the channel with this name. If there is none, creates it and charges its heap memory. */
-  open(tenant: string, name: string): Channel {
+  getOrCreate(tenant: string, name: string): Channel {
     const existing = this.find(tenant, name)
     if (existing) return existing
     const channel = this.add(tenant, name)
@@ -196,9 +196,9 @@ export abstract class ChannelRegistry extends ChannelMap {
    * Finds or creates the channels of a subscriber. Idle channels are cleaned up first, because a cleanup afterwards
    * could remove the new channels, which have no subscribers yet.
    */
-  openAll({ tenant, channels }: Pick<Subscribe, 'tenant' | 'channels'>): Channel[] {
-    this.removeReleased(2 * channels.length)
-    return channels.map((name) => this.open(tenant, name))
+  getOrCreateAll({ tenant, channels }: Pick<Subscribe, 'tenant' | 'channels'>): Channel[] {
+    this.removeIdle(2 * channels.length)
+    return channels.map((name) => this.getOrCreate(tenant, name))
   }
 
   /**
@@ -212,7 +212,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     channel.reservedUntilMs = 0
     this.index(channel)
     this.size++
-    this.usage.eviction.channelAdded(channel.tenant)
+    this.usage.eviction.onChannelAdded(channel.tenant)
     this.usage.channels.add(channel.tenant, 1)
   }
 
@@ -220,16 +220,16 @@ export abstract class ChannelRegistry extends ChannelMap {
    * Marks a channel for removal after its last subscriber has left. Removal is spread over time, because one poll may
    * have a thousand channels.
    */
-  release(channel: Channel): void {
+  scheduleRemoval(channel: Channel): void {
     if (channel instanceof Pattern) {
       channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
       // A pattern cannot be reclaimed while it has subscribers, and a failed attempt removes it from the user's
       // holdings. List the pattern again, so that its memory can be reclaimed now.
-      this.usage.holdings.track(channel.principal, channel)
+      this.usage.byPrincipal.track(channel.principal, channel)
     }
-    if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
-    channel.isReleased = true
-    this.#released.push(channel)
+    if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isQueuedForRemoval) return
+    channel.isQueuedForRemoval = true
+    this.#removalQueue.push(channel)
   }
 
   /**
@@ -237,7 +237,7 @@ export abstract class ChannelRegistry extends ChannelMap {
    * pattern's remaining subscribers all belong to other users, the first of those users is charged for the pattern
    * from now on. The pattern's memory can then be reclaimed from that user.
    */
-  takeBack(channel: Channel): void {
+  reclaim(channel: Channel): void {
     if (channel instanceof Pattern) {
       const { subscribers } = channel
       const isUsedByOwner = subscribers.some(({ principal }) => principal === channel.principal)
@@ -248,14 +248,14 @@ export abstract class ChannelRegistry extends ChannelMap {
   }
 
   /**
-   * Removes up to `count` idle channels. `openAll` removes two for each channel that it opens, so that removal outpaces
+   * Removes up to `count` idle channels. `getOrCreateAll` removes two for each channel that it opens, so that removal outpaces
    * creation.
    */
-  protected removeReleased(count: number): void {
+  protected removeIdle(count: number): void {
     for (let i = 0; i < count; i++) {
-      const channel = this.#released.pop()
+      const channel = this.#removalQueue.pop()
       if (!channel) return
-      channel.isReleased = false
+      channel.isQueuedForRemoval = false
       this.dropIfUnused(channel)
     }
   }
@@ -267,7 +267,7 @@ export abstract class ChannelRegistry extends ChannelMap {
   protected dropIfUnused(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
     const isReserved = this.nowMs < channel.reservedUntilMs
-    if (hasContent || isReserved || channel.gone) return
+    if (hasContent || isReserved || channel.isRemoved) return
 
     if (channel.isCounted) {
       channel.isCounted = false
@@ -279,9 +279,9 @@ export abstract class ChannelRegistry extends ChannelMap {
     }
 
     if (channel.subscribers.length > 0) return
-    channel.gone = true
+    channel.isRemoved = true
     this.delete(channel)
-    this.giveBack(channel)
+    this.release(channel)
   }
 
   /**
@@ -291,14 +291,14 @@ export abstract class ChannelRegistry extends ChannelMap {
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
       origin.floors.addRemovedChannel(channel.tenant, channel.name, seq)
-      channel.forget(origin)
+      channel.deleteFloor(origin)
     }
     channel.reservedUntilMs = 0
     this.dropIfUnused(channel)
   }
 
   /** Releases all memory and quota that a channel is charged for. */
-  protected giveBack(channel: Channel): void {
+  protected release(channel: Channel): void {
     this.#chargeTo(undefined, channel)
     this.addHeap(channel, -channel.heapBytes)
   }

@@ -15,7 +15,7 @@ import { Usage } from '../memory/usage.js'
 import type { CoreOptions } from '../options.js'
 import type { ChannelFloor } from '../peer-messages.js'
 import { ChannelRegistry, removalWork } from './channel-registry.js'
-import { DedupKeys, type Repeat } from './dedup-keys.js'
+import { DedupKeys, type Duplicate } from './dedup-keys.js'
 import { LastValues } from './last-values.js'
 
 /**
@@ -28,9 +28,9 @@ const floorRetentions = 3
 const sweepCount = 4000
 /**
  * Called whenever an internal presence channel changes, which holds either a user's lease on a room or a room's member
- * list. `isKept` is false if the channel no longer has a message.
+ * list. `isRetained` is false if the channel no longer has a message.
  */
-export type PresenceListener = (channel: Channel, isKept: boolean) => void
+export type PresenceListener = (channel: Channel, isRetained: boolean) => void
 
 /**
  * All channels of a store, with their retained messages. Each channel limits the number and age of its messages. Their
@@ -39,11 +39,11 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
  */
 export class Channels extends ChannelRegistry {
   #dirty: Channel[] = []
-  /** The number of the current wake-up round, which each call of `takeDirty` increments. See `Channel.changedIn`. */
+  /** The number of the current wake-up round, which each call of `drainDirty` increments. See `Channel.lastChangedRound`. */
   #round = 1
   /**
    * A serial number for each bulk insertion or eviction of messages, so that one operation updates each channel only
-   * once. See `Channel.metIn`.
+   * once. See `Channel.lastVisitedPass`.
    */
   #pass = 1
   /** The channels from which messages were evicted since the last call of `#finishEviction`. */
@@ -62,7 +62,7 @@ export class Channels extends ChannelRegistry {
   readonly forgetting = new Map<OriginLog, number>()
   #sweep: IterableIterator<Channel> | undefined
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
-  #nowhere: ChannelRef = { tenant: '', name: '\0' }
+  #placeholder: ChannelRef = { tenant: '', name: '\0' }
   /** The number of channels that the current sweep has yet to check. */
   #sweepLeft = 0
   /** The channel at which the sweep ran out of work budget, and with which it continues. */
@@ -71,7 +71,7 @@ export class Channels extends ChannelRegistry {
    * A listener that is called whenever a channel's floor rises. It forwards the new floor to the nodes that replicate
    * from this node.
    */
-  floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
+  floorListener: { onFloorRaised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
   /** Callbacks that are invoked for each new message while an operator is measuring message rates. */
   readonly taps: ((entry: Entry) => void)[] = []
   count = 0
@@ -86,7 +86,7 @@ export class Channels extends ChannelRegistry {
     super(orderedLog, options, usage)
     this.purges = new Purges(usage.markers)
     this.lastValues = new LastValues(this, options, usage, this.purges)
-    this.dedupKeys = new DedupKeys({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
+    this.dedupKeys = new DedupKeys({ orderedLog, quotas: usage.dedupQuotas, windowMs: options.retentionMs })
   }
 
   /** The total size of the retained messages, in bytes. */
@@ -107,13 +107,13 @@ export class Channels extends ChannelRegistry {
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.kind === 'presence') this.onPresence?.(channel, false)
       this.accounts.assign(channel, undefined)
-      this.giveBack(channel)
+      this.release(channel)
     }
     this.accounts.close()
   }
 
   /** Returns the channels that have changed since the last call. */
-  takeDirty(): readonly Channel[] {
+  drainDirty(): readonly Channel[] {
     const dirty = this.#dirty
     if (dirty.length === 0) return dirty
     this.#dirty = []
@@ -123,8 +123,8 @@ export class Channels extends ChannelRegistry {
 
   /** Queues a channel for the next wake-up of subscribers, unless it has none or is already queued. */
   #markChanged(channel: Channel): void {
-    if (channel.changedIn === this.#round || channel.subscribers.length === 0) return
-    channel.changedIn = this.#round
+    if (channel.lastChangedRound === this.#round || channel.subscribers.length === 0) return
+    channel.lastChangedRound = this.#round
     this.#dirty.push(channel)
   }
 
@@ -141,7 +141,7 @@ export class Channels extends ChannelRegistry {
    * Notifies the memory accounting, presence tracking and the matching patterns that a channel has gained or lost
    * messages.
    */
-  #noteContentChanged(channel: Channel, hasLost: boolean): void {
+  #onContentChanged(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
     // A pinned message is never evicted to free memory, so its channel is in no publisher's account.
@@ -153,14 +153,14 @@ export class Channels extends ChannelRegistry {
     if (channel.retention.kind === 'presence' && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
     if (!hasLost) return
-    for (const pattern of channel.patterns) pattern.cover(channel)
+    for (const pattern of channel.patterns) pattern.inheritFloors(channel)
   }
 
   /**
    * Adds a run of committed messages to their channels. If deduplication finds that the batch repeats a stored message,
    * adds nothing and returns that message. Only a batch of one message can be a duplicate (see `MessageStore.runAt`).
    */
-  keep(run: Run, nowMs: number): Repeat | undefined {
+  retain(run: Run, nowMs: number): Duplicate | undefined {
     this.nowMs = nowMs
     const original = this.dedupKeys.admit(run[0], nowMs)
     if (original) this.#discard(run[0])
@@ -174,17 +174,17 @@ export class Channels extends ChannelRegistry {
    */
   adopt(run: Run, nowMs: number): void {
     this.nowMs = nowMs
-    this.dedupKeys.hold(run[0])
+    this.dedupKeys.retain(run[0])
     if (run[0].hasPayload) this.#insert(run)
     else this.#discard(run[0])
   }
 
   /**
-   * Drops a committed message that is not retained, also if `keep` has thrown an exception partway. The message's
+   * Drops a committed message that is not retained, also if `retain` has thrown an exception partway. The message's
    * idempotency key is released, so that a retry is not dropped as a duplicate.
    */
   abandon(entry: Entry): void {
-    if (entry.kept) return
+    if (entry.isRetained) return
     for (const name of namesIn(entry.channel)) {
       const channel = this.find(entry.tenant, name)
       if (!channel) continue
@@ -209,17 +209,17 @@ export class Channels extends ChannelRegistry {
     const sharedPublisher = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
     for (const entry of run) {
       entry.publisher = sharedPublisher
-      entry.kept = true
+      entry.isRetained = true
       entry.isPinned = lastValue !== undefined || channelsOf(entry)[0]?.retention.kind === 'presence'
     }
-    origin.keep(seq)
-    this.#charge(run)
-    this.dedupKeys.holdRun(run)
+    origin.onRetained(seq)
+    this.#chargeMessages(run)
+    this.dedupKeys.retainRun(run)
 
     // Evict the messages that the new ones replace, or push out of a full channel.
     try {
       for (const channel of channels) {
-        if (channel.hasValue || lastValue) this.#keepLatest(channel)
+        if (channel.hasValue || lastValue) this.#retainLatest(channel)
         while (channel.ring.length > channel.retention.count) this.#evictFrom(channel, channel.ring.at(0) as Entry)
       }
     } finally {
@@ -236,11 +236,11 @@ export class Channels extends ChannelRegistry {
     const shortestAgeMs = this.rules.ages.at(-1) as number
     if (ageMs > shortestAgeMs && !lastValue) {
       for (const entry of run) {
-        if (entry.kept && ageMs > retentionOf(entry).ageMs) this.evict(entry)
+        if (entry.isRetained && ageMs > retentionOf(entry).ageMs) this.evict(entry)
       }
     }
 
-    this.usage.eviction.fitMessages()
+    this.usage.eviction.evictToLimit()
   }
 
   /**
@@ -253,7 +253,7 @@ export class Channels extends ChannelRegistry {
     this.#pass++
     for (const entry of run) {
       const { channelRef } = entry
-      if (channelRef instanceof Channel && channelRef.metIn === pass) channelRef.ring.push(entry)
+      if (channelRef instanceof Channel && channelRef.lastVisitedPass === pass) channelRef.ring.push(entry)
       else this.#addToRings(entry, pass, channels)
     }
     for (const tap of this.taps) {
@@ -270,14 +270,14 @@ export class Channels extends ChannelRegistry {
     const { channelRef } = entry
     // Look up or create the record's channel, unless that was already done when the record arrived and the channel
     // still exists.
-    if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
+    if (!(channelRef instanceof Channel) || channelRef.isRemoved) entry.channelRef = this.#getOrCreateFor(entry)
     for (const channel of channelsOf(entry)) {
       this.countChannel(channel)
       // Append the remaining messages of the batch to the channel's buffer without searching for their position, unless
       // the batch arrived late and the buffer already has newer messages.
-      if (channel.ring.insert(entry)) channel.metIn = pass
+      if (channel.ring.insert(entry)) channel.lastVisitedPass = pass
       this.#wake(channel)
-      this.#noteContentChanged(channel, false)
+      this.#onContentChanged(channel, false)
       channels.push(channel)
     }
   }
@@ -287,7 +287,7 @@ export class Channels extends ChannelRegistry {
    * channel's current state). The last value itself is evicted if an ordinary message follows it. This node's own
    * retention settings are ignored, so that all nodes retain the same value.
    */
-  #keepLatest(channel: Channel): void {
+  #retainLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byOrderPosition)
     const latest = entries.pop() as Entry
@@ -316,11 +316,11 @@ export class Channels extends ChannelRegistry {
    */
   #purgeNew(run: Run): void {
     for (const entry of run) {
-      if (!entry.kept) continue
+      if (!entry.isRetained) continue
       for (const channel of channelsOf(entry)) {
-        const marker = this.purges.covering(channel.tenant, channel.name, orderPositionOf(entry).time)
+        const marker = this.purges.findCovering(channel.tenant, channel.name, orderPositionOf(entry).time)
         if (!marker) continue
-        this.#noteLateLoss(marker)
+        this.#recordLateLoss(marker)
         this.#purge(channel, entry)
       }
     }
@@ -331,7 +331,7 @@ export class Channels extends ChannelRegistry {
    * Records that a purge has removed a message later than the purge was committed. Subscribers whose cursors are
    * already past the marker may have missed that message too, so their gaps must also get the reason `purged`.
    */
-  #noteLateLoss(marker: Marker | undefined): void {
+  #recordLateLoss(marker: Marker | undefined): void {
     if (marker) marker.missedBefore = Math.max(marker.missedBefore, this.orderedLog.lastTime + 1)
   }
 
@@ -365,7 +365,7 @@ export class Channels extends ChannelRegistry {
       // Purges do not apply to presence channels, whose messages are pinned.
       if (!entry || channel.retention.kind === 'presence') return true
       if (orderPositionOf(entry).time >= marker.time) return true
-      if (this.orderedLog.lastTime > marker.time) this.#noteLateLoss(marker)
+      if (this.orderedLog.lastTime > marker.time) this.#recordLateLoss(marker)
       this.#purge(channel, entry)
     }
     return false
@@ -383,14 +383,14 @@ export class Channels extends ChannelRegistry {
   }
 
   /** Finds or creates the channel of a record, or all its channels if it was published to several. */
-  #openFor({ tenant, channel }: Entry): Channel | SharedChannels {
-    if (!isJoined(channel)) return this.open(tenant, channel)
-    const channels = namesIn(channel).map((name) => this.open(tenant, name))
+  #getOrCreateFor({ tenant, channel }: Entry): Channel | SharedChannels {
+    if (!isJoined(channel)) return this.getOrCreate(tenant, channel)
+    const channels = namesIn(channel).map((name) => this.getOrCreate(tenant, name))
     return new SharedChannels(channels[0]?.tenant ?? '', channel, channels)
   }
 
   /** Adds newly retained messages to the memory accounting. */
-  #charge(entries: readonly Entry[]): void {
+  #chargeMessages(entries: readonly Entry[]): void {
     for (const entry of entries) {
       if (entry.lastValue) this.lastValues.charge(entry)
       if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.add(entry)
@@ -401,7 +401,7 @@ export class Channels extends ChannelRegistry {
   }
 
   /** Removes evicted messages from the memory accounting. */
-  #release(entries: readonly Entry[]): void {
+  #releaseMessages(entries: readonly Entry[]): void {
     for (const entry of entries) {
       if (entry.lastValue) {
         this.lastValues.release(entry)
@@ -421,20 +421,20 @@ export class Channels extends ChannelRegistry {
    */
   protected evict(first: Entry, maxBytes = 0): void {
     const { eviction } = this.usage
-    const taken: Entry[] = []
-    const take = (entry: Entry): void => {
-      taken.push(entry)
+    const evicted: Entry[] = []
+    const evictOne = (entry: Entry): void => {
+      evicted.push(entry)
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
     }
     const retention = retentionOf(first)
     const isAlike = (next: Entry): boolean =>
-      next.kept && !next.isPinned && next.isRecent === first.isRecent && retentionOf(next) === retention
+      next.isRetained && !next.isPinned && next.isRecent === first.isRecent && retentionOf(next) === retention
 
     try {
-      take(first)
+      evictOne(first)
       first.runWhile(maxBytes, (next) => {
         if (!isAlike(next) || !eviction.mayContinue()) return false
-        take(next)
+        evictOne(next)
         return true
       })
       this.#finishEviction()
@@ -442,14 +442,14 @@ export class Channels extends ChannelRegistry {
       // Drop the messages without the usual bookkeeping, and report a gap on all channels instead.
       const { origin } = first
       origin.records.onFailure(error)
-      this.#takeEvicted()
-      for (const entry of taken) {
-        if (entry.kept) this.#release([entry])
-        entry.kept = false
+      this.#drainEvicted()
+      for (const entry of evicted) {
+        if (entry.isRetained) this.#releaseMessages([entry])
+        entry.isRetained = false
         this.abandon(entry)
         origin.floors.raise('evicted', entry.seq)
       }
-      this.touchAll()
+      this.markAllChanged()
     }
   }
 
@@ -473,11 +473,11 @@ export class Channels extends ChannelRegistry {
     const isLoss = entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)
     if (isLoss && !isReportedAnyway) {
       this.#raiseFloor(channel, entry.origin, entry.seq, this.nowMs)
-      channel.noteEvicted(entry)
+      channel.setLastEvicted(entry)
     }
 
-    if (channel.metIn !== this.#pass) this.#evictedFrom.push(channel)
-    channel.metIn = this.#pass
+    if (channel.lastVisitedPass !== this.#pass) this.#evictedFrom.push(channel)
+    channel.lastVisitedPass = this.#pass
 
     // A message with several channels is freed only when its last channel evicts it.
     const { channelRef } = entry
@@ -492,23 +492,23 @@ export class Channels extends ChannelRegistry {
   /** Frees the messages that `#evictFrom` has removed, and updates each of their channels and accounts once. */
   #finishEviction(): void {
     if (this.#evictedFrom.length === 0) return
-    const { channels, evicted } = this.#takeEvicted()
+    const { channels, evicted } = this.#drainEvicted()
     // Update the accounts first, so that no message is evicted a second time if the code below throws.
-    this.#release(evicted)
-    for (const entry of evicted) entry.kept = false
-    for (const channel of channels) this.#noteContentChanged(channel, true)
+    this.#releaseMessages(evicted)
+    for (const entry of evicted) entry.isRetained = false
+    for (const channel of channels) this.#onContentChanged(channel, true)
     for (const entry of evicted) this.#discard(entry)
   }
 
   /**
    * Returns the messages that `#evictFrom` has removed and their channels, and empties both lists for the next round.
    */
-  #takeEvicted(): { channels: Channel[]; evicted: Entry[] } {
-    const taken = { channels: this.#evictedFrom, evicted: this.#evicted }
+  #drainEvicted(): { channels: Channel[]; evicted: Entry[] } {
+    const evicted = { channels: this.#evictedFrom, evicted: this.#evicted }
     this.#evictedFrom = []
     this.#evicted = []
     this.#pass++
-    return taken
+    return evicted
   }
 
   /** Frees a message that no channel retains. If it is a dedup record, only its payload is freed. */
@@ -517,12 +517,12 @@ export class Channels extends ChannelRegistry {
       entry.origin.drop(entry.seq)
       return
     }
-    entry.strip()
+    entry.freePayload()
     entry.publisher = ''
     // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
     // after its removal, without the memory being accounted for.
-    if (this.#nowhere.tenant !== entry.tenant) this.#nowhere = { tenant: entry.tenant, name: '\0' }
-    entry.channelRef = this.#nowhere
+    if (this.#placeholder.tenant !== entry.tenant) this.#placeholder = { tenant: entry.tenant, name: '\0' }
+    entry.channelRef = this.#placeholder
   }
 
   /**
@@ -566,25 +566,25 @@ export class Channels extends ChannelRegistry {
    * Applies a floor received from another node. It says that a channel has evicted the messages of one node's log up to
    * the sequence number `floor.seq`.
    */
-  raise(origin: OriginLog, floor: Omit<ChannelFloor, 'kind'>, nowMs: number): void {
-    const channel = this.open(floor.tenant, floor.channel)
+  applyFloor(origin: OriginLog, floor: Omit<ChannelFloor, 'kind'>, nowMs: number): void {
+    const channel = this.getOrCreate(floor.tenant, floor.channel)
     const knownSeq = channel.floors.get(origin)?.seq ?? 0
     if (floor.id && floor.seq > knownSeq) channel.lastEvicted = { kind: 'copied', origin, id: detachString(floor.id) }
     this.#raiseFloor(channel, origin, floor.seq, nowMs)
-    this.#noteLateLoss(this.purges.covering(floor.tenant, floor.channel, 0))
+    this.#recordLateLoss(this.purges.findCovering(floor.tenant, floor.channel, 0))
     this.countChannel(channel)
     this.#wake(channel)
-    this.#noteContentChanged(channel, true)
+    this.#onContentChanged(channel, true)
   }
 
   #raiseFloor(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {
-    channel.raise(origin, seq, nowMs)
+    channel.raiseFloor(origin, seq, nowMs)
     origin.floors.raise('highestOfChannels', seq)
-    this.floorListener?.raised(channel, origin, seq)
+    this.floorListener?.onFloorRaised(channel, origin, seq)
   }
 
   /** Marks all channels as changed, so all subscribers are checked. */
-  touchAll(): void {
+  markAllChanged(): void {
     for (const channel of this.all()) this.#markChanged(channel)
   }
 
@@ -599,7 +599,7 @@ export class Channels extends ChannelRegistry {
     const mergeBeforeMs = nowMs - floorRetentions * options.retentionMs
     const sharedFloor = rules.ordinaryFloor
     if (isNew) {
-      this.removeReleased(sweepCount)
+      this.removeIdle(sweepCount)
       this.#sweepLeft = sweepCount
     }
 
@@ -616,8 +616,8 @@ export class Channels extends ChannelRegistry {
       // expire.
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
 
-      const hasRemovedPatterns = channel.patterns.some(({ gone }) => gone)
-      if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
+      const hasRemovedPatterns = channel.patterns.some(({ isRemoved }) => isRemoved)
+      if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ isRemoved }) => !isRemoved)
       const isDone = this.#dropExpired(channel, nowMs)
       if (!isDone) this.#interrupted = channel
       if (rules.isLongLived(channel.retention)) channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evicted')
@@ -687,7 +687,7 @@ export class Channels extends ChannelRegistry {
       for (const entry of origin.between(0, seq)) {
         if (isBounded && !eviction.mayContinue()) return
         eviction.work++
-        if (entry.kept) this.evict(entry)
+        if (entry.isRetained) this.evict(entry)
         this.dedupKeys.release(entry)
       }
       this.forgetting.delete(origin)

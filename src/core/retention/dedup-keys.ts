@@ -41,7 +41,7 @@ const graceMs = 10_000
 export const maxDedupRecords = 4096
 
 /** The result of finding a duplicate: the message that was stored first. */
-export interface Repeat {
+export interface Duplicate {
   readonly id: string
   /**
    * The error with which a repeated publish must be refused, or undefined if it can be acknowledged as a duplicate. It
@@ -58,11 +58,11 @@ const maxSearched = 16
 
 interface DedupContext {
   readonly orderedLog: LamportOrderedLog
-  readonly budgets: { readonly keys: DedupQuota; readonly producers: DedupQuota }
+  readonly quotas: { readonly keys: DedupQuota; readonly producers: DedupQuota }
   /**
    * How long an idempotency key is remembered if its record does not specify a deduplication window, as on JetStream.
    */
-  readonly holdMs: number
+  readonly windowMs: number
 }
 
 /**
@@ -78,10 +78,10 @@ export class DedupKeys {
    */
   #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
   /**
-   * The `DedupKey` object that was last passed to `hold` for a producer. All messages of one publish request share this
+   * The `DedupKey` object that was last passed to `retain` for a producer. All messages of one publish request share this
    * object, so a different object means that a new request has begun.
    */
-  #lastHeld: DedupKey | undefined
+  #lastRetained: DedupKey | undefined
 
   constructor(private readonly context: DedupContext) {}
 
@@ -102,7 +102,7 @@ export class DedupKeys {
   }
 
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
-  find(message: NewMessage, nowMs: number): Repeat | undefined {
+  find(message: NewMessage, nowMs: number): Duplicate | undefined {
     const { tenant, dedupKey, number = 0 } = message
     const dedupRecord = dedupKey && this.#findCoveringRecord(tenant, dedupKey, number)
     if (!dedupKey || !dedupRecord || this.#hasExpired(dedupRecord, nowMs)) return undefined
@@ -113,7 +113,7 @@ export class DedupKeys {
    * Checks a record that is being committed. If it is a duplicate, returns the original message. Otherwise the record
    * is kept to remember its idempotency key or producer number.
    */
-  admit(entry: Entry, nowMs: number): Repeat | undefined {
+  admit(entry: Entry, nowMs: number): Duplicate | undefined {
     const { tenant, dedupKey, number } = entry
     if (!dedupKey) return undefined
     const dedupRecord = this.#findCoveringRecord(tenant, dedupKey, number)
@@ -121,7 +121,7 @@ export class DedupKeys {
     const isUnchecked = dedupRecord && dedupRecord.time > (dedupKey.keyCheckedUpTo ?? 0)
     if (isUnchecked && !this.#hasExpired(dedupRecord, nowMs - graceMs))
       return this.#describeOriginal(dedupRecord, dedupKey, entry.borrow())
-    this.hold(entry)
+    this.retain(entry)
     return undefined
   }
 
@@ -129,7 +129,7 @@ export class DedupKeys {
    * Returns the id of a duplicate's original, with a conflict if the two differ in content. With an idempotency key,
    * their digests are compared. For a producer, the payloads are compared, if the original's payload is still stored.
    */
-  #describeOriginal(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Repeat {
+  #describeOriginal(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Duplicate {
     const { tenant, number = 0 } = message
     if (dedupKey.digest !== undefined) {
       const isSameContent = dedupKey.digest === dedupRecord.dedupKey?.digest
@@ -159,19 +159,19 @@ export class DedupKeys {
    * Retains a record so that retries with the same idempotency key or producer sequence number are recognized. Releases
    * the earlier records that this one makes redundant.
    */
-  hold(entry: Entry): void {
+  retain(entry: Entry): void {
     const { tenant, dedupKey } = entry
     if (!dedupKey) return
     const account = this.#findAccount(tenant, dedupKey)
     if (dedupKey.digest !== undefined) {
       // There may be a million idempotency keys, so store only the necessary fields for each key, and reuse the
       // account's `user` string.
-      entry.dedupKey = { user: account.user, key: dedupKey.key, digest: dedupKey.digest, holdMs: dedupKey.holdMs }
+      entry.dedupKey = { user: account.user, key: dedupKey.key, digest: dedupKey.digest, windowMs: dedupKey.windowMs }
       this.#add(account, dedupKey, entry, true)
       return
     }
-    const isNewRequest = this.#lastHeld !== dedupKey
-    this.#lastHeld = dedupKey
+    const isNewRequest = this.#lastRetained !== dedupKey
+    this.#lastRetained = dedupKey
     const isExtended = !isNewRequest && this.#extend(account, dedupKey, entry)
     if (!isExtended) this.#add(account, dedupKey, entry, isNewRequest)
   }
@@ -180,7 +180,7 @@ export class DedupKeys {
    * For a batch of consecutive messages from one producer, retains only the last record to detect duplicates of the
    * whole batch. It replaces the batch's first record, which `admit` must already have retained.
    */
-  holdRun(run: Run): void {
+  retainRun(run: Run): void {
     const { tenant, dedupKey } = run[0]
     if (!dedupKey || run.length === 1) return
     for (const entry of run) entry.dedupKey = undefined
@@ -207,7 +207,7 @@ export class DedupKeys {
       this.#drop(cells, oldestOther)
     }
     account.dedupKeys.set(dedupKey.key, cells.length === 1 ? (cells[0] as number) : cells)
-    account.budget.add(account, cells.length - before)
+    account.quota.add(account, cells.length - before)
   }
 
   /**
@@ -303,8 +303,8 @@ export class DedupKeys {
    * order.
    */
   expire(nowMs: number, eviction: Eviction): void {
-    const { orderedLog, budgets } = this.context
-    const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
+    const { orderedLog, quotas } = this.context
+    const hasDedupRecords = quotas.keys.dedupRecords + quotas.producers.dedupRecords > 0
     const isDue = (entry: Entry): boolean => {
       const isStillNeeded = entry.isDedupRecord && !this.#hasExpired(entry, nowMs - graceMs)
       if (isStillNeeded || !eviction.mayContinue()) return false
@@ -347,7 +347,7 @@ export class DedupKeys {
     const cells = listCells(account.dedupKeys.get(dedupKey.key))
     this.#drop(cells, this.#search(cells, entry.number))
     if (cells.length === 0) account.dedupKeys.delete(dedupKey.key)
-    account.budget.add(account, -1)
+    account.quota.add(account, -1)
   }
 
   releaseAll(dedupRecords: DedupRecords): void {
@@ -361,14 +361,14 @@ export class DedupKeys {
   #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
     if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
     const { user, digest } = dedupKey
-    const { budgets } = this.context
-    const budget = digest === undefined ? budgets.producers : budgets.keys
+    const { quotas } = this.context
+    const budget = digest === undefined ? quotas.producers : quotas.keys
     const name = `${tenant}\0${user}`
     const account = budget.accounts.get(name) ?? {
       name,
       tenant,
       user,
-      budget,
+      quota: budget,
       store: this,
       dedupKeys: new Map(),
       size: 0,
@@ -405,7 +405,7 @@ export class DedupKeys {
    * wrong or jumping wall clock cannot expire a key early.
    */
   #hasExpired({ acceptedAtMs, dedupKey }: Entry, nowMs: number): boolean {
-    return nowMs - acceptedAtMs > (dedupKey?.holdMs ?? this.context.holdMs)
+    return nowMs - acceptedAtMs > (dedupKey?.windowMs ?? this.context.windowMs)
   }
 }
 
@@ -414,7 +414,7 @@ export class DedupKeys {
  * message that has its key (in `repeats`), and with the earlier messages of the request. Returns each message's
  * conflict, if any. The check runs before the commit, while the whole request can still be refused.
  */
-export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
+export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Duplicate | undefined)[]) => {
   // Only a batch with idempotency keys can use one key twice, so only such a batch is searched for conflicts. In a
   // producer's batch, every message has a different sequence number.
   const hasKeys = messages.length > 1 && messages.some(({ dedupKey }) => dedupKey && dedupKey.ackedBelow === undefined)
@@ -441,7 +441,7 @@ const listCells = (dedupRecords: DedupRecords | undefined): number[] =>
 const releaseDedupRecord = (entry: Entry): void => {
   entry.isDedupRecord = false
   entry.dedupKey = undefined
-  if (!entry.kept) entry.origin.drop(entry.seq)
+  if (!entry.isRetained) entry.origin.drop(entry.seq)
 }
 
 /**
@@ -463,12 +463,12 @@ const differs = (first: NewMessage, { channel, tail }: NewMessage): boolean =>
   first.tail.length !== tail.length || first.channel !== channel || `${first.tail}` !== `${tail}`
 
 /**
- * Returns a function that copies a message's deduplication key and adds the fields `keyCheckedUpTo` and `holdMs`.
+ * Returns a function that copies a message's deduplication key and adds the fields `keyCheckedUpTo` and `windowMs`.
  * Consecutive messages with the same `DedupKey` object get the same copy.
  */
 export const completeDedupKeys = (
   keyCheckedUpTo: number,
-  holdMs?: number,
+  windowMs?: number,
 ): ((dedupKey: DedupKey | undefined) => DedupKey | undefined) => {
   let previous: DedupKey | undefined
   let completed: DedupKey | undefined
@@ -480,7 +480,7 @@ export const completeDedupKeys = (
         digest: dedupKey.digest,
         ackedBelow: dedupKey.ackedBelow,
         keyCheckedUpTo,
-        holdMs,
+        windowMs: windowMs,
       }
     previous = dedupKey
     return completed

@@ -24,7 +24,7 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   let count = 0
   for (const origin of new Set([...origins, ...forgetting.keys()])) {
     for (const entry of origin.between(0)) {
-      bytes += entry.heldBytes
+      bytes += entry.regionBytes
       count++
     }
   }
@@ -64,7 +64,7 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
     if (seq > committed) broken.push(`I7: ${name} floor ${seq} of ${id}, committed ${committed}`)
   for (let i = 0; i < ring.length; i++) {
     const entry = ring.at(i)
-    const isInLog = entry?.kept && entry.origin.at(entry.seq)?.is(entry)
+    const isInLog = entry?.isRetained && entry.origin.at(entry.seq)?.is(entry)
     if (!isInLog) broken.push(`I9: ${name} has a foreign record at ${i}`)
     const last = i > 0 ? ring.at(i - 1) : undefined
     if (last && entry && !precedes(last, entry)) broken.push(`I9: ${name} is not in order at ${i}`)
@@ -96,7 +96,7 @@ const auditOrigin = (origin: OriginLog): string[] => {
  * Checks the records that are retained for duplicate detection (invariant I11). Each must be listed in its user's
  * account, in the order of sequence numbers, and the memory budgets must count exactly these records.
  */
-export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usage): string[] => {
+export const auditDedupRecords = (stores: readonly Channels[], { dedupQuotas }: Usage): string[] => {
   const broken: string[] = []
   let unlisted = 0
   for (const { orderedLog, forgetting } of stores) {
@@ -106,10 +106,10 @@ export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usag
       }
     }
   }
-  if (unlisted !== budgets.keys.dedupRecords + budgets.producers.dedupRecords)
+  if (unlisted !== dedupQuotas.keys.dedupRecords + dedupQuotas.producers.dedupRecords)
     broken.push('I11: the dedup quotas are miscounted')
 
-  const accounts = Object.values(budgets).flatMap((budget) => [...budget.accounts.values()])
+  const accounts = Object.values(dedupQuotas).flatMap((budget) => [...budget.accounts.values()])
   for (const { store, dedupKeys, size, user } of accounts) {
     const records = stores.find((each) => each.dedupKeys === store)?.orderedLog.records
     for (const [key, cells] of dedupKeys) {

@@ -109,7 +109,7 @@ export class LastValues {
     const refusals = splitAll(blocks).map(({ channel, head, tail, attributes }) => {
       if (!isLastValue(channel)) return undefined
       if (isJoined(channel)) return notSingleChannel
-      const value = { channel, attributes, contentBytes: head.length + tail.length }
+      const value = { channel, attributes, payloadBytes: head.length + tail.length }
       const growth = growthOf(value, this.#channels.find(tenant, channel))
       if (growth > 0 && !this.#admits(tenant, bytes + growth, principalOf({ tenant, publisher }))) return quotaFull
       bytes += growth
@@ -208,7 +208,7 @@ export class LastValues {
    * Makes all markers last for the age of a saved value, if the current rules give it a shorter age. Its rule may have
    * been in force until `clockMs`, so a stopped node may hold other values of that rule, which this node never had.
    */
-  noteFormerRule({ tenant, channel, lastValue }: ValueCopy, clockMs: number): void {
+  recordFormerRule({ tenant, channel, lastValue }: ValueCopy, clockMs: number): void {
     if (isMarkerName(channel) || kindOf(tenant) === 'revocations') return
     const ageMs = lastValue.untilMs - Math.ceil(lastValue.original.time / ticksPerMs)
     const lifetimeMs = valueLifetimeOf(this.#channels.rules.of(tenant, channel)) ?? 0
@@ -223,7 +223,7 @@ export class LastValues {
    * hold it for much longer than the current rules suggest.
    */
   extendMarker({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, time: number, untilMs: number): boolean {
-    const marker = this.#purges.covering(tenant, channel, time)
+    const marker = this.#purges.findCovering(tenant, channel, time)
     if (marker) this.#extend(marker, untilMs, this.#recordOf(marker))
     return marker !== undefined
   }
@@ -245,7 +245,7 @@ export class LastValues {
    * Yields the records that a member must append again as copies: the markers that it has extended, so that all nodes
    * keep them for as long, and the values in these dead nodes' logs, so that they survive when those logs are discarded.
    */
-  *toCarry(origins: readonly OriginLog[]): Generator<Entry> {
+  *findValuesToCopy(origins: readonly OriginLog[]): Generator<Entry> {
     for (const marker of this.#purges.extended) {
       const record = this.#recordOf(marker)
       if (record) yield record
@@ -260,7 +260,7 @@ export class LastValues {
    * already has that value or a later message, or was purged after `position`.
    */
   lacks({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, position: OrderPosition): boolean {
-    if (this.#purges.covering(tenant, channel, position.time)) return false
+    if (this.#purges.findCovering(tenant, channel, position.time)) return false
     const last = this.#channels.find(tenant, channel)?.ring.last
     return !last || compareOrderPositions(orderPositionOf(last), position) < 0
   }
@@ -325,14 +325,14 @@ const keyOf = (time: number, origin: string): string => String(time).padStart(16
 
 const principalOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`
 
-type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
+type Sized = Pick<Entry, 'channel' | 'payloadBytes' | 'attributes'>
 
 /**
  * Returns the bytes that a last value counts towards the memory limit for last values. The payload size is rounded up
  * to a power of two, so that a value of about the same size can replace it even when the limit is reached.
  */
-export const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
-  const bytes = Math.max(lastValueLimits.minBytes, contentBytes + attributes.length)
+export const costOf = ({ channel, payloadBytes, attributes = '' }: Sized): number => {
+  const bytes = Math.max(lastValueLimits.minBytes, payloadBytes + attributes.length)
   return costs.channel + recordOverhead + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }
 

@@ -3,7 +3,7 @@
 // `JSON.parse` accepts, up to limits on depth and on the number of values.
 import { isUtf8 } from 'node:buffer'
 import { keepShapes } from '../../core/log/keep-shape.js'
-import { Piece } from '../../core/log/record.js'
+import { ByteSlice } from '../../core/log/record.js'
 import { NodeError } from '../../shared/errors.js'
 import { decodeName } from './recent-names.js'
 import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
@@ -273,8 +273,8 @@ export class JsonReader {
   /**
    * Returns a view of a range of the bytes, without copying. The view is valid only until the read buffer is reused.
    */
-  piece(from: number, to: number): Piece {
-    return new Piece(this.bytes, from, to - from)
+  piece(from: number, to: number): ByteSlice {
+    return new ByteSlice(this.bytes, from, to - from)
   }
 
   /** Returns the byte at this index, or -1 at the end of the text. */

@@ -227,7 +227,7 @@ export class MemoryBudget {
     const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
     return {
       core: {
-        unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
+        maxUnacknowledgedBytes: this.#fit('maxUnacknowledgedBytes', core.maxUnacknowledgedBytes, unacknowledged),
         maxUserMemory: Math.min(core.maxUserMemory, share('heavySubscriber')),
         maxPublisherMemory: Math.min(core.maxPublisherMemory, share('heavyPublisher')),
       } satisfies Partial<CoreOptions>,

@@ -4,7 +4,7 @@ import { connect, type Msg } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import type { SavedValue } from '../../../src/core/jetstream-messages.js'
-import { makeJetStreamId } from '../../../src/core/log/node-id.js'
+import { createJetStreamId } from '../../../src/core/log/node-id.js'
 import { decodeValue, encodeValue } from '../../../src/server/cluster/jetstream/codec.js'
 import { createConsumerConfig } from '../../../src/server/cluster/jetstream/consumer.js'
 import { type JetStreamOptions, loadNats } from '../../../src/server/cluster/jetstream/nats.js'
@@ -21,7 +21,7 @@ const stream = formatStreamName('carillon', valueTenantOf(tenant))
 const subjectOf = (channel?: string): string => formatSubject('carillon', valueTenantOf(tenant), channel)
 
 const valueAt = (channel: string, offset: number): SavedValue => ({
-  stream: makeJetStreamId(1e12, 1),
+  stream: createJetStreamId(1e12, 1),
   offset,
   storedMs: 1,
   message: { tenant, channel, head: '', tail: '{}', lastValue: { untilMs: 2e12 } },

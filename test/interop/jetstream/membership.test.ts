@@ -47,10 +47,10 @@ test('on JetStream, a message that throws when it is read back causes a gap, als
   const jetstream = urlsOf(await startNats(t))
   const node = await startNode(t, { jetstream, name: 'a' })
   await until('it is ready', () => node.ready)
-  const { hold } = Arena.prototype
-  t.capture(Arena.prototype, 'hold', function (this: Arena, ...args: Parameters<typeof hold>) {
+  const { store } = Arena.prototype
+  t.capture(Arena.prototype, 'store', function (this: Arena, ...args: Parameters<typeof store>) {
     if (String(args[1]).includes('poison')) throw new Error('planted')
-    hold.apply(this, args)
+    store.apply(this, args)
   })
   const { message_id: cursor } = JSON.parse((await publish(node, 'a', { n: 1 })).text)
   await publish(node, 'a', { poison: 1 }, 500)

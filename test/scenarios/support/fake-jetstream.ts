@@ -10,7 +10,7 @@ import {
   replaces,
   type SavedValue,
 } from '../../../src/core/jetstream-messages.js'
-import { makeJetStreamId, type NodeId } from '../../../src/core/log/node-id.js'
+import { createJetStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
 interface Stored {
   readonly seq: number
@@ -44,7 +44,7 @@ export class FakeStream {
   readonly #known: Stored[] = []
 
   constructor(createdMs: number) {
-    this.id = makeJetStreamId(createdMs, createdMs % 4096)
+    this.id = createJetStreamId(createdMs, createdMs % 4096)
   }
 
   /** Returns the `seq` of the message, and whether it was a duplicate. */

@@ -5,17 +5,17 @@ import { DirectPush } from '../../../src/core/delivery/direct-push.js'
 
 export const differs = 'the direct push differs from the general way'
 
-const { answer } = DirectPush.prototype
+const { build } = DirectPush.prototype
 
-DirectPush.prototype.answer = function (channel) {
-  const direct = answer.call(this, channel)
+DirectPush.prototype.build = function (channel) {
+  const direct = build.call(this, channel)
   const { builder, before } = this
   const { work } = builder.context.results
   for (const subscription of direct ? channel.subscribers : []) {
     const { isPush, channels } = subscription
     const general = isPush
-      ? [...builder.pages(subscription, channels, before)]
-      : builder.offer(subscription, channels, before)
+      ? [...builder.buildPages(subscription, channels, before)]
+      : builder.buildForPoll(subscription, channels, before)
     deepStrictEqual([direct], general, differs)
   }
   builder.context.results.work = work

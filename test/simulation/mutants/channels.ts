@@ -49,7 +49,7 @@ export const channelsMutants: Mutants = {
   /** Polls of other channels do not wait. */
   purgeDefersNoOthers: {
     file: 'core/channels/purges.ts',
-    edits: [[' && this.concerns(selection, (marker) => this.pending.has(marker))', '']],
+    edits: [[' && this.hasMarkerFor(selection, (marker) => this.pending.has(marker))', '']],
     caughtBy: 'largePurgeIsSpread',
   },
 
@@ -62,7 +62,7 @@ export const channelsMutants: Mutants = {
   /** A marker lasts for the longest age of any message. */
   markerOutlivesShared: {
     file: 'core/channels/retention-rules.ts',
-    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.usual.ageMs, ...']],
+    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.byDefault.ageMs, ...']],
     caughtBy: 'purgeSparesOtherChannels',
   },
   /** A marker lasts as long as the values that it purges. */

@@ -26,7 +26,7 @@ export const clusterMutants: Mutants = {
   earlyDetour: {
     file: 'core/cluster/failure-detector.ts',
     edits: [['if (quiet) peer.quietMs = nowMs', 'return undefined']],
-    alsoIn: [{ file: 'core/mesh/mesh-log.ts', edits: [['replicator.rerouted(id, nowMs)', '{}']] }],
+    alsoIn: [{ file: 'core/mesh/mesh-log.ts', edits: [['replicator.onRerouted(id, nowMs)', '{}']] }],
     caughtBy: 'oneLinkIsCut',
   },
   /** A restarted node replaces its former life, even if its clock was set back. */

@@ -45,7 +45,7 @@ export const deliveryMutants: Mutants = {
   /** That excuse ends for an origin that the serving node has forgotten, or another node would repeat its values. */
   lastValueExcuseEnds: {
     file: 'core/delivery/delivery-builder.ts',
-    edits: [['if (hasValues) reading.limitExcuses()', '']],
+    edits: [['if (hasValues) reading.clampGapExemption()', '']],
     caughtBy: 'pagesAcrossForgottenOrigin',
   },
   /** `earliest` reports a beginning that is gone. */
@@ -82,7 +82,7 @@ export const deliveryMutants: Mutants = {
   /** The direct push leaves out a subscriber with several changed channels, which need one order. */
   directOrder: {
     file: 'core/delivery/direct-push.ts',
-    edits: [['each.changedIn !== channel.changedIn', 'true']],
+    edits: [['each.lastChangedRound !== channel.lastChangedRound', 'true']],
     caughtBy: ['swarm', 1, 'direct'],
   },
   /** The direct push leaves out a channel that has evicted a new message in the same step. */
@@ -111,7 +111,7 @@ export const deliveryMutants: Mutants = {
   /** R11: subscribers that are waiting get that gap, too. */
   gapForWaiting: {
     file: 'core/delivery/message-store.ts',
-    edits: [['if (before.time < horizon) this.channels.touchAll()', '']],
+    edits: [['if (before.time < horizon) this.channels.markAllChanged()', '']],
     caughtBy: 'separateFoundersMeet',
   },
   /** A restored value that subscribers have passed gives them a gap. */

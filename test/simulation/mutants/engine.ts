@@ -43,13 +43,13 @@ export const engineMutants: Mutants = {
   stopKeepsLeases: {
     file: 'core/engine.ts',
     edits: [
-      ['release(input.subscriber, this.ready &&', 'release(input.subscriber,'],
+      ['endMemberships(input.subscriber, this.ready &&', 'endMemberships(input.subscriber,'],
       ['if (this.ready || this.#log.isStarting) ', ''],
     ],
     alsoIn: [
       {
         file: 'core/cluster/cluster-log.ts',
-        edits: [['if (this.draining) return stopping\n    return this.#hindrance', 'return this.#hindrance']],
+        edits: [['if (this.draining) return stopping\n    return this.#unavailability', 'return this.#unavailability']],
       },
     ],
     caughtBy: 'nodeStops',

@@ -68,7 +68,7 @@ export const jetStreamMutants: Mutants = {
     alsoIn: [
       {
         file: 'core/jetstream/history/message-filter.ts',
-        edits: [['followed.filter((name) => !purges.covering(tenant, name, offset))', 'followed']],
+        edits: [['followed.filter((name) => !purges.findCovering(tenant, name, offset))', 'followed']],
       },
     ],
     caughtBy: 'markerHidesHistory',
@@ -117,7 +117,7 @@ export const jetStreamMutants: Mutants = {
   /** A purged value is deleted from the saved values. */
   purgeSavedValues: {
     file: 'core/jetstream/values.ts',
-    edits: [['purges.covering(tenant, channel, 0)?.time ?? 0', '0']],
+    edits: [['purges.findCovering(tenant, channel, 0)?.time ?? 0', '0']],
     caughtBy: 'purgeDeletesSavedValues',
   },
 }

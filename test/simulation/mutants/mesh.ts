@@ -6,7 +6,7 @@ export const meshMutants: Mutants = {
   /** Every member remembers the observers of the others. */
   absentRemembered: {
     file: 'core/mesh/absent-observers.ts',
-    edits: [['this.see(allObservers)', '']],
+    edits: [['this.recordFollowing(allObservers)', '']],
     caughtBy: 'lostObserverIsNamed',
   },
   /** An observer is remembered for its own `--max-observer-lag`. */
@@ -36,7 +36,7 @@ export const meshMutants: Mutants = {
   /** A member that has restarted is not missing. */
   absentAfterRestart: {
     file: 'core/mesh/absent-observers.ts',
-    edits: [['!superseded && !detector.isGone(id, now.ms)', 'true']],
+    edits: [['!superseded && !detector.isDead(id, now.ms)', 'true']],
     caughtBy: 'observerOfMissingMember',
   },
   /** Its source remembers that for longer than the other members remember the observer. */
@@ -87,7 +87,7 @@ export const meshMutants: Mutants = {
   /** A serving node reports no loss for records that may still arrive after a network partition. */
   silenceIsNoLoss: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['viewChange.hasSteppedOut ? detector.reachable', 'true ? detector.reachable']],
+    edits: [['viewChange.hasLeftView ? detector.reachable', 'true ? detector.reachable']],
     caughtBy: 'otherSideDiesUncopied',
   },
   /** A view has lost nothing as long as one of its members survives. */
@@ -99,7 +99,7 @@ export const meshMutants: Mutants = {
   /** A node that catches up waits for a closed link to be restored. */
   awaitClosedLink: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['now.ms - leader.heardMs < options.suspectTimeoutMs', 'false']],
+    edits: [['now.ms - leader.lastReceivedMs < options.suspectTimeoutMs', 'false']],
     caughtBy: 'laggingMemberGoesOn',
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
@@ -154,7 +154,7 @@ export const meshMutants: Mutants = {
   /** New values are ordered after restored ones, even if the clock has gone back. */
   stateFileClock: {
     file: 'core/mesh/durable-state.ts',
-    edits: [['lamport.witness(lastValue.original.time)', '']],
+    edits: [['clock.witness(lastValue.original.time)', '']],
     caughtBy: ['statefiles', 10, 'stateFile'],
   },
   /** Members restore one after the other. */
@@ -232,7 +232,7 @@ export const meshMutants: Mutants = {
   /** R1: the clock of a new cluster starts after the messages that it took over from the old one. */
   clockAfterMessages: {
     file: 'core/mesh/gossip.ts',
-    edits: [['lamport.advanceClock(lamport.time / ticksPerMs, now.ms)', '']],
+    edits: [['clock.advanceClock(clock.time / ticksPerMs, now.ms)', '']],
     caughtBy: ['hours', 60, 'hangup'],
   },
 
@@ -340,7 +340,7 @@ export const meshMutants: Mutants = {
   /** Its source notes that immediately. */
   goodbyeNoted: {
     file: 'core/mesh/mesh-log.ts',
-    edits: [['this.#absentObservers.see(input.message.observers)', '{}']],
+    edits: [['this.#absentObservers.recordFollowing(input.message.observers)', '{}']],
     caughtBy: 'stoppedObserverHasLeft',
   },
 
@@ -359,7 +359,7 @@ export const meshMutants: Mutants = {
   /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
   keysAgreed: {
     file: 'core/mesh/own-log.ts',
-    edits: [['completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))', 'completeDedupKeys(0)']],
+    edits: [['completeDedupKeys(orderedLog.committedTime(), Math.ceil(options.retentionMs))', 'completeDedupKeys(0)']],
     caughtBy: 'useKeyAgain',
   },
   /** A record holds its key for whole milliseconds, because frames carry no other numbers. */
@@ -444,13 +444,13 @@ export const meshMutants: Mutants = {
   /** A node that has just started reports no gap before its former cluster can have found it. */
   expectWhileNew: {
     file: 'core/mesh/readiness.ts',
-    edits: [['this.#isNew || detector.living', 'detector.living']],
+    edits: [['this.#isNew || detector.listAlive', 'detector.listAlive']],
     caughtBy: 'firstNodeRestarts',
   },
   /** Nor does it while it waits for its first view with a ready node. */
   expectUntilAdmitted: {
     file: 'core/mesh/readiness.ts',
-    edits: [['this.#isNew || detector.living(now.ms).some(({ state }) => state.ready)', 'this.#isNew']],
+    edits: [['this.#isNew || detector.listAlive(now.ms).some(({ state }) => state.ready)', 'this.#isNew']],
     caughtBy: 'firstNodeRestarts',
   },
   /** It reports the gap once it has joined a cluster that does not know the cursor either. */
@@ -505,7 +505,7 @@ export const meshMutants: Mutants = {
   /** R1: the first messages of a new cluster are accepted before its clock is known here. */
   admitEarlyMessages: {
     file: 'core/mesh/replication.ts',
-    edits: [[' || lamport.admits(time, nowMs, this.mesh.latestMs)', '']],
+    edits: [[' || clock.isPlausible(time, nowMs, this.mesh.latestMs)', '']],
     caughtBy: 'messageBeforeClock',
   },
 
@@ -581,7 +581,7 @@ export const meshMutants: Mutants = {
   /** R11: a frozen node may propose the first view of a cluster. */
   frozenFounder: {
     file: 'core/mesh/view-change.ts',
-    edits: [[' && !readiness.mayFound', '']],
+    edits: [[' && !readiness.mayBootstrap', '']],
     caughtBy: 'frozenNodeFounds',
   },
   /** R11: while the quorums of the nodes differ, a view needs a majority of all nodes. */

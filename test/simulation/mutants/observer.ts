@@ -49,7 +49,7 @@ export const observerMutants: Mutants = {
   /** An observer leaves a source through which it hears no member. */
   leaveSilentSource: {
     file: 'core/observer/observer-log.ts',
-    edits: [['if (this.id) return this.#heardMs', 'if (this.id) return Infinity']],
+    edits: [['if (this.id) return this.#lastHeartbeatMs', 'if (this.id) return Infinity']],
     caughtBy: 'sourceFallsSilent',
   },
   /** An observer drops all that it has when its source belongs to another cluster. */

@@ -6,7 +6,7 @@ export const retentionMutants: Mutants = {
   /** A new pattern takes the floors of its channels. */
   patternTakesFloors: {
     file: 'core/retention/channel-map.ts',
-    edits: [['pattern.cover(channel)\n    this.addHeap', 'this.addHeap']],
+    edits: [['pattern.inheritFloors(channel)\n    this.addHeap', 'this.addHeap']],
     caughtBy: ['features', 2, 'pattern'],
   },
   /** A pattern learns of new channels. */
@@ -37,7 +37,7 @@ export const retentionMutants: Mutants = {
   /** R8: each channel remembers what it evicted of each origin. */
   floors: {
     file: 'core/retention/channels.ts',
-    edits: [['channel.raise(origin, seq, nowMs)', '']],
+    edits: [['channel.raiseFloor(origin, seq, nowMs)', '']],
     caughtBy: ['tiny', 4, 'C4'],
   },
   /** R8: the messages of a forgotten origin leave the rings. */
@@ -49,7 +49,7 @@ export const retentionMutants: Mutants = {
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
     file: 'core/retention/channels.ts',
-    edits: [['for (const pattern of channel.patterns) pattern.cover(channel)', '']],
+    edits: [['for (const pattern of channel.patterns) pattern.inheritFloors(channel)', '']],
     caughtBy: ['features', 2, 'pattern'],
   },
   /** A message wakes the subscribers of its patterns. */
@@ -135,7 +135,7 @@ export const retentionMutants: Mutants = {
   /** A message that arrives after its purge is removed. */
   purgeLateCopies: {
     file: 'core/retention/channels.ts',
-    edits: [['if (!entry.kept) continue\n      for (const channel', 'continue\n      for (const channel']],
+    edits: [['if (!entry.isRetained) continue\n      for (const channel', 'continue\n      for (const channel']],
     caughtBy: 'purgeOutlastsMerge',
   },
   /** That holds for a message that arrives after its purge, too. */
@@ -273,7 +273,7 @@ export const retentionMutants: Mutants = {
   /** A purged value is not restored from a file. */
   purgedNotRestored: {
     file: 'core/retention/last-values.ts',
-    edits: [['if (this.#purges.covering(tenant, channel, position.time)) return false', '']],
+    edits: [['if (this.#purges.findCovering(tenant, channel, position.time)) return false', '']],
     caughtBy: 'purgeOutlastsStaleFile',
   },
   /** A marker from a file gives other channels no gap. */

@@ -1,4 +1,4 @@
-import { Piece } from '../../../src/core/log/record.js'
+import { ByteSlice } from '../../../src/core/log/record.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { decode, encode } from '../../../src/server/cluster/wire/codec.js'
 import { PeerError } from '../../../src/server/cluster/wire/peer-error.js'
@@ -13,7 +13,7 @@ export const copy = <T>(value: T): T => copyOf(value, new Map()) as T
 /** Records share their claim and position in a copy as they do after the wire, and their content no longer lies in the sender's store. */
 const copyOf = (value: unknown, dedupKeys: Map<unknown, unknown>): unknown => {
   if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Piece) return value.toString()
+  if (value instanceof ByteSlice) return value.toString()
   if (Array.isArray(value)) return Object.freeze(value.map((each) => copyOf(each, dedupKeys)))
   const made: Record<string, unknown> = { ...value }
   for (const name in made) {

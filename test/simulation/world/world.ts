@@ -1,5 +1,5 @@
 import { Engine } from '../../../src/core/engine.js'
-import { Piece } from '../../../src/core/log/record.js'
+import { ByteSlice } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -294,7 +294,7 @@ export class World {
 
 const textOf = (value: object): string =>
   JSON.stringify(value, (name, each: unknown) => {
-    if (each instanceof Piece) return each.toString()
+    if (each instanceof ByteSlice) return each.toString()
     if (each instanceof Uint8Array) return new TextDecoder().decode(each)
     return name === 'subscription' || name === 'subscriber' || name === 'publisher' || name === 'digest'
       ? undefined

@@ -55,7 +55,7 @@ test('a publish fails with an unknown outcome if the view shrinks below its numb
 })
 
 test('forwarded requests that overtake their predecessors are charged to their publisher in their tenant', (t) => {
-  const node = new SingleNode({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
+  const node = new SingleNode({ maxUnacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
   const dedupKey = { user: '', key: 'producer', ackedBelow: 1 }
   const waits = (tenant: string, bytes: number): boolean =>
     !node.publish(message('a', 'x'.repeat(bytes), { tenant, publisher: 'eve', dedupKey, number: 5 }))

@@ -28,7 +28,7 @@ test('each successful publish is timed, and counts as a duplicate only if it rep
 test('gaps are counted in total and by their reason', (t) => {
   const results = new Results(() => {})
   for (const reason of [undefined, 'evicted', 'log_replaced', 'unknown_cursor', 'unknown_cursor'] as const)
-    results.makeDelivery([], '', reason)
+    results.buildDelivery([], '', reason)
   t.match(results.counters, { gaps: 4, gaps_log_replaced: 1, gaps_unknown_cursor: 2 })
   t.end()
 })

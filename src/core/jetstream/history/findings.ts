@@ -37,7 +37,7 @@ export class Findings {
     private readonly lastCount: number,
   ) {
     this.wanted = new Map(request.channels.map((name) => [name, 0]))
-    this.maxBytes = request.bytes ?? tenant.context.options.deliveryBytes
+    this.maxBytes = request.bytes ?? tenant.context.options.maxDeliveryBytes
   }
 
   get size(): number {
@@ -55,7 +55,7 @@ export class Findings {
     if (!this.#hasSpaceFor(found)) return false
     this.all.add(found)
     this.bytes += bytesOf(found.message)
-    for (const name of found.channels) this.#keepOnlyNewest(found, name)
+    for (const name of found.channels) this.#trimToNewest(found, name)
     return true
   }
 
@@ -69,7 +69,7 @@ export class Findings {
   }
 
   /** Counts a message that was just added for this channel, and removes the channel's oldest if there are too many. */
-  #keepOnlyNewest(found: Found, name: string): void {
+  #trimToNewest(found: Found, name: string): void {
     const count = this.#countOf(name)
     if (count === 0) return
     const newest = this.#newest.get(name) ?? []
@@ -100,7 +100,7 @@ export class Findings {
       const { message, offset, storedMs } = toSaved(entry, reader.serverMs - ageMs)
       this.all.add({ message, offset, storedMs, channels: [entry.channel] })
       if (bytes > this.maxBytes) return
-      bytes += entry.contentBytes
+      bytes += entry.payloadBytes
     }
   }
 

@@ -52,10 +52,10 @@ export class ForwardRead extends HistoryRead {
    * false if the delivery is complete or the ring buffers can serve the rest.
    */
   protected readPage(page: JetStreamPage): boolean {
-    if (this.found.size === 0) this.leaveAllToRings(page)
+    if (this.found.size === 0) this.delegateAllToRings(page)
     if (this.inRings) return false
 
-    const canContinue = this.#passDeleted(page)
+    const canContinue = this.#skipDeleted(page)
     if (!canContinue) return false
     if (this.#hasUnreadPurge(page)) this.#reportPurged()
 
@@ -64,7 +64,7 @@ export class ForwardRead extends HistoryRead {
 
     // A read that has found nothing yet also covers the messages that were committed while it was fetching.
     if (this.found.size === 0) this.tip = this.tenant.log.origin.committed
-    this.leaveRestToRings()
+    this.delegateRestToRings()
     return !this.inRings && this.scanner.offset < this.tip
   }
 
@@ -72,7 +72,7 @@ export class ForwardRead extends HistoryRead {
    * Passes the messages that NATS has deleted before the start of this page. The subscriber gets a gap for them, unless
    * the ring buffers still have them. Returns false if the read must end here.
    */
-  #passDeleted(page: JetStreamPage): boolean {
+  #skipDeleted(page: JetStreamPage): boolean {
     const { scanner } = this
     const { log } = this.tenant
     if (this.#ignoresDeleted) {
@@ -88,7 +88,7 @@ export class ForwardRead extends HistoryRead {
     // messages are missing before that response's messages, not after them.
     if (this.found.size > 0) return false
 
-    const inRingsAfter = Math.max(scanner.offset, log.keptFrom(this.request))
+    const inRingsAfter = Math.max(scanner.offset, log.retainedFrom(this.request))
     const lostUpTo = Math.min(deletedUpTo, inRingsAfter)
     if (lostUpTo > scanner.offset && this.start.lacks(log.origin, lostUpTo)) this.gap ??= 'evicted'
     scanner.offset = lostUpTo
@@ -111,11 +111,11 @@ export class ForwardRead extends HistoryRead {
     if (this.start.query.isFresh) return false
     const readUpTo = Math.max(this.firstOffset, this.#reportedUpTo)
     const isUnread = ({ time }: Marker): boolean => time > readUpTo && time <= this.tip
-    return this.purges.concerns(this.request, isUnread)
+    return this.purges.hasMarkerFor(this.request, isUnread)
   }
 
   /** Gives the subscriber a gap if the filter has skipped a purged or lost message that no earlier gap covers. */
-  protected override noteSelection({ isPurged, isLost }: Selection, message: Owned, offset: number): void {
+  protected override onSelection({ isPurged, isLost }: Selection, message: Owned, offset: number): void {
     if (isPurged && offset > this.#reportedUpTo) this.#reportPurged()
     if (!isLost || offset <= this.#reportedUpTo) return
 
@@ -144,7 +144,7 @@ export class ForwardRead extends HistoryRead {
    */
   get #purgedUpTo(): number {
     if (!this.start.query.isFresh || this.filter.hasPatterns) return 0
-    const times = this.request.channels.map((name) => this.purges.covering(this.tenant.name, name, 0)?.time ?? 0)
+    const times = this.request.channels.map((name) => this.purges.findCovering(this.tenant.name, name, 0)?.time ?? 0)
     return Math.min(this.tip, ...times)
   }
 

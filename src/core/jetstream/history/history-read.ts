@@ -4,7 +4,7 @@
 import type { Purges } from '../../channels/purges.js'
 import { onChannels } from '../../delivery/delivery-builder.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
-import { listed } from '../../delivery/unread.js'
+import { expandPatterns } from '../../delivery/unread.js'
 import type { JetStreamPage, PageRange } from '../../jetstream-messages.js'
 import { withReported } from '../../log/cursor.js'
 import type { Owned } from '../../log/record.js'
@@ -71,13 +71,13 @@ export abstract class HistoryRead {
 
     // Centrifugo's recovery needs the id of the newest expired message, so its search cannot skip expired messages.
     const skipsAged = start.query.isFresh && !request.showsEvicted
-    this.firstOffset = Math.max(log.reached(start), endOf(0), skipsAged ? log.agedUpTo(request) : 0)
+    this.firstOffset = Math.max(log.offsetReachedBy(start), endOf(0), skipsAged ? log.agedUpTo(request) : 0)
 
     this.found = new Findings(request, tenant, lastCount)
     this.filter = new MessageFilter(request, tenant, this.found.wanted)
     this.scanner = new PageScanner(context, this.filter, this.found, (selection, message, offset) => {
       if (selection.isTooOld && request.showsEvicted) this.evictedOffset = Math.max(this.evictedOffset, offset)
-      this.noteSelection(selection, message, offset)
+      this.onSelection(selection, message, offset)
     })
   }
 
@@ -91,7 +91,7 @@ export abstract class HistoryRead {
   protected abstract cursorAfter(offset: number): string
 
   /** Is called with the filter's verdict on each message that the scanner examines. */
-  protected noteSelection(_selection: Selection, _message: Owned, _offset: number): void {}
+  protected onSelection(_selection: Selection, _message: Owned, _offset: number): void {}
 
   /** True if the cursor of a response would differ from the subscriber's current cursor. */
   protected get hasMovedCursor(): boolean {
@@ -126,7 +126,7 @@ export abstract class HistoryRead {
     if (this.purges.isRemoving(this.request)) return true
     if (this.purges.latest <= this.firstOffset) return false
     const isPurged = ({ channels, offset }: Found): boolean =>
-      channels.some((name) => this.purges.covering(this.tenant.name, name, offset))
+      channels.some((name) => this.purges.findCovering(this.tenant.name, name, offset))
     return [...this.found.all].some(isPurged)
   }
 
@@ -140,13 +140,13 @@ export abstract class HistoryRead {
   }
 
   /** Processes a fetched page. Returns true if another page is needed, and false if it is time to respond. */
-  take(page: JetStreamPage): boolean {
+  onPage(page: JetStreamPage): boolean {
     this.pageMs = this.tenant.context.results.nowMs
     const needsMore = this.readPage(page)
     if (!needsMore) return false
 
     const isOverdue = this.pageMs >= this.#beganMs + historyLimits.sliceMs
-    const isTooLarge = this.found.bytes > historyLimits.heldBytes
+    const isTooLarge = this.found.bytes > historyLimits.maxBufferedBytes
     const shouldRespond = isOverdue || isTooLarge
     return !(shouldRespond && this.hasAdvanced)
   }
@@ -155,16 +155,16 @@ export abstract class HistoryRead {
    * Leaves the whole poll to the ring buffers if NATS no longer has older messages than they have. NATS may have deleted
    * those messages since the read began.
    */
-  protected leaveAllToRings({ stream }: JetStreamPage): void {
-    const start = this.tenant.log.before(this.request, stream.first)
+  protected delegateAllToRings({ stream }: JetStreamPage): void {
+    const start = this.tenant.log.findHistoryStart(this.request, stream.first)
     if (start) this.gap ??= start.missed
     else this.inRings = 'all'
   }
 
   /** Leaves the rest of the poll to the ring buffers if the read has reached their messages without finding any. */
-  protected leaveRestToRings(): void {
+  protected delegateRestToRings(): void {
     if (this.found.size > 0) return
-    if (this.scanner.offset >= this.tenant.log.keptFrom(this.request)) this.inRings = 'rest'
+    if (this.scanner.offset >= this.tenant.log.retainedFrom(this.request)) this.inRings = 'rest'
   }
 
   /**
@@ -182,7 +182,7 @@ export abstract class HistoryRead {
   }
 
   /** Builds the delivery from the messages found. Returns undefined if the ring buffers should serve the poll instead. */
-  makeDelivery(): Delivery | undefined {
+  buildDelivery(): Delivery | undefined {
     if (this.restartsInRings) return undefined
     const values = this.#findValues()
     const hasNews = values.length > 0 || this.#reportsPurge || this.evictedOffset > 0
@@ -196,7 +196,7 @@ export abstract class HistoryRead {
 
     const messages = page.map((found) => this.#toMessage(found))
     const cursor = this.cursorAfter(offset)
-    const delivery = this.tenant.context.results.makeDelivery(messages, cursor, this.gap, messages[0]?.id)
+    const delivery = this.tenant.context.results.buildDelivery(messages, cursor, this.gap, messages[0]?.id)
     const hasMore = offset < this.tip
     return { ...delivery, ...this.evictedField, ...(hasMore && { more: true }) }
   }
@@ -219,7 +219,7 @@ export abstract class HistoryRead {
   #findValues(): readonly Entry[] {
     const { log, context } = this.tenant
     if (log.store.channels.lastValues.count === 0) return []
-    const channels = new Set(listed(log.store.channels.findAll(this.request)))
+    const channels = new Set(expandPatterns(log.store.channels.findAll(this.request)))
     context.results.work += channels.size
 
     const { nowMs } = context.results

@@ -54,7 +54,7 @@ export class LastRead extends HistoryRead {
 
   /** Scans one page of the current window. Returns true if this window or an earlier one needs another page. */
   protected readPage(page: JetStreamPage): boolean {
-    this.leaveAllToRings(page)
+    this.delegateAllToRings(page)
     if (this.inRings) return false
 
     // The subscriber has asked only for what exists, so deleted messages cause no gap.
@@ -66,7 +66,7 @@ export class LastRead extends HistoryRead {
 
     if (!this.filter.hasPatterns) this.#endWindow(page)
     if (this.#isSearching) return true
-    this.leaveRestToRings()
+    this.delegateRestToRings()
     return false
   }
 
@@ -90,10 +90,10 @@ export class LastRead extends HistoryRead {
   }
 
   /** An unfinished search delivers no messages, because older ones must come first. Its cursor continues the search. */
-  override makeDelivery(): Delivery | undefined {
-    if (!this.#isSearching || this.restartsInRings) return super.makeDelivery()
+  override buildDelivery(): Delivery | undefined {
+    if (!this.#isSearching || this.restartsInRings) return super.buildDelivery()
     const lacking = this.count - Math.min(...this.found.wanted.values())
-    const startOffset = Math.max(this.tenant.log.reached(this.start), endOf(0))
+    const startOffset = Math.max(this.tenant.log.offsetReachedBy(this.start), endOf(0))
     const cursor = this.formatCursor(startOffset, lacking, this.#window.high)
     return { ...this.evictedField, messages: [], cursor, more: true }
   }

@@ -20,7 +20,7 @@ export const historyLimits = {
    * The maximum size, in bytes, of the messages that a `last:N` read may collect while it searches the JetStream
    * stream.
    */
-  heldBytes: 4 * 2 ** 20,
+  maxBufferedBytes: 4 * 2 ** 20,
   /**
    * A `from=last` read first searches the newest `first` messages of the JetStream stream. It then searches earlier
    * windows, each `growth` times as large as the previous window.

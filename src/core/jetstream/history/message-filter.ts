@@ -62,14 +62,14 @@ export class MessageFilter {
     if (isOldMemberList) return ignored
 
     const followed = names.filter((name) => this.#follows(name))
-    const channels = followed.filter((name) => !purges.covering(tenant, name, offset))
+    const channels = followed.filter((name) => !purges.findCovering(tenant, name, offset))
     const isPurged = channels.length < followed.length
     if (channels.length === 0) return { channels, isPurged }
 
     // Last values are not taken from the JetStream stream. The read adds the current ones from memory.
-    if (lastValue) return { channels: [], isPurged, isLost: !this.#hasStandIn(message, offset, ageMs) }
+    if (lastValue) return { channels: [], isPurged, isLost: !this.#isSuperseded(message, offset, ageMs) }
     const isTooOld = names.every((name) => ageMs > (rules.of(tenant, name).jetStreamAgeMs ?? ageMs))
-    if (isTooOld) return { channels: [], isPurged, isTooOld, isLost: !this.#hasStandIn(message, offset, ageMs) }
+    if (isTooOld) return { channels: [], isPurged, isTooOld, isLost: !this.#isSuperseded(message, offset, ageMs) }
     return { channels, isPurged }
   }
 
@@ -78,7 +78,7 @@ export class MessageFilter {
   }
 
   /** True if the channel of a skipped message has a last value, so that the subscriber needs no gap for the message. */
-  #hasStandIn({ channel, ttlMs }: Owned, offset: number, ageMs: number): boolean {
+  #isSuperseded({ channel, ttlMs }: Owned, offset: number, ageMs: number): boolean {
     const { name: tenant, log, context } = this.tenant
     const value = log.store.channels.find(tenant, channel)?.value
     if (!value) return false

@@ -94,7 +94,7 @@ export class PageScanner {
         return 'rewound'
       }
 
-      const isDuplicate = this.#dedupKeys.repeats(message, offset, stored)
+      const isDuplicate = this.#dedupKeys.isDuplicate(message, offset, stored)
       if (isWanted && !isDuplicate) {
         const hasFit = this.found.add({ message, offset, storedMs, channels })
         if (!hasFit) return 'full'

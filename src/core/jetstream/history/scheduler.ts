@@ -85,7 +85,7 @@ export class HistoryScheduler {
   /** Asks NATS for the next page of a read. The fetch uses up the turn of the user `principal`. */
   #fetchPage(read: HistoryRead, principal: string | undefined): void {
     const { name, context, shared } = this.tenant
-    const id = shared.takeNumber()
+    const id = shared.nextRequestId()
     const { range } = read
     this.#fetches.set(id, { read, principal, until: range.until })
     shared.counters.stream_fetches++
@@ -96,13 +96,13 @@ export class HistoryScheduler {
    * Passes a fetched page, or the failure of a fetch, to its read. Then starts the fetches that were waiting for a
    * turn.
    */
-  heard(event: TenantEvent): void {
+  onEvent(event: TenantEvent): void {
     if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
     const fetch = this.#fetches.get(event.fetch)
     this.#fetches.delete(event.fetch)
 
     if (fetch && fetch.read.requests.size > 0) {
-      if (event.type === 'fetched') this.#takePage(fetch, event.page)
+      if (event.type === 'fetched') this.#onPage(fetch, event.page)
       else this.#end(fetch.read, unreadable(event.reason))
     }
     this.#fetchPages(this.#reads.values())
@@ -112,14 +112,14 @@ export class HistoryScheduler {
    * Gives a page to its read, and ends the read if it is complete. The read fails if the page comes from a JetStream
    * stream that was replaced, or that ends before the requested sequence number `until`.
    */
-  #takePage({ read, until }: Fetch, page: JetStreamPage): void {
+  #onPage({ read, until }: Fetch, page: JetStreamPage): void {
     const isOtherStream = page.stream.id !== this.tenant.log.origin.id
     if (isOtherStream || page.stream.last < until) {
       this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
       return
     }
 
-    const needsMore = read.take(page)
+    const needsMore = read.onPage(page)
     if (!needsMore) {
       this.#end(read)
     } else if (this.#reads.has(read.key)) {
@@ -171,7 +171,7 @@ export class HistoryScheduler {
       return
     }
 
-    const delivery = read.makeDelivery()
+    const delivery = read.buildDelivery()
     if (!delivery) {
       for (const request of requests.values()) subscribers.subscribe(read.continueInRings(request))
       return
@@ -180,7 +180,7 @@ export class HistoryScheduler {
     if (!isPush) {
       for (const subscriber of requests.keys()) subscribers.cancel(subscriber)
     }
-    results.page([...requests.keys()], delivery, isPush)
+    results.sendPage([...requests.keys()], delivery, isPush)
   }
 }
 

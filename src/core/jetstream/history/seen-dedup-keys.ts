@@ -58,7 +58,7 @@ export class SeenDedupKeys {
    * True if an earlier JetStream message has the same idempotency key, or the same producer id and sequence
    * number. Such a duplicate gets stored if the publishing node had not yet read the original.
    */
-  repeats({ dedupKey, number }: Owned, offset: number, message: JetStreamMessage): boolean {
+  isDuplicate({ dedupKey, number }: Owned, offset: number, message: JetStreamMessage): boolean {
     if (!dedupKey) return false
     const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`
     const originalOffset = this.#offsets.get(key) ?? 0

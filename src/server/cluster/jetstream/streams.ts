@@ -23,7 +23,7 @@ import {
   markerAgeMsOf,
   type TenantEvent,
 } from '../../../core/jetstream-messages.js'
-import { makeJetStreamId, type NodeId } from '../../../core/log/node-id.js'
+import { createJetStreamId, type NodeId } from '../../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
 import {
@@ -92,7 +92,7 @@ export const formatSurveySubject = (prefix: string, to = 'all'): string => `${pr
  */
 const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()
-  return makeJetStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
+  return createJetStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
 
 /**

@@ -9,17 +9,17 @@
 // occurrence. A field is omitted if it can be derived from the previous block, so a typical row has six to ten bytes,
 // and each further message of a block adds three. Parsing validates every length and index.
 import { isJoined } from '../../../core/channels/names.js'
-import { countAll, countOf, joinContent, lastSeqOf, lastTimeOf } from '../../../core/log/block.js'
+import { countAll, countOf, joinPayloads, lastSeqOf, lastTimeOf } from '../../../core/log/block.js'
 import { keepShapes } from '../../../core/log/keep-shape.js'
 import { type NodeId, sameIds } from '../../../core/log/node-id.js'
 import {
   type Block,
+  ByteSlice,
   type DedupKey,
   isShared,
   type LastValue,
   type Mutable,
   type Owned,
-  Piece,
   type PositionSource,
   type StampedBlock,
   sharePosition,
@@ -101,7 +101,7 @@ const dedupKeyFields = [
   ['digest', 2 ** 31 - 1],
   ['ackedBelow', Number.MAX_SAFE_INTEGER],
   ['keyCheckedUpTo', Number.MAX_SAFE_INTEGER],
-  ['holdMs', Number.MAX_SAFE_INTEGER],
+  ['windowMs', Number.MAX_SAFE_INTEGER],
 ] as const
 
 /**
@@ -239,7 +239,7 @@ class RowReader extends BinaryReader {
     // `has.columns` is the highest flag, so the largest valid value has that bit and all lower ones set.
     const flags = this.integer(2 * has.columns - 1)
     const time = lastTimeOf(before) + this.integer()
-    const tail = new Piece(content, at, this.integer(content.length - at))
+    const tail = new ByteSlice(content, at, this.integer(content.length - at))
     const channel = this.#channel()
     const { tenant } = before
     const record: Mutable<StampedBlock> = { tenant, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
@@ -331,10 +331,10 @@ class RowReader extends BinaryReader {
     if (flags & has.ttlMs) record.ttlMs = this.integer(2 ** 31 - 1)
     if (flags & has.attributes) record.attributes = this.text(maxAttributesBytes)
     if (!(flags & has.head)) return
-    const { bytes, at, length } = record.tail as Piece
+    const { bytes, at, length } = record.tail as ByteSlice
     const headLength = this.integer(length)
     record.head = bytes.toString('latin1', at, at + headLength)
-    record.tail = new Piece(bytes, at + headLength, length - headLength)
+    record.tail = new ByteSlice(bytes, at + headLength, length - headLength)
   }
 
   /** Reads a log position as `RowWriter` has written it. Without a list of origins, the previous list applies. */
@@ -378,8 +378,8 @@ export const packRecords = (records: readonly StampedBlock[], after: number): Ui
 
   // The payloads of a single block of several messages are already contiguous, and need not be copied.
   const { columns, tail } = before
-  const isWhole = records.length === 1 && columns && tail instanceof Piece
-  const content = isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinContent(records)
+  const isWhole = records.length === 1 && columns && tail instanceof ByteSlice
+  const content = isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinPayloads(records)
   return [rows.bytes, content]
 }
 

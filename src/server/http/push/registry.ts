@@ -123,7 +123,7 @@ export class PushRegistry {
 
   /** How many more push connections the node can accept, whichever tenant opens them. */
   get capacity(): number {
-    return this.#quota.leastCapacity
+    return this.#quota.minCapacity
   }
 
   /** Throws NodeError if this tenant or this user has too many push connections. */

@@ -405,7 +405,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #createChannelSubscription(channel: string): ChannelSubscription {
     const rules = this.context.retention
     const retention = rules.of(this.request.tenant, channel)
-    const positionAgeMs = Math.floor(Math.min(retention.ageMs, rules.usual.ageMs) / 2)
+    const positionAgeMs = Math.floor(Math.min(retention.ageMs, rules.byDefault.ageMs) / 2)
     return new ChannelSubscription(this, channel, retention, positionAgeMs)
   }
 

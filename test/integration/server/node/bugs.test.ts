@@ -28,9 +28,9 @@ test('an exception in membership stops that node, and the others continue', asyn
 })
 
 const poisons: { readonly [where: string]: (t: Test) => void } = {
-  'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, tail]) => isPoison(tail)),
+  'when it is stored': (t) => plant(t, Arena.prototype, 'store', (_, [, tail]) => isPoison(tail)),
   'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
-  'before it is retained': (t) => plant(t, Channels.prototype, 'keep', (_, [run]) => (run as Entry[]).some(isPoison)),
+  'before it is retained': (t) => plant(t, Channels.prototype, 'retain', (_, [run]) => (run as Entry[]).some(isPoison)),
   'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
 }
 
@@ -61,8 +61,8 @@ for (const [where, plantPoison] of Object.entries(poisons))
 
 test('a message that throws when it is delivered fails the polls that meet it, and no others', async (t) => {
   const node = await startNode(t)
-  plant(t, DeliveryBuilder.prototype, 'make', (_, [, , entries]) => (entries as Entry[]).some(isPoison))
-  plant(t, DirectPush.prototype, 'answer', (_, [channel]) =>
+  plant(t, DeliveryBuilder.prototype, 'build', (_, [, , entries]) => (entries as Entry[]).some(isPoison))
+  plant(t, DirectPush.prototype, 'build', (_, [channel]) =>
     [(channel as Channel).ring.last ?? []].flat().some(isPoison),
   )
   // The channel is served directly, and the pattern in the general way.
@@ -95,7 +95,7 @@ test('a message that throws when it is copied gives a gap at the joining node, a
 test('a message that throws when it expires is dropped with a gap', async (t) => {
   const node = await startNode(t, { retentionSeconds: 1 })
   const { cursor } = await poll(node, { channels: ['a'], timeout: 0 })
-  plant(t, Channel.prototype, 'raise', () => true)
+  plant(t, Channel.prototype, 'raiseFloor', () => true)
   await publish(node, 'a', { poison: 1 })
   await until('it is gone', () => node.status().gauges['retained_bytes'] === 0)
   t.equal((await poll(node, { channels: ['a'], cursor, timeout: 0 })).gap, true)

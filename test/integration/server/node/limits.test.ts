@@ -106,7 +106,7 @@ const cases: readonly Case[] = [
   },
   {
     limit: 'unacknowledged_bytes',
-    options: { limits: { core: { unacknowledgedBytes: mib } } },
+    options: { limits: { core: { maxUnacknowledgedBytes: mib } } },
     reach: async (t, node) => {
       const messages = [1, 2].map(() => ({ channel: 'a', message: { text: 'x'.repeat(0.9 * mib) } }))
       await refusedOn(t, await post(t, node, 'publish', JSON.stringify({ messages })), 503)

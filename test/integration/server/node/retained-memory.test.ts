@@ -92,7 +92,7 @@ test('a channel keeps nothing of the request that created it', (t) => {
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
     const request = `/a tenant of some length/${space}/a name of some length ${n}`
-    channels.open(request.slice(1, 24), request.slice(2 + 23 + space.length + 1))
+    channels.getOrCreate(request.slice(1, 24), request.slice(2 + 23 + space.length + 1))
   }
   compare(t, heapUsed() - before, '<', (count * space.length) / 10)
   t.ok(channels.find('a tenant of some length', 'a name of some length 7'))

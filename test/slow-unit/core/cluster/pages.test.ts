@@ -1,6 +1,6 @@
 // How a node catches up: what its transfer of pages carries, and what the node says meanwhile.
 import { test } from 'tap'
-import { losingMs } from '../../../../src/core/cluster/page-receiver.js'
+import { progressCheckMs } from '../../../../src/core/cluster/page-receiver.js'
 import { windowLimits } from '../../../../src/core/cluster/page-sender.js'
 import { splitAll } from '../../../../src/core/log/block.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
@@ -214,7 +214,7 @@ test('a receiver that acknowledges nothing is sent one window', (t) => {
   fill(a, 1000)
   const pages = watchPages(net)
   const watch = net.lose
-  net.lose = (from, to, sent) => watch(from, to, sent) || (sent.type === 'fetch' && sent.taken > 0)
+  net.lose = (from, to, sent) => watch(from, to, sent) || (sent.type === 'fetch' && sent.acked > 0)
   kinds.member(a)
   net.pass(2000)
   compare(t, countRecords(pages), '>', 0)
@@ -229,13 +229,13 @@ test('a node that keeps falling behind stays out of the view, and its status giv
   slowDownLink(net, 10)
   const node = kinds.member(a)
   const views = b.status.counters['views']
-  for (let ms = 0; ms < losingMs + 2000; ms += 500) {
+  for (let ms = 0; ms < progressCheckMs + 2000; ms += 500) {
     fill(a, 100)
     net.pass(495)
   }
   t.match(node.status.catch_up, /^\d+ messages behind, and copies more slowly than the cluster publishes\. Give it/)
   t.equal(b.status.counters['views'], views)
-  net.pass(losingMs)
+  net.pass(progressCheckMs)
   t.match(node.status.catch_up, /and is catching up$/, 'the advice ends with the load')
   net.until(() => node.engine.ready)
   t.equal(node.view, 'abnew', 'it joins once the load has ended')

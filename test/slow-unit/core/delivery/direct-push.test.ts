@@ -66,7 +66,7 @@ test('a subscription that is still reading old messages is not pushed a new one'
 })
 
 test('large messages are pushed in several batches', (t) => {
-  const node = new SingleNode({ deliveryBytes: 300 })
+  const node = new SingleNode({ maxDeliveryBytes: 300 })
   const subscriber = follow(node, ['a'])
   node.publish(upTo(2).map(() => message('a', 'x'.repeat(200))))
   t.equal(answersFor(node, subscriber).length, 2)
@@ -119,7 +119,7 @@ test('a subscriber gets the same answers as one that has too many channels for t
   const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
   const property = fc.property(wanted, batches, ({ channels, kind, limit }, all) => {
     const [direct, general] = [[], upTo(maxDirect.channels).map(String)].map((unused) => {
-      const node = new SingleNode({ retentionCount: 3, maxPushBatch: 2, deliveryBytes: 300, channelRetention })
+      const node = new SingleNode({ retentionCount: 3, maxPushBatch: 2, maxDeliveryBytes: 300, channelRetention })
       const { subscriber } = node.poll('now', [...channels, ...unused], { ...kind, limit })
       for (const batch of all)
         node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))

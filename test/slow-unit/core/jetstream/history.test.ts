@@ -152,7 +152,7 @@ test('a long read is answered in slices, each of which any node can continue', (
 
 test('last takes no page if the rings have enough, and holds a limited size otherwise', (t) => {
   const { node, send } = begin({ retentionCount: 3 })
-  const large = (n: number): string => String(n).padEnd(historyLimits.heldBytes / 20)
+  const large = (n: number): string => String(n).padEnd(historyLimits.maxBufferedBytes / 20)
   for (const n of range(100)) send(message('a', large(n)))
   t.equal(readAll(node, { last: 3 }, ['a']).length, 3)
   t.strictSame(readAll(node, { last: 1 }, ['presence:none']), [])
@@ -476,7 +476,7 @@ test('a full answer still takes a state that replaces one of its own', (t) => {
 })
 
 test('states that have been replaced take no capacity in an answer', (t) => {
-  const { node, send } = begin({ retentionBytes: 1, deliveryBytes: 2500, channelRetention: ['state=newest'] })
+  const { node, send } = begin({ retentionBytes: 1, maxDeliveryBytes: 2500, channelRetention: ['state=newest'] })
   for (const text of ['x', 'y', 'z']) send(message('state', text.repeat(1000)))
   send(message('a', 'after'))
   t.strictSame(textsOf(node.readPage('earliest', ['state', 'a']) ?? missing()), ['z'.repeat(1000), 'after'])
@@ -486,7 +486,7 @@ test('states that have been replaced take no capacity in an answer', (t) => {
 test('last on a pattern answers early when it has collected too much', (t) => {
   const { site, node, send } = begin()
   site.log.pageSize = 1
-  for (const n of range(4)) send(message(`a${n}`, 'x'.repeat(historyLimits.heldBytes / 2)))
+  for (const n of range(4)) send(message(`a${n}`, 'x'.repeat(historyLimits.maxBufferedBytes / 2)))
   node.readPage({ last: 1 }, [patternName('a*')])
   t.equal(fetchesOf(node), 2)
   t.end()

@@ -7,7 +7,7 @@ import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../../src/core/jetstream/reader.js'
 import { saveLimits } from '../../../../src/core/jetstream/values.js'
 import { replaces } from '../../../../src/core/jetstream-messages.js'
-import { makeJetStreamId } from '../../../../src/core/log/node-id.js'
+import { createJetStreamId } from '../../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
@@ -261,13 +261,13 @@ test('a user cannot exceed the quota by filling tenants in turn and then opening
 })
 
 test('a saved value is replaced only by a later one', (t) => {
-  const saved = { stream: makeJetStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
+  const saved = { stream: createJetStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
   t.notOk(replaces(saved, saved))
   t.notOk(replaces({ ...saved, offset: 4000, storedMs: hourMs + 1000 }, saved))
-  t.notOk(replaces({ ...saved, offset: 6000, stream: makeJetStreamId(1, 0) }, saved))
+  t.notOk(replaces({ ...saved, offset: 6000, stream: createJetStreamId(1, 0) }, saved))
   t.ok(replaces({ ...saved, offset: 6000, storedMs: 0 }, saved))
   t.ok(replaces({ ...saved, offset: 4000, storedMs: 2 * hourMs }, saved), 'after a power failure')
-  t.ok(replaces({ ...saved, offset: 4000, stream: makeJetStreamId(3, 0) }, saved))
+  t.ok(replaces({ ...saved, offset: 4000, stream: createJetStreamId(3, 0) }, saved))
   t.end()
 })
 

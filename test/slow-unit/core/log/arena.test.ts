@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { freeUnusedMemory, maxLong } from '../../../../src/core/log/arena.js'
+import { freeUnusedMemory, maxRegionPayloadBytes } from '../../../../src/core/log/arena.js'
 import { OriginLog, RecordStore, type Slab } from '../../../../src/core/log/record-store.js'
 import { compare } from '../../../support/compare.js'
 import { fc } from '../../../support/seed.js'
@@ -21,9 +21,9 @@ class Store {
   readonly arena = this.#slabs.arena
 
   hold(text: string): Held {
-    const { slab, index } = this.#slabs.take(this.#origin)
+    const { slab, index } = this.#slabs.allocate(this.#origin)
     slab.lengths[index] = text.length
-    this.arena.hold([{ slab, index }], text)
+    this.arena.store([{ slab, index }], text)
     return { slab, index, text }
   }
 
@@ -32,8 +32,8 @@ class Store {
   }
 
   release({ slab, index }: Held): void {
-    this.arena.release(slab, index)
-    this.#slabs.release(slab.cellOf(index))
+    this.arena.free(slab, index)
+    this.#slabs.free(slab.cellOf(index))
   }
 
   /** The end of a step. */
@@ -51,7 +51,7 @@ type Move = { readonly hold: number } | { readonly release: number }
 const length = fc.oneof(
   { weight: 2, arbitrary: fc.integer({ min: 1, max: 300 }) },
   { weight: 3, arbitrary: fc.integer({ min: 300, max: 40_000 }) },
-  { weight: 1, arbitrary: fc.integer({ min: 40_000, max: maxLong }) },
+  { weight: 1, arbitrary: fc.integer({ min: 40_000, max: maxRegionPayloadBytes }) },
 )
 const moves = (release: fc.Arbitrary<number>): fc.Arbitrary<readonly Move[]> =>
   fc.array(fc.oneof(fc.record({ hold: length }), fc.record({ release })), { maxLength: 400, size: 'max' })
@@ -129,7 +129,7 @@ test('a released text cannot be read, and a second release changes nothing', (t)
   for (const length of [1, 5000]) {
     const held = store.hold(textOf(1, length))
     store.release(held)
-    store.arena.release(held.slab, held.index)
+    store.arena.free(held.slab, held.index)
     t.equal(store.arena.bytes, 0)
     t.throws(() => store.read(held), /use after free/)
   }
@@ -138,7 +138,7 @@ test('a released text cannot be read, and a second release changes nothing', (t)
 
 test('a very long text takes no region', (t) => {
   const store = new Store()
-  const text = textOf(1, maxLong + 1)
+  const text = textOf(1, maxRegionPayloadBytes + 1)
   const held = store.hold(text)
   store.forget()
   t.equal(store.arena.bytes, 0)
@@ -153,7 +153,7 @@ test('borrowed bytes stay unchanged until the step ends, although their region i
   const store = new Store()
   const { slab, index } = store.hold('first')
   const borrowed = store.arena.borrow(slab, index)
-  store.arena.release(slab, index)
+  store.arena.free(slab, index)
   store.hold('other')
   t.equal(borrowed.toString(), 'first')
   t.end()
@@ -161,8 +161,8 @@ test('borrowed bytes stay unchanged until the step ends, although their region i
 
 test('up to four emptied regions are used again in later steps, and the others are given up', (t) => {
   const store = new Store()
-  const text = 'x'.repeat(maxLong)
-  const fill = () => Array.from({ length: 8 * (region / maxLong) }, () => store.hold(text))
+  const text = 'x'.repeat(maxRegionPayloadBytes)
+  const fill = () => Array.from({ length: 8 * (region / maxRegionPayloadBytes) }, () => store.hold(text))
   const regionsOf = (all: readonly Held[]) =>
     new Set(all.map(({ slab, index }) => store.arena.borrow(slab, index).bytes))
   const first = fill()
@@ -210,10 +210,10 @@ test('the readers of one step share the copy of a long text, and that copy is no
 
 test('neither the buffer nor a copy of a very long text is kept after its release', (t) => {
   const store = new Store()
-  const held = store.hold('x'.repeat(maxLong + 1))
+  const held = store.hold('x'.repeat(maxRegionPayloadBytes + 1))
   const { slab, index } = held
   const stale = { ...slab, regions: slab.regions.slice(), lengths: slab.lengths.slice(), cellOf: slab.cellOf }
-  t.equal(store.arena.read(stale, index).length, maxLong + 1)
+  t.equal(store.arena.read(stale, index).length, maxRegionPayloadBytes + 1)
   store.release(held)
   t.throws(() => store.arena.read(stale, index), /use after free/)
   t.end()

@@ -12,7 +12,7 @@ import {
   sizeOf,
   splitAll,
 } from '../../../../src/core/log/block.js'
-import { type NewMessage, Piece } from '../../../../src/core/log/record.js'
+import { ByteSlice, type NewMessage } from '../../../../src/core/log/record.js'
 import { runShare } from '../../../../src/core/memory/accounts.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
@@ -237,7 +237,7 @@ test('a waiting block is copied unless it has a buffer to itself', (t) => {
   const joined = (count: number) => joinMessages(batch(count, { tail: 'x'.repeat(1000) }), 2 ** 19)[0] ?? missing()
   t.ok(hasOwnBuffer(joined(100)))
   t.notOk(hasOwnBuffer(joined(2)), 'it would keep a whole pool in memory')
-  t.notOk(hasOwnBuffer({ ...message('a', 1), tail: new Piece(Buffer.alloc(9), 0, 9) }), 'a read buffer is reused')
+  t.notOk(hasOwnBuffer({ ...message('a', 1), tail: new ByteSlice(Buffer.alloc(9), 0, 9) }), 'a read buffer is reused')
   t.end()
 })
 

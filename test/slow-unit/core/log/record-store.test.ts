@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { slabCells } from '../../../../src/core/log/arena.js'
 import { detachBlock, joinMessages } from '../../../../src/core/log/block.js'
-import { type NewMessage, Piece, type StampedBlock } from '../../../../src/core/log/record.js'
+import { ByteSlice, type NewMessage, type StampedBlock } from '../../../../src/core/log/record.js'
 import { type Entry, OriginLog, RecordStore, type Run } from '../../../../src/core/log/record-store.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { fc } from '../../../support/seed.js'
@@ -44,12 +44,12 @@ class Twin {
     for (const { cell, text } of this.held.splice(from % this.held.length, count)) {
       const entry = this.slabs.entry(cell)
       this.gone.push({ entry, text })
-      this.slabs.release(cell)
+      this.slabs.free(cell)
     }
   }
 
   step(): void {
-    for (const { entry } of this.gone) entry.strip()
+    for (const { entry } of this.gone) entry.freePayload()
     this.gone = []
     this.slabs.endStep()
   }
@@ -174,7 +174,7 @@ test('a block whose payloads cannot be stored is reported, takes no memory, and 
   origin.records.onFailure = (error) => errors.push(error)
   const bytes = Object.assign(Buffer.alloc(4), { copy: missing })
   const columns = { channels: ['a', 'a'], lengths: [2, 2] }
-  const run = origin.append({ ...message('a', 0), tail: new Piece(bytes, 0, 4), columns }, 1, 1, 0)
+  const run = origin.append({ ...message('a', 0), tail: new ByteSlice(bytes, 0, 4), columns }, 1, 1, 0)
   t.strictSame([errors.length, origin.floors.failed, origin.records.arena.bytes], [2, 2, 0])
   t.equal(run[0].runWhile(Number.POSITIVE_INFINITY).length, 1)
   t.equal(run[0].borrow(run).tail, '')
@@ -201,8 +201,8 @@ test('records that compaction has made neighbours do not become a run', (t) => {
   const filler = message('a', 'x'.repeat(200_000))
   for (let seq = 10; seq < 60; seq++) one.append(filler, seq, seq, 0)
   for (let seq = 10; seq < 60; seq++) if (seq % 5 !== 0 || seq === 10) one.drop(seq)
-  const [start = 0, ...offsets] = [first, third, foreign].map((each) => (each.borrow().tail as Piece).at)
-  t.strictSame(offsets, [start + first.contentBytes, start + 2 * first.contentBytes], 'the payloads are adjacent')
+  const [start = 0, ...offsets] = [first, third, foreign].map((each) => (each.borrow().tail as ByteSlice).at)
+  t.strictSame(offsets, [start + first.payloadBytes, start + 2 * first.payloadBytes], 'the payloads are adjacent')
   t.strictSame([third.continues(first), foreign.continues(third)], [false, false])
   t.end()
 })

@@ -123,7 +123,7 @@ test('keys that expire together are forgotten over several steps', (t) => {
 })
 
 test('large messages evict small ones over several steps, and must wait if eviction falls behind', (t) => {
-  const node = new SingleNode({ maxStepWork: 10, retentionBytes: 210_000, unacknowledgedBytes: 50_000 })
+  const node = new SingleNode({ maxStepWork: 10, retentionBytes: 210_000, maxUnacknowledgedBytes: 50_000 })
   for (let i = 0; i < 900; i++) node.publish(message('a', 'x'.repeat(22)))
   const large = (): boolean | undefined => node.publish(message('b', 'x'.repeat(30_000)))?.ok
   t.equal(large(), true)
@@ -229,7 +229,7 @@ const fill = (store: TestStore, publisher: string, count: number, state: 'live' 
 test('dead channels are removed over several steps', (t) => {
   const store = new TestStore({ maxChannels: 100, maxStepWork: 16 })
   fill(store, 'eve', 90, 'dead')
-  store.usage.eviction.fitChannels()
+  store.usage.eviction.evictChannelsToLimit()
   t.strictSame([store.channels.size, store.usage.eviction.isBehind], [88, true])
   t.end()
 })
@@ -239,7 +239,7 @@ test('the largest publisher loses its dead channels and then its messages, while
   fill(store, 'bob', 3, 'dead')
   fill(store, 'eve', 1, 'dead')
   fill(store, 'eve', 72, 'live')
-  store.usage.eviction.fitChannels()
+  store.usage.eviction.evictChannelsToLimit()
   t.strictSame(
     store.names.filter((name) => name.includes('dead')),
     times(3, (i) => `bob:dead:${i}`),
@@ -253,7 +253,7 @@ test('a publisher with a third of the channels loses some only when almost no ca
     const store = new TestStore({ maxChannels: 100, maxTenantShare: 100 })
     fill(store, 'eve', 40, 'live')
     store.add(blockOn(times(pinned, (i) => `presence:${i}`)))
-    store.usage.eviction.fitChannels()
+    store.usage.eviction.evictChannelsToLimit()
     return store.channels.count
   })
   t.strictSame(kept, [40, 35])
@@ -270,7 +270,7 @@ test('new channels trigger an early sweep only near the limit, and only if their
   }
   t.equal(add('a', 80), false)
   add('presence:', 90)
-  eviction.fitChannels()
+  eviction.evictChannelsToLimit()
   t.strictSame([add('b', 1), add('c', 5)], [false, true])
   t.end()
 })

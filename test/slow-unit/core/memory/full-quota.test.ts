@@ -124,7 +124,7 @@ test('only the publisher that eviction will pick may use the reserve, and only w
   t.ok(usedShare > 0.9 && usedShare < 0.96, `${usedShare}`)
   t.equal(publishAs(node, 'ann', 'mine'), undefined)
   const { eviction } = (startCrowded(0.45, 0.27).engine.channels[0] as Channels).usage
-  const makesSpaceIn = (tenant: string): boolean => eviction.makesSpace(tenant, 'backend', 1)
+  const makesSpaceIn = (tenant: string): boolean => eviction.willFreeSpace(tenant, 'backend', 1)
   t.strictSame(['main', 'other'].map(makesSpaceIn), [true, false])
   t.ok(flood(startCrowded(0.6, 0), 'backend') < 0.8, 'a publisher that is too small to be evicted')
   t.ok(flood(startCrowded(0, 0), 'backend') < 0.8, 'a publisher that eviction should have limited long ago')

@@ -1,7 +1,7 @@
 // What one principal can cost: the work of a single step, and the memory that its requests leave behind.
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { subscriptionsPerPrincipal } from '../../../../src/core/memory/usage.js'
+import { maxSubscriptionsPerPrincipal } from '../../../../src/core/memory/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core/step.js'
@@ -255,7 +255,7 @@ test('the subscriptions of one principal are limited', (t) => {
   const ask = (principal: string): string | undefined =>
     node.poll('now', channels, { subscriber: { principal } }).refusal
   t.strictSame(
-    range(subscriptionsPerPrincipal / 1000).filter(() => ask('eve')),
+    range(maxSubscriptionsPerPrincipal / 1000).filter(() => ask('eve')),
     [],
   )
   t.equal(ask('eve'), 'too_many_requests')

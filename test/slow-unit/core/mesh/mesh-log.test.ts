@@ -173,9 +173,9 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
   t.end()
 })
 
-test('unacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
+test('maxUnacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { unacknowledgedBytes: 1000 }) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b'], { maxUnacknowledgedBytes: 1000 }) as [ScriptedNode, ScriptedNode]
   net.cut(a, b)
   const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(message('a', text)))
   compare(t, a.gauge('unacknowledged_bytes'), '<=', 1000)
@@ -191,7 +191,7 @@ test('unacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
 for (const limit of ['unacknowledged_bytes', 'publish_queue'])
   test(`small publishes of one user leave capacity in ${limit} for the others`, (t) => {
     const net = new ScriptedNetwork()
-    const options = limit === 'publish_queue' ? { maxQueue: 100 } : { unacknowledgedBytes: 100_000 }
+    const options = limit === 'publish_queue' ? { maxQueue: 100 } : { maxUnacknowledgedBytes: 100_000 }
     const [a, b, c] = net.start(['a', 'b', 'c'], options) as [ScriptedNode, ScriptedNode, ScriptedNode]
     net.lose = (_, __, { type }) => type === 'state' || type === 'synced'
     net.kill(c)

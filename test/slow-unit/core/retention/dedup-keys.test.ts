@@ -185,7 +185,7 @@ test('after a partition, a retry finds its id although the other side has stored
 
 for (const bytes of [1, 1000, 99_700])
   test(`early requests of ${bytes} bytes leave capacity for those of other publishers`, (t) => {
-    const { send, publish } = start({ unacknowledgedBytes: 100_000 / earlyLimits.bytesShare })
+    const { send, publish } = start({ maxUnacknowledgedBytes: 100_000 / earlyLimits.bytesShare })
     const sendEarly = (publisher: string, text: string) =>
       send([message('a', text, { publisher, dedupKey: { user: publisher, key: 'p', ackedBelow: 0 }, number: 1 })])
     for (let i = 0; i < earlyLimits.count; i++) sendEarly('eve', 'x'.repeat(bytes))
@@ -203,7 +203,7 @@ test('a number is refused with the same message on another channel', (t) => {
 })
 
 test('a request that overtakes the previous one is refused if it is too large to wait', (t) => {
-  const { send } = start({ unacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
+  const { send } = start({ maxUnacknowledgedBytes: 10_000 / earlyLimits.bytesShare })
   t.equal(send(numbered(5, 10, 0))(), undefined, 'a small request waits')
   t.equal(send(numbered(15, 100, 0))()?.ok, false)
   t.end()
@@ -324,7 +324,7 @@ test('a request needs one deduplication record, and releases those of the reques
   const store = new TestStore()
   const dedupRecords = [numbered(0, 3), numbered(3, 3, 0), numbered(6, 3)].map((request) => {
     for (const each of request) store.add(each)
-    return store.usage.budgets.producers.dedupRecords
+    return store.usage.dedupQuotas.producers.dedupRecords
   })
   t.strictSame(dedupRecords, [1, 2, 1])
   t.end()
@@ -342,13 +342,13 @@ test("a repeat gets its own id although another node's message was stored in the
 
 test('a key expires on time behind more retained messages than one step can pass', (t) => {
   const store = new TestStore({ retentionMs: 300_000, maxStepWork: 10 })
-  const { eviction, budgets } = store.usage
+  const { eviction, dedupQuotas } = store.usage
   store.add(blockOn(times(100, () => 'a')))
   store.sweep()
   store.add(blockOn(times(25, () => 'a')))
-  store.add(message('a', 0, { dedupKey: { user: '', key: 'k', digest: 1, holdMs: 1000 } }))
+  store.add(message('a', 0, { dedupKey: { user: '', key: 'k', digest: 1, windowMs: 1000 } }))
   for (let i = 0; i < 3; i++) store.sweep(12_000)
-  t.strictSame([budgets.keys.dedupRecords, eviction.isBehind], [0, false])
+  t.strictSame([dedupQuotas.keys.dedupRecords, eviction.isBehind], [0, false])
   t.end()
 })
 
@@ -356,7 +356,7 @@ test('the messages of one request still share their claim after the node has com
   const complete = completeDedupKeys(7, 1000)
   const dedupKey = { user: 'ann', key: 'p', digest: undefined, ackedBelow: 3 }
   const completed = complete(dedupKey)
-  t.strictSame(completed, { ...dedupKey, keyCheckedUpTo: 7, holdMs: 1000 })
+  t.strictSame(completed, { ...dedupKey, keyCheckedUpTo: 7, windowMs: 1000 })
   t.equal(complete(dedupKey), completed)
   t.equal(complete(undefined), undefined)
   t.end()

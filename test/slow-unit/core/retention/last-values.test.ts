@@ -132,7 +132,7 @@ test('the copy of a value has its attributes, and what is left of its time to li
   const attributes = ',"traceparent":"1"'
   for (const [i, more] of [{ attributes }, { ttlMs: 500 }, { ttlMs: 100 }].entries())
     store.add(message(`v:${i}`, i, { lastValue, ...more }))
-  const replicas = [...store.channels.lastValues.toCarry([store.origin])].map((each) =>
+  const replicas = [...store.channels.lastValues.findValuesToCopy([store.origin])].map((each) =>
     copyOf(each, store.orderedLog, 200),
   )
   t.strictSame(

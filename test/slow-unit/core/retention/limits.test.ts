@@ -49,8 +49,8 @@ test('retentionBytes evicts the oldest messages of all channels', (t) => {
   t.end()
 })
 
-test('a single node refuses a message that exceeds unacknowledgedBytes, and stores nothing', (t) => {
-  const node = new SingleNode({ unacknowledgedBytes: 100 })
+test('a single node refuses a message that exceeds maxUnacknowledgedBytes, and stores nothing', (t) => {
+  const node = new SingleNode({ maxUnacknowledgedBytes: 100 })
   t.equal(failure(node.publish(message('a', 1))), 'overloaded false')
   t.equal(limitOf(node.publish(message('a', 1))), 'unacknowledged_bytes')
   t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
@@ -250,14 +250,14 @@ test('a cursor of a younger cluster gets exactly one gap, even if its subscriber
   t.end()
 })
 
-test('deliveryBytes limits the size of a response, but one message always fits', (t) => {
+test('maxDeliveryBytes limits the size of a response, but one message always fits', (t) => {
   const size = message('a', 1).tail.length
-  const node = new SingleNode({ deliveryBytes: 2 * size })
+  const node = new SingleNode({ maxDeliveryBytes: 2 * size })
   node.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
   const first = node.poll('earliest', ['a'], { waitMs: 0 })
   t.strictSame(first.texts, [1, 2])
   t.strictSame(node.poll({ cursor: first.cursor }, ['a'], { waitMs: 0 }).texts, [3, 4])
-  const small = new SingleNode({ deliveryBytes: 1 })
+  const small = new SingleNode({ maxDeliveryBytes: 1 })
   small.publish([message('a', 1), message('a', 2)])
   const one = small.poll('earliest', ['a'], { waitMs: 0 })
   t.strictSame(one.texts, [1])
@@ -265,11 +265,11 @@ test('deliveryBytes limits the size of a response, but one message always fits',
   t.end()
 })
 
-test('a response that deliveryBytes has cut short is continued by the next, on any number of channels', (t) => {
+test('a response that maxDeliveryBytes has cut short is continued by the next, on any number of channels', (t) => {
   const all = Array.from({ length: 24 }, (_, i) => i + 1)
   for (const names of [['a'], ['a', 'b'], ['c', 'a', 'b']])
-    for (let deliveryBytes = 1; deliveryBytes < 8 * message('a', 1).tail.length; deliveryBytes += 7) {
-      const node = new SingleNode({ deliveryBytes })
+    for (let maxDeliveryBytes = 1; maxDeliveryBytes < 8 * message('a', 1).tail.length; maxDeliveryBytes += 7) {
+      const node = new SingleNode({ maxDeliveryBytes: maxDeliveryBytes })
       // Runs of each, so that one channel's list is cut before the other's begins.
       node.publish(all.map((text) => message(names[Math.floor(text / 5) % names.length] ?? '', text)))
       const read: unknown[] = []
@@ -279,7 +279,7 @@ test('a response that deliveryBytes has cut short is continued by the next, on a
         read.push(...texts)
         from = { cursor: cursor ?? '' }
       }
-      if (read.join() !== all.join()) t.fail(`with ${deliveryBytes} bytes on ${names}: ${read}`)
+      if (read.join() !== all.join()) t.fail(`with ${maxDeliveryBytes} bytes on ${names}: ${read}`)
     }
   t.end()
 })

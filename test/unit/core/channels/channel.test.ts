@@ -80,19 +80,19 @@ test('a ring says whether a new record has become its newest', (t) => {
 })
 
 const subscribe = ({ channels }: TestStore, names: string): WaitingSubscription => {
-  const opened = channels.openAll({ tenant: 'main', channels: [...names] })
+  const opened = channels.getOrCreateAll({ tenant: 'main', channels: [...names] })
   const subscription = new WaitingSubscription({}, opened, 1, 0, false, undefined)
-  subscription.join()
+  subscription.attach()
   return subscription
 }
 
 test('subscribers may leave their channels in any order', (t) => {
   const store = new TestStore()
   const all = ['ab', 'ba', 'a', 'ab', 'b', 'ba'].map((names) => subscribe(store, names))
-  const listIn = (name: string) => store.channels.open('main', name).subscribers.map((each) => all.indexOf(each))
+  const listIn = (name: string) => store.channels.getOrCreate('main', name).subscribers.map((each) => all.indexOf(each))
   t.notOk(all[0]?.isCurrent, 'a poll is no current stream')
   const remaining = [5, 0, 3, 1].map((index) => {
-    all[index]?.leave()
+    all[index]?.detach()
     return `${listIn('a').sort()} and ${listIn('b').sort()}`
   })
   t.strictSame(remaining, ['0,1,2,3 and 0,1,3,4', '1,2,3 and 1,3,4', '1,2 and 1,4', '2 and 4'])
@@ -112,11 +112,11 @@ test('subscribers of the same changed channels form one audience', (t) => {
 
 test('the floor of each origin is merged when its latest eviction is old, and lowers nothing', (t) => {
   const { channels, origin, other } = new TestStore()
-  const channel = channels.open('main', 'a')
+  const channel = channels.getOrCreate('main', 'a')
   const floors = () => Array.from(channel.floors.values(), ({ seq }) => seq)
-  channel.raise(origin, 5, 100)
-  channel.raise(other, 7, 300)
-  channel.raise(other, 6, 100)
+  channel.raiseFloor(origin, 5, 100)
+  channel.raiseFloor(other, 7, 300)
+  channel.raiseFloor(other, 6, 100)
   t.strictSame(floors(), [5, 7])
   origin.floors.raise('evicted', 9)
   channel.mergeFloors(200, 'evicted')
@@ -140,6 +140,6 @@ test('the eviction of a late message does not count as a loss after newer messag
   const [newer] = store.add(message('a', 0), { time: 10 })
   store.add(message('a', 0), { origin: store.other, time: 5 })
   t.equal(store.floorOf('a', store.other), 1)
-  t.notOk(store.channels.open('main', 'a').hasLostAfter(newer))
+  t.notOk(store.channels.getOrCreate('main', 'a').hasLostAfter(newer))
   t.end()
 })

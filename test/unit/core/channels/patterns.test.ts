@@ -56,7 +56,7 @@ test('a pattern is removed a minute after its last subscriber has left', (t) => 
 })
 
 test('the names of several channels count towards the size of an answer', (t) => {
-  const node = new SingleNode({ deliveryBytes: 1000 })
+  const node = new SingleNode({ maxDeliveryBytes: 1000 })
   const names = ['a', 'b'.repeat(250), 'c'.repeat(200)]
   node.publish([1, 2, 3].map((n) => message(joinNames(names), n)))
   for (const channels of [['a'], names])
@@ -76,7 +76,7 @@ test('the search for a pattern looks only at names with its prefix, and advances
   const store = new TestStore()
   const { channels } = store
   store.add(blockOn(['a1', 'a3', ...times(100, (i) => `b${i}`)]))
-  const pattern = channels.open('main', patternName('a*')) as Pattern
+  const pattern = channels.getOrCreate('main', patternName('a*')) as Pattern
   channels.search(pattern, 0)
   t.equal(pattern.channels.size, 1)
   store.add(message('a4', 0))
@@ -89,14 +89,14 @@ test('a removed pattern is not linked to any channel, and a removed channel not 
   const store = new TestStore()
   const { channels, usage } = store
   store.add(message('a1', 0))
-  channels.takeBack(store.match('a*'))
+  channels.reclaim(store.match('a*'))
   store.add(message('a2', 0))
   t.strictSame(channels.find('main', 'a2')?.patterns, [])
   store.sweep()
   t.strictSame(channels.find('main', 'a1')?.patterns, [])
   store.wait('stays')
   store.sweep(1000)
-  channels.takeBack(store.match('a*'))
+  channels.reclaim(store.match('a*'))
   store.sweep(3000)
   t.equal(usage.memory.used, costs.channel + 'stays'.length)
   t.equal(store.match('a*').channels.size, 0)
@@ -109,10 +109,10 @@ test('the memory of a match is released once, whether its channel or its pattern
   for (const name of ['a1', 'a2']) store.add(message(name, 0, { ttlMs: 1 }))
   const pattern = store.match('a*')
   channels.expire(1000)
-  channels.takeBack(channels.open('main', 'a1'))
+  channels.reclaim(channels.getOrCreate('main', 'a1'))
   t.equal(pattern.heapBytes, costs.channel + 3 + costs.match)
-  channels.takeBack(pattern)
-  channels.takeBack(channels.open('main', 'a2'))
+  channels.reclaim(pattern)
+  channels.reclaim(channels.getOrCreate('main', 'a2'))
   store.wait('b')
   t.strictSame([pattern.heapBytes, usage.memory.used], [0, costs.channel + 1])
   t.end()

@@ -23,7 +23,7 @@ test('nor does the delivery of such a message, if one of its several channels ha
   const node = new SingleNode({ retentionCount: 1 })
   node.publish(message(joinNames(['a', 'b']), 'shared'))
   node.publish(message('b', 'later'))
-  const searches = t.capture(node.engine.purgesOf('main') ?? missing(), 'covering')
+  const searches = t.capture(node.engine.purgesOf('main') ?? missing(), 'findCovering')
   t.equal(node.poll('earliest', ['a'], { waitMs: 0 }).delivery?.messages.length, 1)
   t.equal(searches().length, 0)
   t.end()

@@ -25,14 +25,14 @@ export class TestStore {
   readonly channels: Channels
   readonly usage: Usage
   /** The calls of the presence listener. */
-  readonly presence: [name: string, isKept: boolean][] = []
+  readonly presence: [name: string, isRetained: boolean][] = []
   nowMs = 0
 
   constructor(given: Partial<CoreOptions> = {}, usage?: Usage) {
     const options = { ...coreDefaults, retentionMs: 1000, ...given }
     this.usage = usage ?? new Usage(options)
-    this.channels = new Channels(this.orderedLog, options, this.usage, { evicted: 0 }, ({ name }, isKept) => {
-      this.presence.push([name, isKept])
+    this.channels = new Channels(this.orderedLog, options, this.usage, { evicted: 0 }, ({ name }, isRetained) => {
+      this.presence.push([name, isRetained])
     })
     this.orderedLog.clockMs = () => this.nowMs
     // An eviction only reports its exceptions, so a test would not notice them.
@@ -53,7 +53,7 @@ export class TestStore {
   add(...given: Parameters<TestStore['append']>): Run {
     const run = this.append(...given)
     this.orderedLog.commit(run)
-    this.channels.keep(run, this.nowMs)
+    this.channels.retain(run, this.nowMs)
     return run
   }
 
@@ -65,19 +65,19 @@ export class TestStore {
 
   /** Opens a pattern, and finds all its channels. */
   match(text: string): Pattern {
-    const pattern = this.channels.open('main', patternName(text)) as Pattern
+    const pattern = this.channels.getOrCreate('main', patternName(text)) as Pattern
     this.channels.search(pattern, Number.POSITIVE_INFINITY)
     return pattern
   }
 
   /** Lets a subscriber wait on these channels, and returns a function that ends its subscription. */
   wait(...names: string[]): () => void {
-    const channels = this.channels.openAll({ tenant: 'main', channels: names })
+    const channels = this.channels.getOrCreateAll({ tenant: 'main', channels: names })
     const subscription = new WaitingSubscription({}, channels, 1, 0, false, undefined)
-    subscription.join()
+    subscription.attach()
     return () => {
-      subscription.leave()
-      for (const channel of channels) this.channels.release(channel)
+      subscription.detach()
+      for (const channel of channels) this.channels.scheduleRemoval(channel)
     }
   }
 

@@ -12,24 +12,24 @@ const namesOf = (peers: Iterable<{ state: MemberState }>): string => [...peers].
 
 const start = (linked: readonly number[] = [], options: Partial<CoreOptions> = {}) => {
   const detector = new FailureDetector(nodeId(0), { ...coreDefaults, ...options })
-  for (const n of linked) detector.link(nodeId(n), true, 0)
+  for (const n of linked) detector.setLink(nodeId(n), true, 0)
   let counter = 0
-  /** Delivers a new state of node `n`, which hears these nodes. */
-  const learn = (n: number, hears: readonly number[] = [], more: Partial<MemberState> = {}, ms = 0) => {
+  /** Delivers a new state of node `n`, which receivesFrom these nodes. */
+  const learn = (n: number, receivesFrom: readonly number[] = [], more: Partial<MemberState> = {}, ms = 0) => {
     const state = {
       id: nodeId(n),
       name: `${n}`,
       counter: ++counter,
       ready: true,
       leaving: false,
-      hears: hears.map(nodeId),
+      receivesFrom: receivesFrom.map(nodeId),
       ...more,
     }
     return detector.learn({ type: 'heartbeat', states: [state as MemberState] }, ms)
   }
   const peer = (n: number) => detector.get(nodeId(n)) ?? missing()
   const refuseTwice = (n: number): void => {
-    for (let i = 0; i < 2; i++) detector.refused(nodeId(n))
+    for (let i = 0; i < 2; i++) detector.onConnectionRefused(nodeId(n))
   }
   return { detector, learn, peer, refuseTwice }
 }
@@ -39,17 +39,17 @@ test('a node that refuses connections is dead once no linked neighbour can reach
   learn(1, [0, 2])
   learn(2, [1])
   refuseTwice(2)
-  t.equal(namesOf(detector.living(0)), '12')
-  detector.link(nodeId(1), false, 0)
-  t.equal(namesOf(detector.living(0)), '1')
+  t.equal(namesOf(detector.listAlive(0)), '12')
+  detector.setLink(nodeId(1), false, 0)
+  t.equal(namesOf(detector.listAlive(0)), '1')
   t.strictSame(detector.links, [])
-  detector.link(nodeId(1), true, 0)
+  detector.setLink(nodeId(1), true, 0)
   learn(1, [0])
-  t.equal(namesOf(detector.living(0)), '1')
-  detector.link(nodeId(2), false, 0)
-  t.equal(namesOf(detector.living(0)), '1')
-  detector.link(nodeId(2), true, 0)
-  t.equal(namesOf(detector.living(0)), '12')
+  t.equal(namesOf(detector.listAlive(0)), '1')
+  detector.setLink(nodeId(2), false, 0)
+  t.equal(namesOf(detector.listAlive(0)), '1')
+  detector.setLink(nodeId(2), true, 0)
+  t.equal(namesOf(detector.listAlive(0)), '12')
   t.end()
 })
 
@@ -68,19 +68,19 @@ test('a route needs each of its links in both directions', (t) => {
 })
 
 test('two peers are connected if they reach each other, directly or through one live node', (t) => {
-  const isConnected = (hears: readonly number[][], ms = 0): boolean => {
+  const isConnected = (receivesFrom: readonly number[][], ms = 0): boolean => {
     const { detector, learn, peer } = start([1, 2])
-    for (const [i, each] of hears.entries()) learn(i + 1, each)
-    return detector.connected(peer(1), peer(2), ms)
+    for (const [i, each] of receivesFrom.entries()) learn(i + 1, each)
+    return detector.areConnected(peer(1), peer(2), ms)
   }
-  for (const hears of [
+  for (const receivesFrom of [
     [[2], [1]],
     [[0], [0]],
     [[3], [3], [1, 2]],
   ]) {
-    t.equal(isConnected(hears), true)
-    for (const [i, each] of hears.entries())
-      for (const k of each.keys()) t.equal(isConnected(hears.with(i, each.toSpliced(k, 1))), false)
+    t.equal(isConnected(receivesFrom), true)
+    for (const [i, each] of receivesFrom.entries())
+      for (const k of each.keys()) t.equal(isConnected(receivesFrom.with(i, each.toSpliced(k, 1))), false)
   }
   t.equal(isConnected([[3], [3], [1, 2]], suspectTimeoutMs), false)
   t.end()
@@ -90,20 +90,20 @@ test('frames for a quiet link go through a neighbour that is not quiet, until th
   const { detector, learn, peer } = start([1, 2, 3])
   for (const n of [1, 2, 3]) learn(n, [0, 1, 2, 3].toSpliced(n, 1))
   const ms = suspectTimeoutMs - 1
-  const routeOf = (n: number) => detector.neighbourFor(peer(n), ms)?.state.name
+  const routeOf = (n: number) => detector.chooseRelay(peer(n), ms)?.state.name
   t.equal(routeOf(1), undefined)
-  detector.heardFrom(nodeId(3), ms)
+  detector.recordReceipt(nodeId(3), ms)
   t.equal(routeOf(1), '3')
   t.strictSame(
-    [1, 2].map(() => detector.rerouted([nodeId(1)], ms)),
+    [1, 2].map(() => detector.drainRerouted([nodeId(1)], ms)),
     [[nodeId(1)], []],
   )
-  detector.heardFrom(nodeId(1), ms)
-  detector.noteRoute(nodeId(1), false, ms)
+  detector.recordReceipt(nodeId(1), ms)
+  detector.recordRoute(nodeId(1), false, ms)
   t.equal(routeOf(1), undefined, 'a detour that only answers our own is not copied')
-  detector.noteRoute(nodeId(3), false, ms)
+  detector.recordRoute(nodeId(3), false, ms)
   t.equal(routeOf(3), '1')
-  detector.noteRoute(nodeId(3), true, ms)
+  detector.recordRoute(nodeId(3), true, ms)
   t.equal(routeOf(3), undefined)
   t.end()
 })
@@ -115,7 +115,7 @@ test('a link is broken if any live node receives nothing from another', (t) => {
   t.equal(detector.hasBrokenLinks(0), true)
   learn(2, [0, 1])
   t.equal(detector.hasBrokenLinks(0), false)
-  detector.link(nodeId(2), false, 0)
+  detector.setLink(nodeId(2), false, 0)
   t.equal(detector.hasBrokenLinks(0), true)
   t.end()
 })
@@ -155,7 +155,7 @@ test('gossip leaves out nodes that are replaced, removed or have long been silen
     [nodeId(4)],
   )
   t.strictSame(
-    [1, 2, 4, 8, 9].filter((n) => detector.isGone(nodeId(n), ms)),
+    [1, 2, 4, 8, 9].filter((n) => detector.isDead(nodeId(n), ms)),
     [2, 9],
   )
   t.end()
@@ -173,7 +173,7 @@ test('only a node that may be running outside the view can have served other cli
   t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs - 1), true)
   t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs), false)
   learn(6)
-  detector.noteOtherViews(view, 0)
+  detector.recordOtherViews(view, 0)
   t.equal(detector.servedOtherViews(nodeId(6), 0), false)
   t.equal(detector.servedOtherViews(nodeId(1), 0), true)
   t.equal(detector.servedOtherViews(nodeId(1), 1), false)
@@ -193,7 +193,7 @@ test('a pause of this node restarts the timeouts only of the peers that were ali
   t.end()
 })
 
-for (const fault of ['exclude', 'rejected'] as const)
+for (const fault of ['exclude', 'onRejection'] as const)
   test(`a node is kept out twice as long each time, up to a limit: ${fault}`, (t) => {
     const { learn, peer } = start()
     learn(1)
@@ -213,7 +213,7 @@ test('a node whose own checks are late waits longer for its peers, until it has 
   learn(2, [0])
   peer(2).reported = 'lost'
   const check = (nowMs: number): number => {
-    detector.noteCheck(nowMs)
+    detector.recordCheck(nowMs)
     return detector.suspectMs - suspectTimeoutMs
   }
   t.strictSame([500, 750, 1000].map(check), [0, 0, 0])
@@ -222,8 +222,8 @@ test('a node whose own checks are late waits longer for its peers, until it has 
   t.strictSame([2900, 3250, 3350].map(check), [0, extensionMs, extensionMs - 100])
   check(4000)
   t.equal(check(5000), 400 * slownessLimits.factor)
-  t.equal(namesOf(detector.living(5000)), '1', 'a peer that has failed does not return')
-  t.strictSame(detector.heard(5000), [nodeId(1)])
+  t.equal(namesOf(detector.listAlive(5000)), '1', 'a peer that has failed does not return')
+  t.strictSame(detector.listReceivedFrom(5000), [nodeId(1)])
   t.equal(check(7000), slownessLimits.maxTimeouts * suspectTimeoutMs)
 
   for (let nowMs = 7100; nowMs < 13_000; nowMs += 100) check(nowMs)

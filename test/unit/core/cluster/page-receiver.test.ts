@@ -1,6 +1,6 @@
 // How a node asks for pages, and what its subscribers get of them. The test plays the sender.
 import { test } from 'tap'
-import { losingMs } from '../../../../src/core/cluster/page-receiver.js'
+import { progressCheckMs } from '../../../../src/core/cluster/page-receiver.js'
 import { queueMs, windowLimits } from '../../../../src/core/cluster/page-sender.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
@@ -44,7 +44,7 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
   const [node, log] = createNode()
   const { receiver, staging, orderedLog } = log
   const sent: string[] = []
-  log.send = (_, frame) => frame.type === 'fetch' && sent.push(`taken ${frame.taken}, have ${frame.have.length}`)
+  log.send = (_, frame) => frame.type === 'fetch' && sent.push(`taken ${frame.acked}, have ${frame.have.length}`)
   const open = (): void => receiver.open(peer, purpose, [[origin, 0]])
   const wait = (ms: number): void => {
     node.ms += ms
@@ -53,15 +53,15 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
   }
   /** Delivers the next page of the open transfer. */
   const take = (parts: PagePart[], more: Partial<Page> = {}, isCommitting = false) => {
-    const { taken = 0, request } = receiver.transfers.get(peer) ?? {}
+    const { acked = 0, request } = receiver.transfers.get(peer) ?? {}
     const next = {
       transfer: request?.transfer ?? 0,
-      number: taken + 1,
-      previous: taken,
+      number: acked + 1,
+      previous: acked,
       remaining: 0,
       isComplete: false,
     }
-    return receiver.take(peer, { type: 'page', ...next, parts, ...more }, isCommitting)
+    return receiver.onPage(peer, { type: 'page', ...next, parts, ...more }, isCommitting)
   }
   const texts = (): unknown[] => node.poll('earliest', ['a'], { waitMs: 0 }).texts
   /** Returns the lowest sequence number from which a subscriber of this channel continues without a gap. */
@@ -89,7 +89,7 @@ test('a request is repeated until a page answers it, and each page is acknowledg
 
 test('a repeated page is ignored, and a missing page or record breaks the transfer', (t) => {
   const { receiver, open, take } = start()
-  t.equal(take([part(0, 1)]), 'taken')
+  t.equal(take([part(0, 1)]), 'accepted')
   t.equal(take([], { number: 1, previous: 0 }), 'ignored')
   t.equal(take([], { number: 3, previous: 2 }), 'broken')
   t.equal(receiver.transfers.size, 0)
@@ -113,7 +113,7 @@ test('a distant node copies everything before it measures again, and a view chan
     const { receiver, wait, take } = start(purpose)
     wait(proposeMs)
     take([])
-    t.equal(take([], { isComplete: true }), 'taken')
+    t.equal(take([], { isComplete: true }), 'accepted')
     t.equal(receiver.transfers.has(peer), purpose === 'sync')
   }
   t.end()
@@ -128,8 +128,8 @@ test('a node reports that it is falling behind only after a whole interval witho
   }
   t.equal(describeAfter(0, 5), '5 messages behind')
   t.equal(describeAfter(100, 6), '6 messages behind')
-  t.equal(describeAfter(losingMs, 1), '1 message behind')
-  t.match(describeAfter(losingMs, 1), /copies more slowly/)
+  t.equal(describeAfter(progressCheckMs, 1), '1 message behind')
+  t.match(describeAfter(progressCheckMs, 1), /copies more slowly/)
   t.equal(describeAfter(0, 0), '')
   t.end()
 })
@@ -140,7 +140,7 @@ test('staged records stay out of the log until they are committed, and overlappi
   staging.commit()
   for (const each of [part(1, 4), part(2, 3)]) take([each])
   t.equal(orderedLog.received(origin), 1)
-  t.equal(staging.reach(origin), 4)
+  t.equal(staging.endOf(origin), 4)
   staging.move([[origin, 2]])
   staging.finish()
   staging.commit()
@@ -294,7 +294,7 @@ test('dropped records take their floors with them, except for the records before
       staging.dropIf(origin, (senders) => senders.includes(peer)),
       true,
     )
-    t.equal(staging.reach(origin), 2)
+    t.equal(staging.endOf(origin), 2)
     take([part(2, 5)])
     staging.commit()
     staging.finish()
@@ -404,9 +404,9 @@ test('staged records that the log has passed or no longer reaches are not counte
   take([undecided(0, 2)])
   staging.move([[origin, 2]])
   take([part(2, 3)])
-  t.equal(staging.reach(origin, 5), 5)
-  orderedLog.add(origin).cut()
-  t.equal(staging.reach(origin), 0)
+  t.equal(staging.endOf(origin, 5), 5)
+  orderedLog.add(origin).truncate()
+  t.equal(staging.endOf(origin), 0)
   staging.move([[origin, 3]])
   t.equal(orderedLog.received(origin), 0)
   staging.commit()

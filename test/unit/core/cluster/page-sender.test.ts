@@ -10,7 +10,7 @@ import { compare } from '../../../support/compare.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
-const request: Fetch = { type: 'fetch', transfer: 5, taken: 0, purpose: 'join', have: [], until: [] }
+const request: Fetch = { type: 'fetch', transfer: 5, acked: 0, purpose: 'join', have: [], until: [] }
 
 const start = (options: Partial<CoreOptions> = {}) => {
   const node = new SingleNode(options)
@@ -26,7 +26,7 @@ const start = (options: Partial<CoreOptions> = {}) => {
   }
   /** Opens the transfer, or acknowledges all of its pages. */
   const fetch = (more: Partial<Fetch> = {}, ms?: number): Page[] => {
-    node.received(nodeId(1), { ...request, taken, ...more })
+    node.received(nodeId(1), { ...request, acked: taken, ...more })
     return collect(ms)
   }
   const fetchAll = (more: Partial<Fetch> = {}): Page[] => {
@@ -80,7 +80,7 @@ test('a repeated request gets an empty page, and that of an earlier transfer get
   const last = fetch().at(-1)
   t.strictSame(fetch(), [])
   t.match(fetch(), { length: 1, 0: { previous: last?.number, parts: { length: 0 } } })
-  t.strictSame(fetch({ transfer: 4, taken: 0 }), [])
+  t.strictSame(fetch({ transfer: 4, acked: 0 }), [])
   t.end()
 })
 
@@ -98,7 +98,7 @@ test("an observer's transfer ends with its first complete page, or when the node
   fetch({ purpose: 'follow' })
   fill(100)
   t.strictSame([...fetch(), ...fetch()], [])
-  fetch({ purpose: 'follow', transfer: 6, taken: 0 }, 0)
+  fetch({ purpose: 'follow', transfer: 6, acked: 0 }, 0)
   node.step({ type: 'drain' })
   t.strictSame(fetch({ purpose: 'follow', transfer: 6 }), [])
   t.end()
@@ -123,9 +123,9 @@ test('a transfer carries the floors that the transfer before it has not delivere
   const reopen = (pagesTaken: number, have: number, isBounded = false): string[] => {
     const { node, id, fetch, fill } = start({ retentionCount: 1 })
     fill(5)
-    fetch({ taken: fetch({ until: [[id, 5]] })[pagesTaken - 1]?.number ?? 0 })
+    fetch({ acked: fetch({ until: [[id, 5]] })[pagesTaken - 1]?.number ?? 0 })
     node.publish(message('b', 1))
-    const again: Partial<Fetch> = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] }
+    const again: Partial<Fetch> = { acked: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] }
     fetch({ ...again, transfer: 6 })
     return floorsOf(fetch({ ...again, transfer: 7 }))
   }
@@ -141,7 +141,7 @@ test('only a few transfers in a row take over floors, so that a catch-up ends on
   const { id, fetch, fill } = start({ retentionCount: 1 })
   let transfer = request.transfer
   const reopen = (have: number): number =>
-    floorsOf(fetch({ transfer: ++transfer, taken: 0, have: [[id, have]] })).length
+    floorsOf(fetch({ transfer: ++transfer, acked: 0, have: [[id, have]] })).length
   reopen(0)
   reopen(0)
   // An acknowledgement starts the count again.
@@ -160,7 +160,7 @@ test('a record that a broken transfer could not read is reported as lost by the 
   })
   fetch()
   restore()
-  t.match(partsOf(fetch({ transfer: 6, taken: 0, have: [[id, 1]] })), [{ since: 0, lost: 1 }])
+  t.match(partsOf(fetch({ transfer: 6, acked: 0, have: [[id, 1]] })), [{ since: 0, lost: 1 }])
   t.end()
 })
 

@@ -17,7 +17,7 @@ const assess = (quorum: number, ...voters: [Voter, ...Voter[]]): string => {
   const { awaited, roster } = assessQuorum(voters, {
     quorum,
     isHandedOver: false,
-    isGone: () => false,
+    isDead: () => false,
     silentMs: () => 0,
   })
   if (awaited.length > 0) return `waits for ${awaited.map(({ name }) => name)}`
@@ -53,7 +53,7 @@ test('a gap is due if a voter has served in another cluster, or has accepted a v
 })
 
 test('while quorums differ, a view needs a majority of all nodes, and new nodes replace no absent ones', (t) => {
-  const rules = { quorum: 2, isResizing: true, isHandedOver: false, isGone: () => false, silentMs: () => 0 }
+  const rules = { quorum: 2, isResizing: true, isHandedOver: false, isDead: () => false, silentMs: () => 0 }
   const countAwaited = (...voters: [Voter, ...Voter[]]): number => assessQuorum(voters, rules).awaited.length
   t.equal(countAwaited(voter('a', 'abc'), voter('b', 'abc')), 0)
   t.equal(countAwaited(voter('a', 'abcd'), voter('b', 'abcd')), 2)

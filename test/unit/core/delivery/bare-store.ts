@@ -62,7 +62,7 @@ export class BareStore {
   }
 
   get cursor(): string {
-    return this.store.subscribers.builder.empty().cursor
+    return this.store.subscribers.builder.buildEmpty().cursor
   }
 
   /** Starts a poll, and returns a function that lists its answers. `results.work` is then the work of the poll. */

@@ -36,7 +36,7 @@ test('a subscriber that waits ahead of this node gets a gap for a discarded log 
     const before = bare.log.position()
     bare.log.remove(nodeId(2))
     bare.forgotten.set(nodeId(2), 3)
-    bare.store.channels.touchAll()
+    bare.store.channels.markAllChanged()
     bare.store.subscribers.wake(before)
     return answers().map(({ gap }) => gap?.reason)
   }
@@ -62,7 +62,7 @@ test('a gap that is held back for a Tryton client is counted once, when it is se
   const { cursor } = bare
   bare.store.skip(bare.commit([message('other', 0)])[0].origin, [], 1)
   const answers = bare.wait({ cursor }, ['a'], { lenientMs: 1000 })
-  bare.store.channels.touchAll()
+  bare.store.channels.markAllChanged()
   bare.store.subscribers.wake(bare.log.position())
   bare.commit([message('a', 1)])
   t.match(answers(), [{ gap: { reason: 'evicted' } }])

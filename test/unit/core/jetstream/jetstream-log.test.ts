@@ -35,9 +35,9 @@ test('a message published on one node is read on every other, in one order', (t)
   t.end()
 })
 
-test('unacknowledgedBytes limits publishes that wait for a JetStream stream, and they time out', (t) => {
+test('maxUnacknowledgedBytes limits publishes that wait for a JetStream stream, and they time out', (t) => {
   const first = message('a', 1)
-  const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
+  const options = { ...coreDefaults, maxUnacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { type: 'connected' } }, now)

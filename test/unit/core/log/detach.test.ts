@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { detachBlock, sizeOf } from '../../../../src/core/log/block.js'
 import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
-import { Piece } from '../../../../src/core/log/record.js'
+import { ByteSlice } from '../../../../src/core/log/record.js'
 import { OriginLog } from '../../../../src/core/log/record-store.js'
 import { nodeId } from '../../../support/single-node.js'
 
@@ -19,7 +19,7 @@ test('a message keeps its text when the read buffer is overwritten', (t) => {
   ].entries() as IterableIterator<[number, [number, number]]>) {
     bytes.fill(everyByte)
     const text = bytes.toString('latin1', from, to)
-    const message = { tenant: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
+    const message = { tenant: 'main', channel: 'c', head: '', tail: new ByteSlice(bytes, from, to - from) }
     t.equal(message.tail.length, text.length)
     const kept = detachBlock(message)
     const entry = origin.append(message, seq + 1, seq + 1, 0)[0]
@@ -27,7 +27,7 @@ test('a message keeps its text when the read buffer is overwritten', (t) => {
     // The next request overwrites the buffer.
     bytes.fill('?')
     t.equal(entry.tail, text)
-    t.equal(entry.contentBytes, text.length)
+    t.equal(entry.payloadBytes, text.length)
     t.equal(kept.tail, text)
   }
   t.end()

@@ -43,7 +43,7 @@ const play = (list: readonly Move[]): boolean => {
       cells.remove(move.remove % length)
       twin.splice(move.remove % length, 1)
     } else if (length > 0 && 'put' in move) {
-      cells.put(move.put % length, ++number)
+      cells.set(move.put % length, ++number)
       twin[move.put % length] = number
     }
     if (cells.length !== twin.length || cells.at(twin.length) !== undefined) return false

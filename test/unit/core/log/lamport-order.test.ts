@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { HybridLogicalClock, ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import { byOrderPosition } from '../../../../src/core/log/lamport-order.js'
-import { makeNodeId, parseNodeId } from '../../../../src/core/log/node-id.js'
+import { createNodeId, parseNodeId } from '../../../../src/core/log/node-id.js'
 import { OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 
@@ -35,24 +35,24 @@ test('a new node adopts the clock of the cluster; a ready one only advances', (t
 test('a stamp that no clock of the cluster explains is not admitted', (t) => {
   const wall = 50 * hour
   const lamport = new HybridLogicalClock({ ms: 0, wall })
-  t.ok(lamport.admits((wall + hour) * ticksPerMs, 0))
-  t.notOk(lamport.admits((wall + hour) * ticksPerMs + 1, 0))
-  t.ok(lamport.admits((wall + 3 * hour) * ticksPerMs, 0, wall + 2 * hour), 'the sender has told its time')
-  for (const time of [Number.NaN, Number.POSITIVE_INFINITY, 1.5, -1, 2 ** 53]) t.notOk(lamport.admits(time, 0))
+  t.ok(lamport.isPlausible((wall + hour) * ticksPerMs, 0))
+  t.notOk(lamport.isPlausible((wall + hour) * ticksPerMs + 1, 0))
+  t.ok(lamport.isPlausible((wall + 3 * hour) * ticksPerMs, 0, wall + 2 * hour), 'the sender has told its time')
+  for (const time of [Number.NaN, Number.POSITIVE_INFINITY, 1.5, -1, 2 ** 53]) t.notOk(lamport.isPlausible(time, 0))
   lamport.witness((wall + hour) * ticksPerMs)
-  t.ok(lamport.admits((wall + 2 * hour) * ticksPerMs, 0), 'what the cluster has agreed on is the measure')
+  t.ok(lamport.isPlausible((wall + 2 * hour) * ticksPerMs, 0), 'what the cluster has agreed on is the measure')
   t.end()
 })
 
 test('node ids sort by age, and a malformed id is refused', (t) => {
-  const ids = [0, 1, 63, 64, 1e12, 1.8e12, 2 ** 47].map((ms) => makeNodeId(ms, () => 0.999999999999))
+  const ids = [0, 1, 63, 64, 1e12, 1.8e12, 2 ** 47].map((ms) => createNodeId(ms, () => 0.999999999999))
   t.strictSame([...ids].sort(), ids)
   for (const id of ids) t.equal(parseNodeId(id), id)
   for (const no of ['', 'short', `${ids[0]}x`, 'aaaaaaaaaaaaa.', 'aaaaaaaaaaaaaé', 14, null, undefined, {}])
     t.equal(parseNodeId(no), undefined)
   t.not(
-    makeNodeId(5, () => 0.1),
-    makeNodeId(5, () => 0.2),
+    createNodeId(5, () => 0.1),
+    createNodeId(5, () => 0.2),
   )
   t.end()
 })

@@ -8,11 +8,11 @@ test('a record that waits for its commit is not counted as seen', (t) => {
   const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
   const first = entry(one, 1, 100)
   orderedLog.advance(first)
-  t.equal(orderedLog.seen(), 100)
+  t.equal(orderedLog.committedTime(), 100)
   const waiting = entry(two, 1, 100)
-  t.equal(orderedLog.seen(), 99)
+  t.equal(orderedLog.committedTime(), 99)
   orderedLog.advance(waiting)
-  t.equal(orderedLog.seen(), 100)
+  t.equal(orderedLog.committedTime(), 100)
   t.end()
 })
 
@@ -21,7 +21,7 @@ test('a later record that waits for its commit does not count as seen either', (
   const origin = orderedLog.add(nodeId(1))
   orderedLog.advance(entry(origin, 1, 100))
   entry(origin, 2, 200)
-  t.equal(orderedLog.seen(), 100)
+  t.equal(orderedLog.committedTime(), 100)
   t.end()
 })
 
@@ -37,7 +37,7 @@ test('the horizon, the time and the committed numbers never go back', (t) => {
   const origin = orderedLog.add(nodeId(1))
   for (const number of [100, 50]) {
     orderedLog.raiseHorizon(number)
-    orderedLog.passTime(number - 10)
+    orderedLog.advanceTime(number - 10)
     orderedLog.advanceTo(origin, number)
     t.strictSame([orderedLog.horizon, orderedLog.lastTime, orderedLog.committed], [100, 100, [100]])
   }
@@ -50,7 +50,7 @@ test('a record is late if its time is earlier, or if it is equal and its origin 
   orderedLog.commit([recordOf(2, 100)])
   const late = recordOf(4, 99)
   t.strictSame(
-    [recordOf(1, 100), late, recordOf(3, 100)].map((each) => orderedLog.inOrder(each)),
+    [recordOf(1, 100), late, recordOf(3, 100)].map((each) => orderedLog.isInOrder(each)),
     [false, false, true],
   )
   orderedLog.commit([late])
@@ -65,7 +65,8 @@ test('the position of a late record covers the committed records that sort befor
     for (const seq of [1, 2, 3]) entry(origin, seq, 98 + seq)
     orderedLog.advanceTo(origin, committed)
   }
-  const cutAt = (number: number, seq: number) => orderedLog.cut(orderedLog.add(nodeId(number)).at(seq) ?? missing())
+  const cutAt = (number: number, seq: number) =>
+    orderedLog.positionOfLate(orderedLog.add(nodeId(number)).at(seq) ?? missing())
   t.strictSame(cutAt(1, 2), { time: 100, origins: orderedLog.ids, seqs: [2, 2, 1, 1] })
   t.strictSame(cutAt(1, 3).seqs, [3, 3, 2, 1])
   t.strictSame(cutAt(3, 2).seqs, [2, 0, 2, 2])

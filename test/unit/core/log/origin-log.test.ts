@@ -100,18 +100,18 @@ test('the oldest retained record is found across holes and after drops', (t) => 
   const origin = new OriginLog(nodeId(1), new RecordStore())
   for (let seq = 1; seq <= 5; seq++) {
     const each = entry(origin, seq, seq)
-    each.kept = seq !== 2
+    each.isRetained = seq !== 2
   }
   t.equal(origin.oldest(), undefined, 'nothing is kept that was not shown')
   origin.committed = 5
   t.equal(origin.oldest()?.seq, 1)
   const first = origin.at(1)
-  if (first) first.kept = false
+  if (first) first.isRetained = false
   origin.drop(1)
   t.equal(origin.oldest()?.seq, 3)
   const second = origin.at(2)
-  if (second) second.kept = true
-  origin.keep(2)
+  if (second) second.isRetained = true
+  origin.onRetained(2)
   t.equal(origin.oldest()?.seq, 2, 'what is kept later than its followers')
   t.end()
 })
@@ -133,7 +133,7 @@ test('a log that is cut back to its committed records takes new records with the
   const origin = new OriginLog(nodeId(1), new RecordStore())
   for (const seq of [1, 2, 3, 4]) entry(origin, seq, 10 * seq)
   origin.committed = 1
-  origin.cut()
+  origin.truncate()
   t.strictSame([origin.received, origin.time, origin.records.count], [1, 10, 1])
   for (const seq of [2, 3]) entry(origin, seq, 100 * seq)
   t.strictSame(

@@ -171,7 +171,7 @@ test('a run stays readable while compaction has moved only a part of it', (t) =>
 })
 
 const bugsOnTheWayIn: { readonly [where: string]: (t: Test) => void } = {
-  'when it is stored': (t) => plant(t, Arena.prototype, 'hold'),
+  'when it is stored': (t) => plant(t, Arena.prototype, 'store'),
   'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'push', 2),
 }
 
@@ -214,7 +214,7 @@ test('a run that throws when it is copied gives a gap up to its last record', (t
 })
 
 const bugsOnTheWayOut: { readonly [where: string]: (t: Test) => void } = {
-  'leaves its ring': (t) => plant(t, Channel.prototype, 'raise', 3),
+  'leaves its ring': (t) => plant(t, Channel.prototype, 'raiseFloor', 3),
   'is freed': (t) => plant(t, OriginLog.prototype, 'drop', 3),
 }
 

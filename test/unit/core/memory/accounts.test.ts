@@ -20,7 +20,7 @@ const booksOf = ({ memory, channels, eviction }: Usage) => ({
   heap: eviction.total.heap,
   chargedBytes: eviction.bytes.amount,
   chargedChannels: eviction.channels.amount,
-  dead: eviction.dead.amount,
+  dead: eviction.emptyChannels.amount,
 })
 
 const emptyBooks = booksOf(new TestStore().usage)
@@ -29,7 +29,7 @@ const emptyBooks = booksOf(new TestStore().usage)
 const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
   const all = [...channels.all()]
   const used = all.filter((channel) => !(channel instanceof Pattern || channel.isEmpty))
-  const kept = orderedLog.origins.flatMap((origin) => [...origin.between(0)]).filter(({ kept }) => kept)
+  const kept = orderedLog.origins.flatMap((origin) => [...origin.between(0)]).filter(({ isRetained }) => isRetained)
   const messages = kept.filter(({ isPinned }) => !isPinned)
   const charged = messages.filter(({ isRecent }) => !isRecent)
   const owned = used.filter(({ ring }) => !ring.last?.isPinned)
@@ -106,7 +106,7 @@ test('a closed store gives back all that it held, and leaves the accounts of oth
     t.equal(usage.eviction.uncharged.length, listed)
     closed.channels.close()
     t.strictSame(booksOf(usage), recount(open))
-    t.strictSame([usage.holdings.principals, usage.maintenance.principals], [[], []])
+    t.strictSame([usage.byPrincipal.principals, usage.maintenance.principals], [[], []])
     t.strictSame(closed.presence.slice(1), [['presence:a', false]])
     t.equal(usage.eviction.uncharged.length, retentionBytes === 1000 ? 0 : 1, 'only the open store is remembered')
   }
@@ -163,11 +163,11 @@ test('a value is charged to its channel and not to its publisher, and other mess
   t.strictSame(booksOf(usage), recount(store))
   store.add(message('a', 0))
   t.strictSame([channels.lastValues.count, usage.revocations.byUser.size], [1, 0])
-  t.equal(channels.open('main', 'value').value?.seq, 2)
+  t.equal(channels.getOrCreate('main', 'value').value?.seq, 2)
   store.wait('value')
   store.sweep(100)
   t.notOk(
-    channels.open('main', 'value').isLastValue,
+    channels.getOrCreate('main', 'value').isLastValue,
     'without a rule, the channel is ordinary after its value has ended',
   )
   t.end()

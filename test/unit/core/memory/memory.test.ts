@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { slabCells } from '../../../../src/core/log/arena.js'
-import type { Piece } from '../../../../src/core/log/record.js'
+import type { ByteSlice } from '../../../../src/core/log/record.js'
 import { costs, includedFloors } from '../../../../src/core/memory/usage.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
 import { missing } from '../../../../src/shared/missing.js'
@@ -62,7 +62,7 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
     node.poll('now', [patternName('a*'), 'b'], { subscriber: { principal }, waitMs: 1000 })
   node.pass(70_000)
   t.strictSame(
-    [...usage.holdings.principals, ...usage.maintenance.principals, ...usage.channels.usageByPrincipal.principals],
+    [...usage.byPrincipal.principals, ...usage.maintenance.principals, ...usage.channels.usageByPrincipal.principals],
     [],
   )
   t.equal(orderedLog.records.count, 0)
@@ -108,7 +108,7 @@ test('a channel that is removed with all its floors is released only once', (t) 
   const node = new SingleNode({ retentionMs: 1000 })
   const channels = node.engine.channels[0] ?? missing()
   for (const n of range(includedFloors + 1))
-    channels.raise(channels.orderedLog.add(nodeId(n)), { tenant: 'main', channel: 'a', seq: 1 }, node.ms)
+    channels.applyFloor(channels.orderedLog.add(nodeId(n)), { tenant: 'main', channel: 'a', seq: 1 }, node.ms)
   channels.sweep(node.ms)
   t.equal(node.gauge('memory_bytes'), costs.channel + 1 + costs.account + costs.floor)
   channels.sweep(node.ms + 4000)
@@ -120,7 +120,7 @@ test('the id that comes with the floor of another node counts as memory, until t
   const node = new SingleNode({ retentionMs: 1000 })
   const channels = node.engine.channels[0] ?? missing()
   const floor = { tenant: 'main', channel: 'a', seq: 1, id: 'x'.repeat(2000) }
-  channels.raise(channels.orderedLog.add(nodeId(0)), floor, node.ms)
+  channels.applyFloor(channels.orderedLog.add(nodeId(0)), floor, node.ms)
   channels.sweep(node.ms)
   t.equal(node.gauge('memory_bytes'), costs.channel + 1 + costs.account + floor.id.length)
   channels.sweep(node.ms + 4000)
@@ -255,7 +255,7 @@ test('the capacity that a node offers is that of its fullest tenant', (t) => {
   const limit = new SharedLimit(100, 0.5)
   limit.add('large', 30)
   limit.add('small', 10)
-  t.equal(limit.leastCapacity, 15)
+  t.equal(limit.minCapacity, 15)
   t.equal(new SingleNode({ maxMemory: 2 ** 20 }).gauge('capacity_memory'), 172)
   t.end()
 })
@@ -278,7 +278,7 @@ test('last values fill their share by their size, and can still be replaced when
 })
 
 test('a lowered retention limit evicts in steps that do not stop publishers, and can rise again', (t) => {
-  const node = new SingleNode({ unacknowledgedBytes: 10_000 })
+  const node = new SingleNode({ maxUnacknowledgedBytes: 10_000 })
   const large = message('a', 'x'.repeat(790))
   for (let n = 0; n < 100; n++) node.publish(large)
   while (node.engine.retentionLimit > 20_500) {
@@ -316,7 +316,7 @@ test('one user cannot subscribe beyond the memory that is reserved for it, by na
 test('an evicted payload stays readable for the effects of its step, and is freed in the next step', (t) => {
   const node = new SingleNode({ retentionCount: 1 })
   node.publish(message('a', 'x'.repeat(300_000)))
-  const tail = node.engine.channels[0]?.orderedLog.origins[0]?.at(1)?.borrow().tail as Piece
+  const tail = node.engine.channels[0]?.orderedLog.origins[0]?.at(1)?.borrow().tail as ByteSlice
   t.ok(node.engine.measureMemory().contentBytes > 300_000)
   node.publish(message('a', 'small'))
   t.equal(tail.bytes.length, tail.length)

@@ -14,8 +14,8 @@ test('the largest holder of the largest part is found after any series of change
     const released = prng.chance(0.5) ? leaf.amount : Math.ceil(leaf.amount / 3)
     leaf.add(released > 0 && prng.chance(0.6) ? -released : prng.integer(1, 100))
     const found = leaves[whole.largest ?? 0]
-    if (found?.whole?.amount !== most(parts)) wrong++
-    if (found?.amount !== most(leaves.filter((each) => each.whole === found?.whole))) wrong++
+    if (found?.parent?.amount !== most(parts)) wrong++
+    if (found?.amount !== most(leaves.filter((each) => each.parent === found?.parent))) wrong++
   }
   t.equal(wrong, 0)
   for (const leaf of leaves) if (leaf.amount > 0) leaf.add(-leaf.amount)

@@ -155,7 +155,7 @@ test('frames of a view change that their sender may not make are ignored', (t) =
     type: 'state',
     id,
     view: id,
-    hasSteppedOut: false,
+    hasLeftView: false,
     have: [[nodeId(9), 1e9]],
     committed: [0],
     time: 0,

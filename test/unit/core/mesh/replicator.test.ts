@@ -75,11 +75,11 @@ test('after a confirmation, records wait for the next ones of the same publisher
 
 test('an acknowledgement is sent immediately, or a little later if this node awaits one, too', (t) => {
   const { outbox, add, at } = start()
-  outbox.touch()
+  outbox.scheduleAck()
   t.strictSame(at(1), [0])
   add(1)
   at(2)
-  outbox.touch()
+  outbox.scheduleAck()
   t.equal(outbox.nextMs, 2 + coalesceMs / 2)
   add(2)
   t.strictSame(at(2 + coalesceMs / 2), [2], 'new records go with it')
@@ -111,9 +111,9 @@ test('a new route gets the unconfirmed records again, and no record is sent twic
   add(3)
   at(1)
   outbox.confirm(other, 1, 2)
-  outbox.touch()
+  outbox.scheduleAck()
   t.strictSame(at(100), [0])
-  outbox.rerouted(other, 101)
+  outbox.onRerouted(other, 101)
   outbox.confirm(other, 2, 101)
   t.strictSame(at(200), [1])
   t.end()
@@ -122,7 +122,7 @@ test('a new route gets the unconfirmed records again, and no record is sent twic
 test('a node outside the view changes nothing', (t) => {
   const { outbox, at } = start()
   outbox.confirm(nodeId(9), 1, 1)
-  outbox.rerouted(nodeId(9), 1)
+  outbox.onRerouted(nodeId(9), 1)
   t.strictSame(at(100), [])
   t.end()
 })
@@ -139,7 +139,7 @@ const startStalling = (count: number) => {
   const confirm = (ms: number, ...seqs: number[]): void => {
     for (const [i, peer] of peers.entries()) outbox.confirm(peer, seqs[i] ?? 0, ms)
   }
-  const stalled = (ms: number): number[] => outbox.stalled(ms, 1000).map((peer) => peers.indexOf(peer))
+  const stalled = (ms: number): number[] => outbox.findStalled(ms, 1000).map((peer) => peers.indexOf(peer))
   return { outbox, confirm, stalled }
 }
 
@@ -167,7 +167,7 @@ test('a pause of this node, and the first change of a route, are not held agains
   outbox.resetTimers(900)
   t.strictSame(stalled(1800), [])
   for (const ms of [1800, 2700]) {
-    outbox.rerouted(other, ms)
+    outbox.onRerouted(other, ms)
     outbox.flush([], ms, () => {})
   }
   t.strictSame([2700, 2800].map(stalled), [[], [0]])

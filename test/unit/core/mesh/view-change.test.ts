@@ -160,7 +160,7 @@ for (const [lost, failed, limitMs] of [
     members.slow.publish(message('a', 1))
     let hasCopiedAgain = false
     net.lose = (from, _to, frame) => {
-      hasCopiedAgain ||= from === joiner && frame.type === 'fetch' && frame.purpose === 'join' && frame.taken === 0
+      hasCopiedAgain ||= from === joiner && frame.type === 'fetch' && frame.purpose === 'join' && frame.acked === 0
       return frame.type === 'propose' || frame.type === lost
     }
     net.pass(300)

@@ -67,7 +67,7 @@ const start = () => {
     const seq = (new Map(before).get(origin) ?? 0) + 1
     const records = [{ ...message('a', tick), seq, time: timeAt(tick), ...more }]
     return within(() =>
-      observer.log.take({ before, runs: [{ origin, first: seq, records }] } as unknown as Committed, node.ms),
+      observer.log.onCommitted({ before, runs: [{ origin, first: seq, records }] } as unknown as Committed, node.ms),
     )
   }
   const read = (cursor?: string) => node.poll(cursor ? { cursor } : 'earliest', ['a'], { waitMs: 0 })

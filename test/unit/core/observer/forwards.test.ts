@@ -58,7 +58,7 @@ test("a member's refusal reaches the client", (t) => {
 })
 
 test('unanswered publishes are limited in size, and time out with an unknown outcome', (t) => {
-  const { net, observer, intercept } = start({ unacknowledgedBytes: 2000 })
+  const { net, observer, intercept } = start({ maxUnacknowledgedBytes: 2000 })
   intercept()
   const first = observer.publish(large(1))
   t.match(observer.outcomes.get(observer.publish(large(2))), { limit: 'unacknowledged_bytes', unknown: false })

@@ -230,14 +230,17 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
   const writtenAt = (nowMs: number) => {
     const out = new OwnPublishes()
     leases.check(nowMs, out)
-    const publishes = out.take()
+    const publishes = out.drain()
     for (const { publisher } of publishes) (publisher as OwnPublisher).settle(false)
     return publishes.flatMap(({ messages }) => messages.map(({ ttlMs }) => ttlMs))
   }
   const subscriber = { subscription: {} }
-  leases.hold({ subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Subscribe> as Subscribe, 0)
+  leases.setMemberships(
+    { subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Subscribe> as Subscribe,
+    0,
+  )
   t.strictSame(writtenAt(0), [60_000])
-  leases.release(subscriber, true, 0)
+  leases.endMemberships(subscriber, true, 0)
   const retries = Array.from({ length: 100 }, (_, i) => writtenAt(1000 * (i + 1))).flat()
   t.strictSame(retries, Array(49).fill(10_000))
   t.end()
@@ -250,11 +253,11 @@ test('a subscription waits for the stored leases before it writes its own, but n
     () => {},
   )
   const request = { subscriber: { subscription: {} }, tenant: 'main', isPush: true, memberships: inTab }
-  leases.hold(request as Partial<Subscribe> as Subscribe, 0)
+  leases.setMemberships(request as Partial<Subscribe> as Subscribe, 0)
   const writesAt = (nowMs: number): boolean => {
     const out = new OwnPublishes()
     leases.check(nowMs, out, () => ({ isLoaded: false, isStale: false, lacksLeases: false }))
-    return out.take().length > 0
+    return out.drain().length > 0
   }
   t.equal(Array.from({ length: 20 }, (_, i) => writesAt(1000 * i)).indexOf(true), 10)
   t.end()
@@ -401,7 +404,7 @@ test('leases are published in batches that fit into one NATS message', (t) => {
   const batchesOf = (count: number, bytes: number): number[] => {
     const out = new OwnPublishes()
     for (let i = 0; i < count; i++) out.add({ isWriting: false }, message('a', 'x'.repeat(bytes)))
-    return out.take().map(({ messages }) => messages.length)
+    return out.drain().map(({ messages }) => messages.length)
   }
   t.strictSame(batchesOf(600, 1), [500, 100])
   t.strictSame(batchesOf(3, 100_000), [2, 1])

@@ -20,17 +20,17 @@ t.test('a message whose channel is deleted before its commit goes to the next ch
   const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
   const channels = new Channels(orderedLog, coreDefaults)
-  const before = channels.open('main', 'a')
+  const before = channels.getOrCreate('main', 'a')
   const accept = (seq: number) => origin.append(message('a', seq), seq, seq, 0, channels)[0]
   const [first, second] = [accept(1), accept(2)]
   t.equal(first.channelRef, before)
   for (let i = 0; i < 2; i++) channels.sweep(0)
   t.equal(channels.find('main', 'a'), undefined, 'nobody waits on it, and it has nothing')
-  channels.keep([first], 0)
+  channels.retain([first], 0)
   const after = channels.find('main', 'a')
   t.ok(after && after !== before)
   t.equal(first.channelRef, after)
-  channels.keep([second], 0)
+  channels.retain([second], 0)
   t.equal(after?.ring.length, 2)
   t.equal(before.ring.length, 0)
   t.equal(channels.size, 1)
@@ -44,7 +44,7 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
   const names = joinNames(Array.from({ length: 1000 }, (_, i) => `user:${i}`))
   const [entry] = origin.append(message(names, 1, { key: 'k', digest: 'd' }), 1, 1, 0)
   orderedLog.advance(entry)
-  channels.keep([entry], 0)
+  channels.retain([entry], 0)
   t.ok(entry.isDedupRecord)
   t.equal(entry.channel.length, 1)
   t.end()
@@ -53,16 +53,16 @@ t.test('an evicted message keeps its key, but not its channels', (t) => {
 t.test('a step evicts beyond its work limit rather than let the retained messages grow without bound', (t) => {
   const orderedLog = new LamportOrderedLog()
   const origin = orderedLog.add(nodeId(1))
-  const limits = { retentionBytes: 5000, unacknowledgedBytes: 5000, maxStepWork: 1 }
+  const limits = { retentionBytes: 5000, maxUnacknowledgedBytes: 5000, maxStepWork: 1 }
   const channels = new Channels(orderedLog, { ...coreDefaults, ...limits })
   for (let seq = 1; seq <= 50; seq++) {
     const [entry] = origin.append(message('a', 'x'.repeat(1000)), seq, seq, 0)
     orderedLog.advance(entry)
-    channels.keep([entry], 0)
+    channels.retain([entry], 0)
   }
   const { excess } = channels.usage.eviction
   compare(t, excess, '>', 0, 'the step leaves some evictions for later')
-  t.ok(excess <= limits.unacknowledgedBytes, `the excess of ${excess} bytes is within its limit`)
+  t.ok(excess <= limits.maxUnacknowledgedBytes, `the excess of ${excess} bytes is within its limit`)
   t.end()
 })
 
@@ -75,7 +75,7 @@ t.test('a repeat gets its own id although the clock has jumped between two messa
     const [entry] = origin.append(message('a', number, { dedupKey, number }), number + 1, time, 0)
     orderedLog.advance(entry)
     entry.positionSource = orderedLog.positionSourceOf(entry)
-    channels.keep([entry], 0)
+    channels.retain([entry], 0)
     return formatId(entry)
   })
   t.equal(channels.dedupKeys.find(message('a', 0, { dedupKey, number: 0 }), 0)?.id, id)
@@ -102,7 +102,7 @@ t.test('an unused channel is kept until its publish times out, and an unused pat
   t.strictSame(store.names, [patternName('*')])
   store.sweep(60_000)
   t.strictSame(store.names, [])
-  t.strictSame([store.usage.holdings.principals, store.usage.maintenance.principals], [[], []])
+  t.strictSame([store.usage.byPrincipal.principals, store.usage.maintenance.principals], [[], []])
   t.end()
 })
 
@@ -120,11 +120,11 @@ t.test('the maintenance limits apply to patterns and leases, but not to channels
 
 t.test('only patterns and leases count as maintenance, and only patterns can be reclaimed', (t) => {
   const store = new TestStore()
-  const { maintenance, holdings } = store.usage
+  const { maintenance, byPrincipal } = store.usage
   store.reserve(['a'], 'ann')
   store.reserve([joinPresenceName('room', 'ann', '', 'lease')], 'ann', leaseTenantOf('main'))
   store.reserve(['a*', 'b*', 'c*'].map(patternName), 'ann')
-  t.strictSame([maintenance.get('ann')?.size, holdings.get('ann')?.size], [4, 3])
+  t.strictSame([maintenance.get('ann')?.size, byPrincipal.get('ann')?.size], [4, 3])
   t.end()
 })
 
@@ -150,7 +150,7 @@ t.test('channels that are still in use do not delay the removal of idle ones', (
   store.wait('one', 'two')
   store.add(blockOn(['filled']))
   for (const end of [...ends.slice(0, 2), ...ends.slice(4), ...followed]) end()
-  store.channels.release(store.channels.open('main', 'again'))
+  store.channels.scheduleRemoval(store.channels.getOrCreate('main', 'again'))
   store.wait('new')
   t.strictSame(store.names, ['followed', 'filled', 'one', 'two', 'new'])
   t.end()
@@ -164,14 +164,14 @@ t.test('a pattern is reclaimed once its subscribers have left, but a reserved ch
   const before = usage.memory.used
   const pattern = store.match('*')
   const leave = store.wait(pattern.name)
-  channels.takeBack(pattern)
+  channels.reclaim(pattern)
   t.ok(store.names.includes(pattern.name))
   leave()
-  for (const channel of [pattern, pattern, channels.open('main', 'reserved')]) channels.takeBack(channel)
+  for (const channel of [pattern, pattern, channels.getOrCreate('main', 'reserved')]) channels.reclaim(channel)
   t.strictSame(store.names, ['a', 'reserved'])
   t.equal(usage.memory.used, before)
   const next = store.match('*')
-  channels.takeBack(pattern)
+  channels.reclaim(pattern)
   t.equal(channels.find('main', pattern.name), next, 'its successor is not removed in its place')
   t.end()
 })
@@ -201,16 +201,16 @@ t.test('the floors of a pattern expire although it has subscribers', (t) => {
 t.test('a message or a floor from another node wakes the subscribers of its channel and its patterns', (t) => {
   const store = new TestStore()
   const { channels, origin } = store
-  const takeWoken = () => channels.takeDirty().map(({ name }) => name)
+  const takeWoken = () => channels.drainDirty().map(({ name }) => name)
   const pattern = store.match('b*').name
   store.wait('a', 'b', pattern)
   store.add(blockOn(['a', 'a', 'b1', 'unread']))
   t.strictSame(takeWoken(), ['a', pattern])
   t.strictSame(takeWoken(), [])
-  channels.raise(origin, { tenant: 'main', channel: 'b', seq: 3 }, 0)
+  channels.applyFloor(origin, { tenant: 'main', channel: 'b', seq: 3 }, 0)
   t.strictSame(takeWoken(), ['b', pattern])
-  channels.raise(origin, { tenant: 'main', channel: 'b1', seq: 4 }, 0)
-  channels.raise(origin, { tenant: 'main', channel: 'a', seq: 1 }, 0)
+  channels.applyFloor(origin, { tenant: 'main', channel: 'b1', seq: 4 }, 0)
+  channels.applyFloor(origin, { tenant: 'main', channel: 'a', seq: 1 }, 0)
   t.strictSame([store.floorOf(pattern), origin.floors.highestOfChannels, channels.size], [4, 4, 4])
   t.end()
 })
@@ -221,7 +221,7 @@ t.test('presence learns of each change of a list once, and a replaced list is no
   store.add(message('a', 0))
   store.sweep(1000)
   t.strictSame(
-    store.presence.map(([, isKept]) => isKept),
+    store.presence.map(([, isRetained]) => isRetained),
     [true, true, false],
   )
   t.equal(store.channels.counters.evicted, 1)
@@ -260,7 +260,7 @@ t.test('a message expires although a sweep has passed it between its commit and 
   const early = store.append(message('a', 1))
   store.add(message('b', 2), { time: 2 })
   store.sweep()
-  store.channels.keep(early, 0)
+  store.channels.retain(early, 0)
   store.sweep(1000)
   t.equal(store.channels.count, 0)
   t.end()
@@ -289,15 +289,15 @@ t.test('an exception during an eviction is reported, frees the message, and give
     store.add(message('b', 2), { acceptedAtMs: 500 })
     origin.floors.raise('evicted', evictedUpTo)
     channels.floorListener = {
-      raised: () => {
+      onFloorRaised: () => {
         throw error
       },
     }
     store.sweep(1000)
     t.strictSame(failures, [error])
     t.equal(origin.floors.evicted, Math.max(1, evictedUpTo))
-    t.equal(channels.takeDirty()[0]?.name, 'elsewhere')
-    t.strictSame([channels.count, orderedLog.records.count, usage.budgets.keys.dedupRecords], [1, 1, 0])
+    t.equal(channels.drainDirty()[0]?.name, 'elsewhere')
+    t.strictSame([channels.count, orderedLog.records.count, usage.dedupQuotas.keys.dedupRecords], [1, 1, 0])
     t.equal(usage.eviction.channels.amount, costs.account + costs.channel + 1, 'only the other channel is charged')
   }
   t.end()
@@ -358,7 +358,7 @@ t.test('a discarded log loses its records and keys over several steps, and leave
     t.equal(orderedLog.records.count, 7)
     if (isBounded) for (let i = 0; i < 4; i++) store.sweep()
     else channels.removeForgotten(false)
-    t.strictSame([orderedLog.records.count, channels.count, usage.budgets.keys.dedupRecords], [0, 0, 0])
+    t.strictSame([orderedLog.records.count, channels.count, usage.dedupQuotas.keys.dedupRecords], [0, 0, 0])
     t.strictSame([channels.forgetting.size, store.floorOf('a')], [0, undefined])
     for (let i = 0; i < 2; i++) store.sweep()
     t.strictSame(store.names, [])
@@ -370,7 +370,7 @@ t.test('a sweep checks a limited number of channels, and a step that only contin
   const store = new TestStore()
   const { channels } = store
   const leave = store.wait('left')
-  for (let i = 0; i < 4100; i++) channels.open('main', `${i}`)
+  for (let i = 0; i < 4100; i++) channels.getOrCreate('main', `${i}`)
   channels.sweep(0)
   leave()
   channels.sweep(0, false)

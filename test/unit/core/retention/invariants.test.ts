@@ -5,11 +5,11 @@ import type { Channels } from '../../../../src/core/retention/channels.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { entry, message, SingleNode } from '../../../support/single-node.js'
 
-const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()
+const accountOf = ({ usage }: Channels) => [...usage.dedupQuotas.keys.accounts.values()][0] ?? missing()
 
 const damages: Record<string, (store: Channels) => unknown> = {
-  'I11: the dedup quotas are miscounted': ({ usage }) => usage.budgets.keys.dedupRecords++,
-  'I11: 1 dedup records have no account': ({ usage }) => usage.budgets.keys.accounts.clear(),
+  'I11: the dedup quotas are miscounted': ({ usage }) => usage.dedupQuotas.keys.dedupRecords++,
+  'I11: 1 dedup records have no account': ({ usage }) => usage.dedupQuotas.keys.accounts.clear(),
   'I11: the dedup records of "" are miscounted': (store) => accountOf(store).dedupKeys.clear(),
   'I11: k has wrong holders': (store) => accountOf(store).dedupKeys.set('k', 1),
   'I12: memory of ann is off by -1': ({ usage }) => usage.memory.add('main', -1, 'ann'),
@@ -44,12 +44,12 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I1: \S+ committed 3 of 2/, (store) => originOf(store).committed++],
   [/I3: \S+ 2 out of order/, swapTimes],
   [/I7: \S+ lost 3, committed 2/, (store) => originOf(store).floors.raise('evicted', 3)],
-  [/I7: a floor 3 of/, (store) => store.open('main', 'a').raise(originOf(store), 3, 0)],
+  [/I7: a floor 3 of/, (store) => store.getOrCreate('main', 'a').raiseFloor(originOf(store), 3, 0)],
   [/I9: records own \d+ of \d+ bytes/, (store) => entry(strayLogIn(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
   [/I9: records own 2 of 3 cells/, (store) => entry(strayLogIn(store), 3, 3)],
   [/I9: the sums are off/, (store) => store.count++],
   [/I9: the sums are off/, (store) => entryOf(store, 1).slab.sizes.fill(1)],
-  [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { kept: false })],
+  [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { isRetained: false })],
   [/I9: a is not in order at 1/, swapTimes],
   [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', [])],
   [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', Array(2).fill(entryOf(store, 1).cell))],

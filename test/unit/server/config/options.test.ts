@@ -92,7 +92,7 @@ test('no fixed limit refuses what the largest options allow', (t) => {
   const { core, http, peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes, maxConnections }))
   compare(t, peer.maxPeerFrameBytes, '>', maxMessageBytes + 2 ** 19)
   compare(t, peer.maxQueueBytes, '>=', 2 * peer.maxPeerFrameBytes)
-  compare(t, core.unacknowledgedBytes, '>=', maxMessageBytes)
+  compare(t, core.maxUnacknowledgedBytes, '>=', maxMessageBytes)
   compare(t, http.maxJsonValues, '>=', maxMessageBytes / 2, 'a value takes at least two bytes')
   compare(t, http.maxInboundBytes, '>=', maxBatchBytes)
   compare(t, core.maxSubscribers, '>=', maxConnections)

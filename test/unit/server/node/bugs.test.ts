@@ -11,7 +11,7 @@ for (const bug of ['an exception in ordering', 'a broken invariant'])
     const node = await embed(t, { onError: (error) => errors.push(error) })
     const seen: unknown[] = []
     await node.subscribe('a', (event) => seen.push(event)).ready
-    if (bug === 'a broken invariant') t.capture(LamportOrderedLog.prototype, 'inOrder', () => false)
+    if (bug === 'a broken invariant') t.capture(LamportOrderedLog.prototype, 'isInOrder', () => false)
     else plant(t, LamportOrderedLog.prototype, 'advance', once())
     await t.rejects(node.publish('a', {}))
     t.match(errors, [{ code: 'node_failed' }])

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
-import { makeNodeId } from '../../../../src/core/log/node-id.js'
+import { createNodeId } from '../../../../src/core/log/node-id.js'
 import { formatVerdict } from '../../../../src/tools/cli/verify.js'
 import { readHistory } from '../../../../src/tools/verify/checker/history.js'
 import { checkHistory } from '../../../../src/tools/verify/checker/verdict.js'
@@ -179,7 +179,7 @@ test('three subscribers whose orders form a cycle are reported as out of order',
 
 test('messages with equal times from two sides of a partition may come in either order', (t) => {
   const idAt = (time: number, by: number): string =>
-    formatPosition({ time, origins: [makeNodeId(by, () => 0)], seqs: [time] })
+    formatPosition({ time, origins: [createNodeId(by, () => 0)], seqs: [time] })
   const course = (time: number, isSplit: boolean): Story => {
     const story = new Story().whole().subscriber('r', 'a').subscriber('s', 'a')
     if (isSplit) story.fault('cut', 'node-1', 'begin')
@@ -196,7 +196,7 @@ test('messages with equal times from two sides of a partition may come in either
 
 test('three messages with equal times are in order if one was sent just after a partition', (t) => {
   const by = (node: number): { id: string; publisher: string } => ({
-    id: formatPosition({ time: 7, origins: [makeNodeId(node, () => 0)], seqs: [1] }),
+    id: formatPosition({ time: 7, origins: [createNodeId(node, () => 0)], seqs: [1] }),
     publisher: `p${node}`,
   })
   const story = new Story().whole().subscriber('r', 'a').fault('pause', 'node-1', 'begin')

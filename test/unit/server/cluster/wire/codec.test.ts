@@ -32,7 +32,7 @@ test('every message is decoded as it was encoded', (t) => {
 test('names keep a byte order mark, however long they are', (t) => {
   for (const length of [1, 40, 200]) {
     const channel = `\ufeff${'a'.repeat(length)}`
-    const dedupKey = { user: channel, key: channel, digest: 7, keyCheckedUpTo: 1, holdMs: 1 }
+    const dedupKey = { user: channel, key: channel, digest: 7, keyCheckedUpTo: 1, windowMs: 1 }
     const record = { time: 5, seq: 1, head: '', tail: '}', channel, tenant: channel, dedupKey }
     const batch: RecordBatch = {
       type: 'batch',

@@ -58,7 +58,7 @@ test('a relay carries neither a relay nor a message of an observer', (t) => {
 
 test('the details of a record must fit each other', (t) => {
   const transfer = (more: object) => parseRecords(packRecords([{ ...record, ...more }], 0), 0)[0]
-  const dedupKey = { user: '', key: 'p', holdMs: 5000 }
+  const dedupKey = { user: '', key: 'p', windowMs: 5000 }
   const details = { number: 5, since: 2, preceding: 3, publisher: 'ann' }
   t.hasStrict(transfer({ dedupKey, ...details }), details)
   t.throws(() => transfer({ dedupKey, ...details, preceding: 4 }), /contradict each other/)

@@ -19,14 +19,14 @@ const attributes = ',"traceparent":"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa
 const keyed = {
   ...plain,
   head: '"a":1,',
-  dedupKey: { user: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, holdMs: 5000 },
+  dedupKey: { user: 'alice', key: 'k', digest: 7, keyCheckedUpTo: 90, windowMs: 5000 },
   attributes,
 }
 const records = [
   { ...keyed, seq: 4, time: 100, batchRemaining: 1 },
   {
     ...plain,
-    dedupKey: { user: '', key: 'p', ackedBelow: 2, keyCheckedUpTo: 90, holdMs: 5000 },
+    dedupKey: { user: '', key: 'p', ackedBelow: 2, keyCheckedUpTo: 90, windowMs: 5000 },
     number: 3,
     seq: 5,
     time: 101,
@@ -57,7 +57,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         leaving: false,
         view,
         members: [a, b],
-        hears: [b],
+        receivesFrom: [b],
         have,
         isLagging: false,
         isRestoring: true,
@@ -75,7 +75,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   state: {
     id,
     view,
-    hasSteppedOut: false,
+    hasLeftView: false,
     have,
     committed: [2],
     time: 101,
@@ -110,7 +110,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   },
   synced: { id },
   install: { id },
-  fetch: { transfer: 2, taken: 0, purpose: 'sync', have, until: [[a, 6]] },
+  fetch: { transfer: 2, acked: 0, purpose: 'sync', have, until: [[a, 6]] },
   page: {
     transfer: 2,
     number: 9,

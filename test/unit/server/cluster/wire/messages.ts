@@ -1,9 +1,9 @@
 import type { Arbitrary } from 'fast-check'
-import { makeNodeId, type NodeId } from '../../../../../src/core/log/node-id.js'
+import { createNodeId, type NodeId } from '../../../../../src/core/log/node-id.js'
 import {
+  ByteSlice,
   type DedupKey,
   type LogEnd,
-  Piece,
   type Position,
   type PositionSource,
   type StampedBlock,
@@ -19,7 +19,7 @@ const count = fc.oneof(fc.maxSafeNat(), fc.nat(200), fc.nat(70_000))
 const small = fc.nat(2 ** 40)
 const id: Arbitrary<NodeId> = fc
   .tuple(fc.nat(2 ** 31 - 1), fc.nat(999))
-  .map(([ms, chance]) => makeNodeId(ms * 1000, () => chance / 1000))
+  .map(([ms, chance]) => createNodeId(ms * 1000, () => chance / 1000))
 const ids = fc.array(id, { maxLength: 6 })
 const ascending = fc.uniqueArray(id, { maxLength: 6 }).map((list) => list.toSorted())
 const viewId: Arbitrary<ViewId> = fc.record({ ballot: count, proposer: id })
@@ -67,7 +67,7 @@ const state: Arbitrary<MemberState> = fc.record({
   leaving: fc.boolean(),
   view: viewId,
   members: ids,
-  hears: ids,
+  receivesFrom: ids,
   have: reaches,
   isLagging: fc.boolean(),
   isRestoring: fc.boolean(),
@@ -96,7 +96,7 @@ const message = fc.record(
 
 /** A record has no claim, a key, a new producer, or the claim of the record before. */
 const dedupKey = fc.record(
-  { user: text, key: name, digest: fc.nat(2 ** 31 - 1), ackedBelow: small, keyCheckedUpTo: small, holdMs: small },
+  { user: text, key: name, digest: fc.nat(2 ** 31 - 1), ackedBelow: small, keyCheckedUpTo: small, windowMs: small },
   { requiredKeys: ['user', 'key'] },
 )
 const withDedupKey = fc.oneof(fc.constantFrom('none' as const, 'same' as const), dedupKey)
@@ -197,7 +197,7 @@ const direct: readonly Arbitrary<Direct>[] = [
       type: fc.constant('state'),
       id: viewId,
       view: viewId,
-      hasSteppedOut: fc.boolean(),
+      hasLeftView: fc.boolean(),
       have: fc.constant(have),
       committed: fc.constant(have.map(([, seq]) => seq)),
       time: count,
@@ -239,7 +239,7 @@ const direct: readonly Arbitrary<Direct>[] = [
   fc.record({
     type: fc.constant('fetch'),
     transfer: count,
-    taken: count,
+    acked: count,
     purpose: fc.constantFrom('join', 'sync', 'follow'),
     have: reaches,
     until: reaches,
@@ -267,7 +267,7 @@ export const anyMessage: Arbitrary<PeerMessage> = fc.oneof(
 /** The same tree with bytes and pieces as text, so that a decoded frame can be compared with its original. */
 export const toPlain = (value: unknown): unknown => {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
-  if (value instanceof Piece) return value.toString()
+  if (value instanceof ByteSlice) return value.toString()
   if (Array.isArray(value)) return value.map(toPlain)
   if (typeof value !== 'object' || value === null) return value
   return Object.fromEntries(

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { joinNames } from '../../../../../src/core/channels/names.js'
-import { makeNodeId } from '../../../../../src/core/log/node-id.js'
+import { createNodeId } from '../../../../../src/core/log/node-id.js'
 import type { LastValue, StampedBlock } from '../../../../../src/core/log/record.js'
 import { packRecords, parseRecords } from '../../../../../src/server/cluster/wire/records.js'
 
@@ -11,7 +11,7 @@ const transfer = (lastValue: LastValue, channel = 'a'): LastValue | undefined =>
 
 test('a last value keeps its expiry and its original position on the wire', (t) => {
   const untilMs = Date.UTC(2100, 0)
-  const original = { seq: 7, time: 99, origin: { id: makeNodeId(1, () => 0.5) } }
+  const original = { seq: 7, time: 99, origin: { id: createNodeId(1, () => 0.5) } }
   t.strictSame(transfer({ untilMs }), { untilMs })
   t.strictSame(transfer({ untilMs, original }), { untilMs, original })
   t.throws(() => transfer({ untilMs, original: { ...original, time: 101 } }), 'an original after its copy')
@@ -44,7 +44,7 @@ test("a producer's numbers survive, and take no capacity while they count up", (
 })
 
 test('a position whose origins are out of order is refused', (t) => {
-  const origins = [2, 1].map((ms) => makeNodeId(ms, () => 0.5))
+  const origins = [2, 1].map((ms) => createNodeId(ms, () => 0.5))
   const packed = packRecords([recordAt(1, { position: { time: 1, origins, seqs: [1, 1] } })], 0)
   t.throws(() => parseRecords(packed, 0), /out of order/)
   t.end()
