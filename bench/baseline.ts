@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { getErrorMessage } from '../src/sdk/client/core/failure.js'
-import { kebab } from '../src/server/config/sources.js'
+import { toKebabCase } from '../src/server/config/sources.js'
 import { parseJson } from '../src/shared/parse-json.js'
 import { CommandError } from '../src/tools/cli/terminal.js'
 import { type Settings, sum } from './plan.js'
@@ -133,7 +133,7 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
   const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
     (Object.keys({ ...saved, ...settings }) as (keyof Settings)[])
       .filter((name) => `${saved[name]}` !== `${settings[name]}`)
-      .map((name) => `${kebab(name)} was ${format(saved[name])} and is ${format(settings[name])}`)
+      .map((name) => `${toKebabCase(name)} was ${format(saved[name])} and is ${format(settings[name])}`)
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')

@@ -8,7 +8,7 @@ import type { CarillonError } from '../src/sdk/client/core/errors.js'
 import { getErrorMessage } from '../src/sdk/client/core/failure.js'
 import type { OpenIo } from '../src/sdk/client/io.js'
 import { optionNames } from '../src/server/config/options.js'
-import { kebab, toVariableName } from '../src/server/config/sources.js'
+import { toKebabCase, toVariableName } from '../src/server/config/sources.js'
 import {
   type Calls,
   type Counts,
@@ -505,8 +505,9 @@ const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and
 
 /** Returns advice for a load that a node has refused at the named limit, with the option that raises it, if any. */
 const adviseOnLimit = (limit: string): string => {
-  const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
-  const raise = option && `, or raise --${kebab(option)}. For nodes that bench starts, set ${toVariableName(option)}`
+  const option = optionNames.find((name) => toKebabCase(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
+  const raise =
+    option && `, or raise --${toKebabCase(option)}. For nodes that bench starts, set ${toVariableName(option)}`
   return `Lower the load${raise ?? ''}.`
 }
 

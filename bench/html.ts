@@ -1,7 +1,7 @@
 // The report of a benchmark as one HTML page without external files, in the style of the status page.
 
 import { readFileSync } from 'node:fs'
-import { type Attributes, type Dot, drawPaths, topOf } from '../src/server/admin/page/chart.js'
+import { type Attributes, chooseAxisMax, type Dot, drawPaths } from '../src/server/admin/page/chart.js'
 import { duration, whole } from '../src/server/admin/page/format.js'
 import { resolveInDist } from '../src/server/runtime/package-files.js'
 import { upTo } from './plan.js'
@@ -125,7 +125,7 @@ const listBestSteps = (result: BenchResult | undefined): readonly Step[] => {
 /** Returns the chart of p50 and p99 latency by rate. `rates` holds all rates of the result and its baseline. */
 const createRateChart = (result: ComparedResult, rates: readonly number[]): ReportChart => {
   const { baseline, settings } = result
-  const maxRate = topOf(Math.max(...rates))
+  const maxRate = chooseAxisMax(Math.max(...rates))
   const latencyDots = (source: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
     listBestSteps(source)
       .map(({ rate, latency }) => ({ x: rate / maxRate, value: latency?.[name] }))

@@ -7,7 +7,7 @@ import type { OccupancyTable } from '../../src/core/occupancy/table.js'
 import { type OccupancyTracker, trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
 import { requestNode } from '../../src/sdk/client/direct-request.js'
-import { readApiKey } from '../../src/server/auth/api-keys.js'
+import { parseApiKey } from '../../src/server/auth/api-keys.js'
 import type { NodeRuntime } from '../../src/server/node/node.js'
 import { occupancyLimits } from '../../src/server/protocols/native/occupancy.js'
 import { freePort, host } from '../support/free-port.js'
@@ -157,7 +157,7 @@ test('a token learns nothing about other tenants or channels', async (t) => {
   await watcher.ready
   await clientOf(t, [url], { revoke: true }).revoke('eve', { ban: 'forever' })
   await t.rejects(watcher.done, { code: 'unauthorized' })
-  const keys = ['K', 'K occupancy', 'K publish=*'].map(readApiKey)
+  const keys = ['K', 'K occupancy', 'K publish=*'].map(parseApiKey)
   t.equal(`${keys.map((key) => key.seesOccupancy)} ${keys[1]?.subscribe.isEmpty}`, 'true,true,false true')
 })
 

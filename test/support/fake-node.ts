@@ -2,7 +2,7 @@ import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
 import type { Delivery, Effect, Input, Outcome, Publish, Subscribe, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/server/http/node-handle.js'
-import { keepable } from '../../src/server/node/step-loop.js'
+import { detachInput } from '../../src/server/node/step-loop.js'
 import type { Refusal } from '../../src/shared/errors.js'
 import type { Report } from '../../src/shared/report.js'
 
@@ -47,7 +47,7 @@ export class FakeNode implements NodeHandle {
   onStep: (input: Input) => void = () => {}
 
   step(given: Input): void {
-    const input = keepable(given)
+    const input = detachInput(given)
     this.inputs.push(input)
     if (input.type === 'subscribe') {
       this.waiting.add(input.subscriber)

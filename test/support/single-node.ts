@@ -18,7 +18,7 @@ import type {
   Subscriber,
 } from '../../src/core/step.js'
 import { toByteString } from '../../src/server/json/to-byte-string.js'
-import { headText } from '../../src/server/protocols/subscribing.js'
+import { encodeMessageStart } from '../../src/server/protocols/subscribing.js'
 import { Deferrals } from './deferrals.js'
 
 export const wallMs = Date.UTC(2026, 0, 1)
@@ -47,7 +47,7 @@ export const entry = (origin: OriginLog, seq: number, time: number, channel = 'a
 /** The message as subscribers get it, one character for each byte. */
 export const messageText = (message: DeliveredMessage): string => {
   const { length } = toByteString(`"channel":${JSON.stringify(message.channel)},"message":`)
-  return `${headText(message).slice(length)}${message.tail}`
+  return `${encodeMessageStart(message).slice(length)}${message.tail}`
 }
 
 export const textsOf = ({ messages }: Delivery): unknown[] =>

@@ -7,7 +7,7 @@ import { headerList } from '../http/response.js'
 import { resolveInDist } from '../runtime/package-files.js'
 
 /** A response of an admin route. The body is latin1 text, with one character for each byte. */
-export interface PageView {
+export interface AdminResponse {
   /** The HTTP status code. Default: 200. */
   readonly status?: number
   readonly headers: readonly string[]
@@ -21,7 +21,7 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
  * can never run as code. Connections to other hosts are allowed, because the page fails over to another node when its
  * own node crashes.
  */
-const policy = (style: string, script: string): string =>
+const createSecurityPolicy = (style: string, script: string): string =>
   [
     "default-src 'none'",
     `style-src 'sha256-${digest(style)}'`,
@@ -60,7 +60,7 @@ const matchesEtag = (etag: string, header = ''): boolean =>
   header.split(',').some((item) => item.trim().replace(/^W\//, '') === etag.slice(2))
 
 /** True if an `Accept-Encoding` header lists gzip, unless it refuses it with the weight `q=0`. */
-const takesGzip = (header = ''): boolean =>
+const acceptsGzip = (header = ''): boolean =>
   header.split(',').some((item) => {
     const [name = '', weight = ''] = item
       .trim()
@@ -87,22 +87,22 @@ export class Asset {
   /**
    * Returns the response with the file, or 304 if the request's `If-None-Match` shows that the client already has it.
    */
-  answer(headers: IncomingHttpHeaders): PageView {
+  createResponse(headers: IncomingHttpHeaders): AdminResponse {
     const tagged = [...this.#headers, 'ETag', this.etag]
     if (matchesEtag(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
-    return this.#encoded(tagged, headers)
+    return this.#encode(tagged, headers)
   }
 
   /**
    * Returns an HTTP response that contains this static file but no ETag, for use where the response must not be cached.
    */
-  plain(headers: IncomingHttpHeaders): PageView {
-    return this.#encoded(this.#headers, headers)
+  createUncachedResponse(headers: IncomingHttpHeaders): AdminResponse {
+    return this.#encode(this.#headers, headers)
   }
 
   /** Returns the file with these headers, compressed if the request accepts gzip. */
-  #encoded(headers: readonly string[], request: IncomingHttpHeaders): PageView {
-    if (!takesGzip(request['accept-encoding'])) return { headers, body: this.#text }
+  #encode(headers: readonly string[], request: IncomingHttpHeaders): AdminResponse {
+    if (!acceptsGzip(request['accept-encoding'])) return { headers, body: this.#text }
     return { headers: [...headers, 'Content-Encoding', 'gzip'], body: this.#gzip }
   }
 }
@@ -119,7 +119,7 @@ const createDocument = (name: string, title: string, body = read(`page/${name}.h
     'Cache-Control': 'no-cache',
     Vary: 'Accept, Accept-Encoding',
     'Referrer-Policy': 'no-referrer',
-    'Content-Security-Policy': policy(style, script),
+    'Content-Security-Policy': createSecurityPolicy(style, script),
   })
   return new Asset(renderHtml(title, style, body, script), headers)
 }
@@ -141,13 +141,15 @@ const demoLink = '<a href="./example">Live demo</a>'
 /** The status page for a port that does not serve the example page. */
 export const barePage = once(() => createDocument('page', 'Carillon', read('page/page.html').replace(demoLink, '')))
 
-const exampleFor = (body?: string): Asset => createDocument('example', 'Carillon: live demo', body)
+const createExample = (body?: string): Asset => createDocument('example', 'Carillon: live demo', body)
 
 /** The example page: a chat between two users who are connected to different nodes, with source code to copy. */
-export const example = once(exampleFor)
+export const example = once(createExample)
 
 /** The example page of `carillon cluster`, which also has a streamed response, and buttons that stop nodes. */
-export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))
+export const trialExample = once(() =>
+  createExample(read('page/example.html').replace('<main>', '<main class="trial">')),
+)
 
 /** The response headers for the client library's script. They allow web pages of any origin to load the script. */
 const scriptHeaders = headerList({

@@ -8,7 +8,7 @@ import type { Snapshot, Traffic } from './metrics.js'
 type Values<Name extends string> = { readonly [Key in Name]?: number }
 
 /** Adds up the values that have the same name. A value of `more` is included only if `isSummed` accepts its name. */
-const plus = <Name extends string, Sums extends Values<Name>>(
+const addValues = <Name extends string, Sums extends Values<Name>>(
   values: Sums,
   more: Sums,
   isSummed = (_name: Name) => true,
@@ -18,8 +18,8 @@ const plus = <Name extends string, Sums extends Values<Name>>(
   return { ...values, ...Object.fromEntries(sums) }
 }
 
-const plusMap = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
-  new Map(Object.entries(plus(Object.fromEntries(a), Object.fromEntries(b))))
+const addMaps = (a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): ReadonlyMap<string, number> =>
+  new Map(Object.entries(addValues(Object.fromEntries(a), Object.fromEntries(b))))
 
 const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   bounds: a.bounds,
@@ -28,24 +28,24 @@ const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
 })
 
 /** Adds up the traffic of two processes. For the queueing delay, the longer one counts. */
-const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
+const addTraffic = (a: Traffic, b: Traffic): Traffic => ({
   requests: a.requests + b.requests,
-  refusals: plusMap(a.refusals, b.refusals),
-  cuts: plusMap(a.cuts, b.cuts),
-  limits: plusMap(a.limits, b.limits),
+  refusals: addMaps(a.refusals, b.refusals),
+  disconnects: addMaps(a.disconnects, b.disconnects),
+  limits: addMaps(a.limits, b.limits),
   queueDelayMs: Math.max(a.queueDelayMs, b.queueDelayMs),
   connections: a.connections + b.connections,
   subscribers: a.subscribers + b.subscribers,
   polls: a.polls + b.polls,
   capacity: a.capacity + b.capacity,
   reached: [...new Set([...a.reached, ...b.reached])],
-  maxima: plus(a.maxima, b.maxima),
-  pushConnections: plus(a.pushConnections, b.pushConnections),
-  delivered: plus(a.delivered, b.delivered),
+  maxima: addValues(a.maxima, b.maxima),
+  pushConnections: addValues(a.pushConnections, b.pushConnections),
+  delivered: addValues(a.delivered, b.delivered),
 })
 
 /** Adds a worker's client traffic and subscribers to the state of its node. */
-export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
+export const addWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
   const { status, traffic, version } = node
   const { counters, gauges, times } = worker.status
   return {
@@ -53,11 +53,11 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
     status: {
       ...status,
       node_internals: status.node_internals === true || worker.status.node_internals === true,
-      counters: plus(status.counters, counters, isSummedCounter),
-      gauges: plus(status.gauges, gauges, isSummedGauge),
+      counters: addValues(status.counters, counters, isSummedCounter),
+      gauges: addValues(status.gauges, gauges, isSummedGauge),
       times: { ...status.times, delivery: addHistograms(status.times.delivery, times.delivery) },
     },
-    traffic: plusTraffic(traffic, worker.traffic),
+    traffic: addTraffic(traffic, worker.traffic),
   }
 }
 
@@ -65,7 +65,7 @@ export const plusWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
  * Returns the metrics that outlive an exited worker: its counters, but not its gauges. The counters must stay in the
  * node's totals, because a counter that decreases would give wrong rates.
  */
-export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot => ({
+export const withoutGauges = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
   status: { ...status, gauges: {} },
   traffic: {

@@ -84,7 +84,7 @@ export const respondWithCoverage = (request: HttpRequest, replies: Replies<Confi
 }
 
 /** Returns the error response for a change that may or may not have reached all nodes. */
-export const unconfirmed = (change: Change): ErrorResponse => {
+export const createUnconfirmedError = (change: Change): ErrorResponse => {
   const reason = `this node could not confirm which nodes have the ${change}: retry it`
   return createErrorResponse('outcome_unknown', reason, { unknown: true })
 }

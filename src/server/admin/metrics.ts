@@ -16,7 +16,7 @@ export interface Traffic {
   /** The number of refused requests, by error code. */
   readonly refusals: ReadonlyMap<string, number>
   /** The number of connections that the node has closed, by reason. */
-  readonly cuts: ReadonlyMap<string, number>
+  readonly disconnects: ReadonlyMap<string, number>
   /** The number of refused requests, by the name of the limit that caused the refusal. */
   readonly limits: ReadonlyMap<string, number>
   /** The longest time that a recent request has waited in the work queue, in milliseconds. */
@@ -47,7 +47,7 @@ export interface Snapshot {
 /** One time series of a metric: its label value (or values, if there are several labels), and its current value. */
 type Series = readonly [labels: string | readonly string[], value: number]
 
-interface Values {
+interface ValueFamily {
   readonly type: 'counter' | 'gauge'
   readonly name: string
   readonly help: string
@@ -56,15 +56,15 @@ interface Values {
   read(snapshot: Snapshot): Iterable<Series> | number | undefined
 }
 
-interface HistogramsByName {
+interface HistogramFamily {
   readonly type: 'histogram'
   readonly name: string
   readonly help: string
   /** Returns the histogram, with values in milliseconds. The values are converted to seconds for Prometheus. */
-  spread(snapshot: Snapshot): HistogramData
+  read(snapshot: Snapshot): HistogramData
 }
 
-export type Family = Values | HistogramsByName
+export type Family = ValueFamily | HistogramFamily
 
 const counted = (name: string, counter: CounterName, help: string): Family => ({
   type: 'counter',
@@ -163,9 +163,9 @@ export const families: readonly Family[] = [
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has closed for load balancing.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channel subscriptions of all waiting polls and streaming connections.'),
   measured('carillon_memory_bytes', 'memory_bytes', 'Heap for channels, messages and subscribers; see --max-memory.'),
-  { type: 'histogram', name: 'carillon_publish_duration_seconds', spread: ({ status }) => status.times.publish,
+  { type: 'histogram', name: 'carillon_publish_duration_seconds', read: ({ status }) => status.times.publish,
     help: 'Time from a publish until all cluster members hold the message.' },
-  { type: 'histogram', name: 'carillon_delivery_lag_seconds', spread: ({ status }) => status.times.delivery,
+  { type: 'histogram', name: 'carillon_delivery_lag_seconds', read: ({ status }) => status.times.delivery,
     help: 'Time from when any node accepts a message until this node commits it. Includes clock skew between nodes.' },
   measured('carillon_retained_messages', 'retained_messages', 'Retained messages.'),
   measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
@@ -182,7 +182,7 @@ export const families: readonly Family[] = [
   { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], read: gaps,
     help: 'Responses that reported missing messages.' },
   counted('carillon_duplicates_dropped_total', 'duplicates', 'Publishes that repeated an idempotency key.'),
-  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', read: ({ traffic }) => traffic.cuts.get('slow_subscriber'),
+  { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', read: ({ traffic }) => traffic.disconnects.get('slow_subscriber'),
     help: 'Connections closed because the client read too slowly.' },
   { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], read: lag,
     help: 'Messages from this node that the peer has not acknowledged.' },
@@ -231,27 +231,27 @@ export class Metrics {
    * run timers.
    */
   #process: Registry | undefined
-  /** The cached result of `ofProcess`, and the time at which it was computed. */
+  /** The cached result of `collectProcess`, and the time at which it was computed. */
   #processJson = Promise.resolve('[]')
   #processMs = Number.NEGATIVE_INFINITY
 
   constructor(
     private readonly snapshot: () => Snapshot,
     /** Collects the process metrics of all processes of the node. Undefined unless the node has workers. */
-    private readonly ofAllProcesses?: () => Promise<readonly string[]>,
+    private readonly collectAllProcesses?: () => Promise<readonly string[]>,
   ) {}
 
   get contentType(): string {
-    return library().prometheusContentType
+    return loadLibrary().prometheusContentType
   }
 
   /** Returns all metrics in Prometheus's text format. Throws NodeError while the node is starting. */
-  async text(): Promise<string> {
+  async format(): Promise<string> {
     const registry = createRegistry(this.snapshot())
-    const processes = await this.ofAllProcesses?.()
+    const processes = await this.collectAllProcesses?.()
     const ofProcesses = processes
-      ? library().AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
-      : this.#ownProcess()
+      ? loadLibrary().AggregatorRegistry.aggregate(processes.map((json) => JSON.parse(json)))
+      : this.#getProcessRegistry()
     return `${await registry.metrics()}\n${await ofProcesses.metrics()}`
   }
 
@@ -259,20 +259,20 @@ export class Metrics {
    * Returns this process's metrics as JSON, labelled with `process`. The result is cached for five seconds, because
    * counting open files is slow.
    */
-  ofProcess(process: string): Promise<string> {
+  collectProcess(process: string): Promise<string> {
     const nowMs = performance.now()
     if (nowMs < this.#processMs + maxProcessAgeMs) return this.#processJson
     this.#processMs = nowMs
-    const registry = this.#ownProcess()
+    const registry = this.#getProcessRegistry()
     registry.setDefaultLabels({ process })
     this.#processJson = registry.getMetricsAsJSON().then((metrics) => JSON.stringify(metrics))
     return this.#processJson
   }
 
   /** Returns the registry of this process's standard metrics, and sets it up at the first call. */
-  #ownProcess(): Registry {
+  #getProcessRegistry(): Registry {
     if (this.#process) return this.#process
-    const { Registry, collectDefaultMetrics } = library()
+    const { Registry, collectDefaultMetrics } = loadLibrary()
     this.#process = new Registry()
     collectDefaultMetrics({ register: this.#process, eventLoopMonitoringPrecision: lagSampleMs })
 
@@ -303,19 +303,19 @@ const listBuckets = (name: string, { bounds, counts, sum }: HistogramData): read
 }
 
 /** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
-const library = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
+const loadLibrary = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
 
 /**
  * Builds a prom-client registry from a snapshot of the node's plain counters. The node does not use prom-client's
  * counters directly, because they are too slow to increment for each message.
  */
 const createRegistry = (snapshot: Snapshot): Registry => {
-  const { Registry, Gauge, Counter } = library()
+  const { Registry, Gauge, Counter } = loadLibrary()
   const registry = new Registry()
   for (const family of families) {
     const { name, help, type } = family
     if (type === 'histogram') {
-      const get = (): object => ({ name, help, type, values: listBuckets(name, family.spread(snapshot)) })
+      const get = (): object => ({ name, help, type, values: listBuckets(name, family.read(snapshot)) })
       registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       continue
     }

@@ -10,7 +10,13 @@ import type { HttpServer } from '../http/server.js'
 import { Fields, readList, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { FairQueue } from '../runtime/fair-queue.js'
-import { ConfirmationQueue, publishChange, respondWithCoverage, unconfirmed, waitUntil } from './confirmation.js'
+import {
+  ConfirmationQueue,
+  createUnconfirmedError,
+  publishChange,
+  respondWithCoverage,
+  waitUntil,
+} from './confirmation.js'
 import type { Surveys } from './inspect/surveys.js'
 
 /** The limits on purges whose messages this process is removing. One caller gets at most half of each count. */
@@ -55,7 +61,7 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
 }
 
 /** The survey that confirms a purge: does a process have these markers, or later ones? */
-interface Question {
+interface PurgeQuery {
   readonly tenant: string
   /** The Lamport time of the marker of each channel or pattern. */
   readonly times: readonly (readonly [name: string, time: number])[]
@@ -65,18 +71,18 @@ interface Question {
 export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node } = server.context
 
-  const hasMarkers = ({ tenant, times }: Question): boolean => {
+  const hasMarkers = ({ tenant, times }: PurgeQuery): boolean => {
     const purges = node.purgesOf?.(tenant)
     // A node on JetStream that does not have the tenant open reads the markers when it loads the tenant.
     if (!purges) return true
     return times.every(([name, time]) => purges.timeOf(tenant, name) >= time)
   }
-  const confirm = async (question: Question) => {
-    const hasArrived = await waitUntil(() => hasMarkers(question))
+  const confirm = async (query: PurgeQuery) => {
+    const hasArrived = await waitUntil(() => hasMarkers(query))
     if (!hasArrived) return undefined
     return { isSaved: await node.stateFile?.flush() }
   }
-  const askWhoHas = surveys.define('purged', confirm, true)
+  const startSurvey = surveys.define('purged', confirm, true)
   const confirmations = new ConfirmationQueue('purge')
   const removals = new FairQueue(removalLimits.maxRunning, removalLimits.maxQueued)
 
@@ -93,7 +99,9 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
       const isFirstRound = round === 0
       const outcome = await publishChange(node, messages, request.memoryPrincipal)
       if (!outcome.ok) {
-        return isFirstRound ? createErrorResponse(outcome.code, outcome.reason, outcome) : unconfirmed('purge')
+        return isFirstRound
+          ? createErrorResponse(outcome.code, outcome.reason, outcome)
+          : createUnconfirmedError('purge')
       }
       if (isFirstRound && outcome.duplicates.includes(false)) {
         const names = channels.map(plainName).join(' ')
@@ -115,9 +123,9 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
 
     const purges = node.purgesOf?.(tenant)
     const times = channels.map((name) => [name, purges?.timeOf(tenant, name) ?? 0] as const)
-    const replies = await confirmations.run(principal, () => askWhoHas({ tenant, times }))
+    const replies = await confirmations.run(principal, () => startSurvey({ tenant, times }))
     if (replies) respondWithCoverage(request, replies)
-    else request.refuse(unconfirmed('purge'))
+    else request.refuse(createUnconfirmedError('purge'))
   }
 
   const handle = (request: HttpRequest, body: JsonReader): void => {

@@ -22,7 +22,13 @@ import type { HttpRequest, Route } from '../http/request.js'
 import type { HttpServer } from '../http/server.js'
 import { Fields, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
-import { ConfirmationQueue, publishChange, respondWithCoverage, unconfirmed, waitUntil } from './confirmation.js'
+import {
+  ConfirmationQueue,
+  createUnconfirmedError,
+  publishChange,
+  respondWithCoverage,
+  waitUntil,
+} from './confirmation.js'
 import type { Filter } from './inspect/clients.js'
 import type { Surveys } from './inspect/surveys.js'
 
@@ -132,13 +138,13 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
 
   // A process confirms revocations once it has them and has closed the connections that they affect. It replies with
   // the latest issue time of the tokens that it has accepted and, if it has a state file, whether it has saved them.
-  const confirm = async (wanted: readonly Revocation[]) => {
-    const hasArrived = await waitUntil(() => wanted.every((each) => node.revocations?.has(each)))
+  const confirm = async (expected: readonly Revocation[]) => {
+    const hasArrived = await waitUntil(() => expected.every((each) => node.revocations?.has(each)))
     if (!hasArrived) return undefined
     const [isSaved] = await Promise.all([node.stateFile?.flush(), server.whenConfirmed()])
     return { issuedMs: latestIssuedMs(), isSaved }
   }
-  const askWhoHas = surveys.define('revoked', confirm, true)
+  const startSurvey = surveys.define('revoked', confirm, true)
   const confirmations = new ConfirmationQueue('revocation')
 
   const log = (request: HttpRequest, { kind, user, tenant, untilMs }: Revocation): void => {
@@ -149,20 +155,22 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   /** Stores revocations, confirms them and responds. If this is the second round, `earlier` is the result of the first. */
   const revoke = async (
     request: HttpRequest,
-    wanted: RevocationBatch,
+    expected: RevocationBatch,
     call: string | undefined,
     earlier?: Coverage,
   ): Promise<void> => {
-    const signed = wanted.map((each) => withCaller(each, request.identity, node.revocations))
+    const signed = expected.map((each) => withCaller(each, request.identity, node.revocations))
     const messages = signed.map((each) => toKeyedMessage(each, call))
     const outcome = await publishChange(node, messages)
     if (!outcome.ok) {
-      const error = earlier ? unconfirmed('revocation') : createErrorResponse(outcome.code, outcome.reason, outcome)
+      const error = earlier
+        ? createUnconfirmedError('revocation')
+        : createErrorResponse(outcome.code, outcome.reason, outcome)
       return request.refuse(error)
     }
 
     // After a retry, confirm what the first attempt or a later request has stored.
-    const revocations = wanted.map((each, i) => {
+    const revocations = expected.map((each, i) => {
       const stored = outcome.duplicates[i] ? node.revocations?.current(each) : undefined
       return stored ?? each
     })
@@ -171,12 +179,12 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
       for (const revocation of revocations) log(request, revocation)
     }
 
-    const coverage = await confirmations.run(request.principal, () => askWhoHas(revocations, earlier))
-    if (!coverage) return request.refuse(unconfirmed('revocation'))
+    const coverage = await confirmations.run(request.principal, () => startSurvey(revocations, earlier))
+    if (!coverage) return request.refuse(createUnconfirmedError('revocation'))
 
     // If some process has accepted a later token, the issuer's clock may be ahead of this node's, and the user may hold
     // such a token too. A second round revokes the tokens up to that time.
-    const { kind, tenant, user, atMs } = wanted[0]
+    const { kind, tenant, user, atMs } = expected[0]
     const issuedMs = latestIssuedMs(coverage.values.map((each) => each?.issuedMs ?? 0))
     const needsSecondRound = kind === 'tokens' && !earlier && issuedMs > atMs
     if (needsSecondRound) {
@@ -200,14 +208,14 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
       call = JSON.stringify([request.identity.publisher, checkKey(key, request.context.options), ban])
     }
 
-    let wanted = createRevocations(request.tenant, user, ban, node.revocations)
+    let expected = createRevocations(request.tenant, user, ban, node.revocations)
     // The retry of a lift in all tenants must not lift the bans that single tenants have added since the first attempt.
     if (ban === 'lift' && call) {
-      const [lifted] = wanted
+      const [lifted] = expected
       const isRetry = node.revocations?.current(lifted)?.key === keyOf(call, lifted)
-      if (isRetry) wanted = [lifted]
+      if (isRetry) expected = [lifted]
     }
-    revoke(request, wanted, call).catch((error) => request.fail(error))
+    revoke(request, expected, call).catch((error) => request.fail(error))
   }
 
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxMessageBytes', handle }

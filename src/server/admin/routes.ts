@@ -15,9 +15,9 @@ import { json } from '../http/response.js'
 import { toByteString } from '../json/to-byte-string.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
-import { barePage, client, example, openapi, type PageView, page, trialExample } from './assets.js'
+import { type AdminResponse, barePage, client, example, openapi, page, trialExample } from './assets.js'
 import type { Inspection } from './inspect/routes.js'
-import type { Ask, Surveys } from './inspect/surveys.js'
+import type { StartSurvey, Surveys } from './inspect/surveys.js'
 import { Metrics, type Snapshot } from './metrics.js'
 import type { Siblings } from './siblings.js'
 
@@ -57,10 +57,10 @@ export class Admin {
    * Passes a request of the example page to `carillon cluster`, which has started this node. Set only in such a local
    * trial cluster.
    */
-  askTrial: ((request: TrialRequest) => void) | undefined
+  sendTrialRequest: ((request: TrialRequest) => void) | undefined
   readonly metrics: Metrics
   readonly directory: Directory
-  readonly #askNodes: Ask<null, object | null> | undefined
+  readonly #surveyNodes: StartSurvey<null, object | null> | undefined
 
   /**
    * Creates the admin routes. `context` holds the options and the authenticator of the port that serves clients.
@@ -75,7 +75,11 @@ export class Admin {
     this.metrics = new Metrics(snapshot, parts.siblings?.collectMetrics)
     this.directory = new Directory(() => snapshot().status, context.options)
     // A worker replies with null, because the report of its main process covers the whole node.
-    this.#askNodes = parts.surveys?.define('status', () => (parts.siblings?.health ? null : this.#report()), true)
+    this.#surveyNodes = parts.surveys?.define(
+      'status',
+      () => (parts.siblings?.health ? null : this.#createReport()),
+      true,
+    )
   }
 
   /**
@@ -86,10 +90,10 @@ export class Admin {
   get clientPortRoutes(): readonly Route[] {
     const home = servesDemo(this.context) ? page : barePage
     return [
-      ...this.#routes(home, (request) => this.#isAdminByClientPort(request), knowsReason),
-      route('/example', (request) => this.#example(request)),
-      route('/example/stop', (request) => this.#askTrial(request, 'stop', 'node'), ['POST']),
-      route('/example/respond', (request) => this.#askTrial(request, 'respond', 'id'), ['POST']),
+      ...this.#routes(home, (request) => this.#isAdminByClientPort(request), maySeeReason),
+      route('/example', (request) => this.#handleExample(request)),
+      route('/example/stop', (request) => this.#handleTrialRequest(request, 'stop', 'node'), ['POST']),
+      route('/example/respond', (request) => this.#handleTrialRequest(request, 'respond', 'id'), ['POST']),
     ]
   }
 
@@ -122,8 +126,8 @@ export class Admin {
 
   #healthRoutes(showsReason: (request: HttpRequest) => boolean): readonly Route[] {
     return [
-      { ...route('/livez', () => this.#liveness()), isProbe: true },
-      { ...route('/readyz', (request) => this.#readiness(request, showsReason(request))), isProbe: true },
+      { ...route('/livez', () => this.#handleLiveness()), isProbe: true },
+      { ...route('/readyz', (request) => this.#handleReadiness(request, showsReason(request))), isProbe: true },
     ]
   }
 
@@ -133,27 +137,27 @@ export class Admin {
    */
   #routes(home: typeof page, isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
     const forAdmins =
-      (show: (request: HttpRequest) => PageView | Promise<PageView>, needsKey = false) =>
+      (show: (request: HttpRequest) => AdminResponse | Promise<AdminResponse>, needsKey = false) =>
       async (request: HttpRequest) => {
         if (!(await isAdmin(request, needsKey))) throw new NodeError('forbidden', forAdminsOnly)
         return show(request)
       }
 
-    const statusPage = forAdmins(({ headers }) => home().answer(headers))
-    const metrics = forAdmins(() => this.#metrics())
-    const nodes = forAdmins(() => this.#nodes())
-    const remove = forAdmins((request) => this.#remove(request), true)
-    const inspect = (answer: Inspection[string]) => forAdmins(async (request) => asJson(await answer(request)), true)
+    const statusPage = forAdmins(({ headers }) => home().createResponse(headers))
+    const metrics = forAdmins(() => this.#handleMetrics())
+    const nodes = forAdmins(() => this.#handleNodes())
+    const remove = forAdmins((request) => this.#handleRemove(request), true)
+    const inspect = (handler: Inspection[string]) => forAdmins(async (request) => asJson(await handler(request)), true)
     return [
       ...this.#healthRoutes(showsReason),
-      route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
+      route('/cluster', async (request) => this.#handleCluster(request, await isAdmin(request))),
       route('/cluster/nodes', nodes),
       route('/cluster/members', remove, ['DELETE']),
       ...Object.entries(this.inspection).map(([path, answer]) => route(path, inspect(answer))),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(home, error, request))),
-      route('/carillon.js', ({ headers }) => client().answer(headers)),
-      route('/openapi.yaml', ({ headers }) => openapi().answer(headers)),
+      route('/carillon.js', ({ headers }) => client().createResponse(headers)),
+      route('/openapi.yaml', ({ headers }) => openapi().createResponse(headers)),
     ]
   }
 
@@ -184,7 +188,7 @@ export class Admin {
   }
 
   /** Handles `/readyz`. Throws NodeError if the node is not ready, with the reason only if `showsReason` is true. */
-  #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
+  #handleReadiness({ query }: HttpRequest, showsReason: boolean): AdminResponse {
     this.isChecked = true
     const refusal = this.parts.siblings?.unready ?? this.unready
     if (refusal) {
@@ -200,31 +204,31 @@ export class Admin {
   }
 
   /** Handles `/livez`, which fails only in a worker whose main process hangs. */
-  #liveness(): PageView {
+  #handleLiveness(): AdminResponse {
     if (this.parts.siblings?.isMainHung)
       throw new NodeError('not_ready', 'the main process of the node is unresponsive: restart the node')
     return asJson({ status: 'ok' })
   }
 
   /** Handles `/cluster`: the full status for an admin, and at most the list of nodes for anybody else. */
-  #cluster(request: HttpRequest, isAdmin: boolean): PageView {
+  #handleCluster(request: HttpRequest, isAdmin: boolean): AdminResponse {
     // A request with `?server=` comes from a client library that is discovering nodes. Send it only the list of nodes
     // rather than the full status, even if it has the `admin` permission.
     if (!isAdmin || request.query.startsWith('server=')) {
-      const { withLoads, hidden } = this.directory.at()
+      const { withLoads, hidden } = this.directory.getListing()
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
     }
-    return asJson(this.#report(), withoutPeerFields)
+    return asJson(this.#createReport(), withoutPeerFields)
   }
 
   /** Collects every node's `/cluster` report over the peer links, for tools that can reach only one address. */
-  async #nodes(): Promise<PageView> {
-    const { values = [], ...coverage } = (await this.#askNodes?.(null)) ?? {}
+  async #handleNodes(): Promise<AdminResponse> {
+    const { values = [], ...coverage } = (await this.#surveyNodes?.(null)) ?? {}
     return asJson({ ...coverage, nodes: values.filter((report) => report !== null) }, withoutPeerFields)
   }
 
   /** Returns the node's full status for admins, with its readiness, version and connection limits. */
-  #report(): object {
+  #createReport(): object {
     const { status } = this.snapshot()
     const { maxConnections, maxStreamingConnections } = this.context.options
     // Each worker enforces the limits separately, so the node's limits are multiplied by the number of workers.
@@ -243,7 +247,7 @@ export class Admin {
    * Handles `DELETE /cluster/members?name=…`. Requests from web pages are refused, because without `--auth` any page in
    * a local browser would count as an admin.
    */
-  #remove({ query, headers }: HttpRequest): PageView {
+  #handleRemove({ query, headers }: HttpRequest): AdminResponse {
     if (headers.origin !== undefined) throw new NodeError('forbidden', 'web pages may not remove nodes')
     const name = new URLSearchParams(query).get('name') ?? ''
     const { members, observers = [], observer } = this.snapshot().status
@@ -262,8 +266,8 @@ export class Admin {
     return asJson({ name })
   }
 
-  async #metrics(): Promise<PageView> {
-    const text = await this.metrics.text()
+  async #handleMetrics(): Promise<AdminResponse> {
+    const text = await this.metrics.format()
     return {
       headers: ['Content-Type', this.metrics.contentType, 'Cache-Control', 'no-store'],
       body: toByteString(text),
@@ -272,14 +276,14 @@ export class Admin {
 
   /**
    * Serves the example chat page. Its streamed response and its buttons for stopping nodes are included only if this
-   * client may use them (see `#askTrial`).
+   * client may use them (see `#handleTrialRequest`).
    */
-  #example(request: HttpRequest): PageView {
+  #handleExample(request: HttpRequest): AdminResponse {
     if (!servesDemo(this.context))
       throw new NodeError('not_found', 'a node with authentication serves the demo only with --example')
-    const mayAskTrial = this.askTrial && isLocal(request)
-    const asset = mayAskTrial ? trialExample() : example()
-    return asset.answer(request.headers)
+    const mayControlTrial = this.sendTrialRequest && isLocal(request)
+    const asset = mayControlTrial ? trialExample() : example()
+    return asset.createResponse(request.headers)
   }
 
   /**
@@ -287,15 +291,15 @@ export class Admin {
    * says which one. The request must come from one of this node's own pages, opened on this machine. Other sites cannot
    * forge the Host and Origin headers that prove this.
    */
-  #askTrial(request: HttpRequest, action: TrialRequest['action'], parameter: string): PageView {
+  #handleTrialRequest(request: HttpRequest, action: TrialRequest['action'], parameter: string): AdminResponse {
     const { headers, query } = request
-    if (!this.askTrial)
+    if (!this.sendTrialRequest)
       throw new NodeError('not_found', 'this route exists only in a trial cluster that `carillon cluster` runs')
     const isOwnPage =
       this.context.allowedHosts.isSafe(headers.host) && isSameOrigin(headers.origin ?? '', headers, false)
     if (!isLocal(request) || !isOwnPage)
       throw new NodeError('forbidden', 'only a page of this node, opened on the machine itself, may do this')
-    this.askTrial({ action, name: new URLSearchParams(query).get(parameter) ?? '' })
+    this.sendTrialRequest({ action, name: new URLSearchParams(query).get(parameter) ?? '' })
     return asJson({})
   }
 }
@@ -313,7 +317,7 @@ const withoutPeerFields = (name: string, value: unknown): unknown =>
   ['settings', 'removed', 'absent_observers'].includes(name) ? undefined : value
 
 /** Explains why an observer is not ready: how far it is behind, and which node it follows. */
-const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string => {
+const explainObserverLag = ({ source, behind_ms: behindMs }: ObserverStatus): string => {
   const where =
     source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
   return behindMs === undefined
@@ -323,11 +327,11 @@ const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string
 
 /** Returns the most specific explanation that the status has for why the node is not ready. */
 const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
-  if (observer?.source) return observerReason(observer)
+  if (observer?.source) return explainObserverLag(observer)
   if (log.kind === 'jetstream' && log.reason) return log.reason
   const [refusal] = refusals
   if (refusal) return `no link with the node at ${refusal.address}: ${refusal.reason}`
-  return observer ? observerReason(observer) : (unready ?? 'the node is joining')
+  return observer ? explainObserverLag(observer) : (unready ?? 'the node is joining')
 }
 
 /**
@@ -340,7 +344,7 @@ const isLocal = (request: HttpRequest): boolean =>
  * True if `/readyz` may tell this client why the node is not ready. Not every client may know, because the reason can
  * name internal addresses, and `/readyz` requires no token.
  */
-const knowsReason = (request: HttpRequest): boolean =>
+const maySeeReason = (request: HttpRequest): boolean =>
   request.context.authenticator ? isLocal(request) : !isForwarded(request.headers)
 
 /**
@@ -348,16 +352,16 @@ const knowsReason = (request: HttpRequest): boolean =>
  * cannot send a token when the user types a URL, so the page asks the user for a token. The page itself reveals nothing
  * about the node.
  */
-const loginPage = (home: typeof page, error: unknown, request: HttpRequest): PageView => {
+const loginPage = (home: typeof page, error: unknown, request: HttpRequest): AdminResponse => {
   const refusal = toErrorResponse(error)
   const needsToken = refusal.status === 401 || refusal.status === 403
   if (!needsToken || !/\btext\/html\b/i.test(request.headers.accept ?? '')) throw error
-  request.context.counters.refuse(refusal, request.concerned)
-  const { body, headers } = home().plain(request.headers)
+  request.context.counters.recordRefusal(refusal, request.logContext)
+  const { body, headers } = home().createUncachedResponse(request.headers)
   return { status: refusal.status, headers: [...headers, ...refusal.headers], body }
 }
 
-const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView => ({
+const asJson = (value: unknown, replacer?: typeof withoutPeerFields): AdminResponse => ({
   headers: json,
   body: toByteString(JSON.stringify(value, replacer)),
 })
@@ -365,12 +369,12 @@ const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView =
 /** Creates a route that responds with the result of `show`, or with the error that it throws. */
 const route = (
   path: string,
-  show: (request: HttpRequest) => PageView | Promise<PageView>,
+  show: (request: HttpRequest) => AdminResponse | Promise<AdminResponse>,
   methods = ['GET', 'HEAD'],
 ): Route => {
-  const answer = async (request: HttpRequest): Promise<void> => {
+  const handler = async (request: HttpRequest): Promise<void> => {
     const { status = 200, headers, body } = await show(request)
     request.respond(status, headers, body)
   }
-  return { path, methods, handle: (request) => void answer(request).catch((error) => request.fail(error)) }
+  return { path, methods, handle: (request) => void handler(request).catch((error) => request.fail(error)) }
 }

@@ -6,7 +6,7 @@ import type { CounterValues } from '../../core/metric-names.js'
 import { refuseOption } from '../../shared/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
-import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
+import { attachIdentity, insufficientScope, invalidToken, readBearer } from './bearer.js'
 import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
 
@@ -48,8 +48,8 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
   for (const setting of settings) {
     const [name = '', value] = setting.split(/=(.*)/s)
     const isList = (lists as readonly string[]).includes(name)
-    const takesValue = isList || name === 'name'
-    const isKnown = value === undefined ? switches.includes(name) : takesValue && value !== ''
+    const needsValue = isList || name === 'name'
+    const isKnown = value === undefined ? switches.includes(name) : needsValue && value !== ''
     if (!isKnown)
       refuseOption(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
     if (hiddenSetting.test(setting)) refuseOption(`has another setting inside ${name}: separate settings by spaces`)
@@ -63,7 +63,7 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
  * Parses a line such as `KEY name=shop tenants=shop publish=orders:*,news`. A key without settings may do everything.
  * Throws NodeError `bad_option`, whose message the caller prefixes with the file name and line number.
  */
-export const readApiKey = (line: string): ApiKey => {
+export const parseApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
@@ -97,13 +97,13 @@ export class ApiKeyAuthenticator implements Authenticator {
    * login. The value is the time of that earlier revocation. Only a newer revocation disconnects the client.
    */
   readonly #outlivedMs = new WeakMap<Identity, number>()
-  #changed = (): void => {}
+  #onChange = (): void => {}
 
   constructor(
     tokens: readonly string[],
     private readonly next: Authenticator & { applyConfig?(secrets: Secrets): void },
   ) {
-    this.#keys = tokens.map(readApiKey)
+    this.#keys = tokens.map(parseApiKey)
   }
 
   /** Admits a client by its API key if it has one, and otherwise as a user. */
@@ -145,7 +145,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     const { user = '', tenants } = error
     const found = this.#revocations?.find(user, (name) => name === tenant, 0, Date.now())
     // In a tenant that the token does not cover, the same user id may belong to someone else.
-    const isBanned = found?.kind === 'ban' && new Permissions({ tenants }).tenants.allow(tenant)
+    const isBanned = found?.kind === 'ban' && new Permissions({ tenants }).tenants.matches(tenant)
     throw isBanned ? Object.assign(createBanError(), { user }) : error
   }
 
@@ -187,7 +187,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     const isAdminIn = (name: string, isConfined?: boolean): boolean => {
       if (!isPrivileged) return false
       if (isConfined && !mayLiftOwnBan) return false
-      return identity instanceof Permissions && identity.tenants.allow(name)
+      return identity instanceof Permissions && identity.tenants.matches(name)
     }
 
     const issuedMs =
@@ -199,8 +199,8 @@ export class ApiKeyAuthenticator implements Authenticator {
       Date.now(),
     )
     if (!found) return identity
-    if (found.kind !== 'ban') throw refusing(identity, invalidToken('the token was revoked'))
-    throw refusing(identity, createBanError())
+    if (found.kind !== 'ban') throw attachIdentity(identity, invalidToken('the token was revoked'))
+    throw attachIdentity(identity, createBanError())
   }
 
   isUnchanged(identity: Identity): boolean {
@@ -221,7 +221,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   watch(changed: () => void): void {
-    this.#changed = changed
+    this.#onChange = changed
     this.next.watch?.(changed)
   }
 
@@ -229,10 +229,11 @@ export class ApiKeyAuthenticator implements Authenticator {
    * Issues a ticket (a short-lived credential for URLs), but only for user tokens. A backend can send its API key in a
    * header, and so needs no ticket.
    */
-  ticketFor(identity: Identity): Promise<Ticket> {
-    const asked = identity instanceof ApiKey ? undefined : this.next.ticketFor?.(identity)
+  issueTicket(identity: Identity): Promise<Ticket> {
+    const ticket = identity instanceof ApiKey ? undefined : this.next.issueTicket?.(identity)
     return (
-      asked ?? Promise.reject(insufficient('tickets are for user tokens; send an API key in the Authorization header'))
+      ticket ??
+      Promise.reject(insufficientScope('tickets are for user tokens; send an API key in the Authorization header'))
     )
   }
 
@@ -242,9 +243,9 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   applyConfig(secrets: Secrets): void {
     const before = this.#keys
-    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
+    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? parseApiKey(line))
     this.next.applyConfig?.(secrets)
-    this.#changed()
+    this.#onChange()
   }
 
   latestIssuedMs(reported: readonly number[]): number {
@@ -268,9 +269,9 @@ export class ApiKeyAuthenticator implements Authenticator {
    * nothing about a key.
    */
   #findKey(token: string): ApiKey | undefined {
-    const given = hashKey(token)
+    const tokenDigest = hashKey(token)
     // Use `filter`, because `find` would stop at the first match.
-    const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, given))
+    const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, tokenDigest))
     return key
   }
 }

@@ -10,7 +10,7 @@ import { bareAddress } from '../runtime/address.js'
  * Returns the token that a browser offers as a WebSocket subprotocol, in base64url. Browsers cannot set other headers
  * on a WebSocket.
  */
-const offeredToken = (protocols: string | undefined): string | undefined => {
+const readSubprotocolToken = (protocols: string | undefined): string | undefined => {
   const encoded = protocols && /(?:^|[, ])carillon\.token\.([\w-]+)/.exec(protocols)?.[1]
   return encoded ? Buffer.from(encoded, 'base64url').toString('latin1') : undefined
 }
@@ -19,7 +19,8 @@ const offeredToken = (protocols: string | undefined): string | undefined => {
 export const readBearer = ({
   authorization = '',
   'sec-websocket-protocol': protocols,
-}: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
+}: IncomingHttpHeaders): string | undefined =>
+  /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? readSubprotocolToken(protocols)
 
 /**
  * The maximum number of cookies in one request that are checked for a valid token. Each check verifies a signature, and
@@ -78,10 +79,10 @@ export const foreignCookie =
 const scheme = 'Bearer realm="carillon"'
 
 /** Replaces characters that RFC 6750 does not allow in an error_description. */
-const plain = (text: string): string => text.replaceAll('"', "'").replace(/[^ -~]|\\/g, '?')
+const sanitize = (text: string): string => text.replaceAll('"', "'").replace(/[^ -~]|\\/g, '?')
 
 const challenge = (error: string, message: string): string =>
-  `${scheme}, error="${error}", error_description="${plain(message)}"`
+  `${scheme}, error="${error}", error_description="${sanitize(message)}"`
 
 const withChallenge = (code: 'unauthorized' | 'forbidden', message: string, challenge: string): ErrorWithHeaders =>
   new ErrorWithHeaders(code, message, ['WWW-Authenticate', challenge])
@@ -100,8 +101,8 @@ export const invalidToken = (message: string): ErrorWithHeaders =>
  * Returns the 403 error for a valid token that does not permit the request. The error does not reveal whether the
  * channel or tenant exists.
  */
-export const insufficient = (message: string): ErrorWithHeaders =>
+export const insufficientScope = (message: string): ErrorWithHeaders =>
   withChallenge('forbidden', message, challenge('insufficient_scope', message))
 
 /** Attaches the refused client's identity to the error, so that the log can name the client, and returns the error. */
-export const refusing = (identity: Identity, error: ErrorWithHeaders): Error => Object.assign(error, { identity })
+export const attachIdentity = (identity: Identity, error: ErrorWithHeaders): Error => Object.assign(error, { identity })

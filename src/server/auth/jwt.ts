@@ -10,7 +10,7 @@ import type { Key, TokenHeader } from './secrets.js'
 let loaded: typeof FastJwt | undefined
 
 /** Loads fast-jwt on first use, because importing it up front would make every node start about 20% slower. */
-const library = (): typeof FastJwt => {
+const loadLibrary = (): typeof FastJwt => {
   loaded ??= createRequire(import.meta.url)('fast-jwt') as typeof FastJwt
   return loaded
 }
@@ -25,7 +25,7 @@ export const algorithmOf = (key: Key): FastJwt.Algorithm => {
 }
 
 /** Converts a key to a form that fast-jwt accepts: raw bytes for a secret, PEM otherwise. */
-const exported = (key: Key): string | Buffer => {
+const exportKey = (key: Key): string | Buffer => {
   if (!(key instanceof KeyObject)) return Buffer.from(key)
   if (key.type === 'secret') return key.export()
   return key.export({ type: key.type === 'public' ? 'spki' : 'pkcs8', format: 'pem' })
@@ -81,14 +81,14 @@ const messages: { readonly [code: string]: string } = {
 }
 
 /** Translates an error of fast-jwt into the message for the client. */
-const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
+const translateError = ({ code = '', message }: NodeJS.ErrnoException): string => {
   const claim = code.includes('_CLAIM') ? /(\w+) claim/.exec(message)?.[1] : undefined
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
 /** Returns the claims `sub` and `tenants` of a token, without verifying the token. */
 const readOwner = (token: string): { user: string | undefined; tenants: unknown } => {
-  const { sub, tenants } = library().createDecoder()(token)
+  const { sub, tenants } = loadLibrary().createDecoder()(token)
   const user = typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
   return { user, tenants }
 }
@@ -129,7 +129,7 @@ export class Verifier {
       try {
         return { claims: verify(token), key }
       } catch (error) {
-        why = messageFor(error as Error)
+        why = translateError(error as Error)
         // fast-jwt validates the claims only after the signature, so after a claim error the token's `sub` is authentic
         // and can be logged.
         if (why === hasExpired || why.startsWith('the claim')) throw Object.assign(invalidToken(why), readOwner(token))
@@ -143,7 +143,7 @@ export class Verifier {
   #getVerifier(key: Key): (token: string) => RawClaims {
     const verify =
       this.#byKey.get(key) ??
-      library().createVerifier({ ...this.#options, key: exported(key), algorithms: [algorithmOf(key)] })
+      loadLibrary().createVerifier({ ...this.#options, key: exportKey(key), algorithms: [algorithmOf(key)] })
     this.#byKey.set(key, verify)
     return verify
   }

@@ -44,7 +44,7 @@ const badFile = (file: string, why: string): NodeError => new NodeError('bad_opt
  * Reads the public keys or certificates in a PEM text. Throws NodeError `bad_option` if there is none, or if one is
  * private or of an unsupported kind.
  */
-const pemKeys = (text: string, file: string): KeySource => {
+const parsePemKeys = (text: string, file: string): KeySource => {
   const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
   if (blocks.length === 0) throw badFile(file, 'holds neither PEM nor a JSON Web Key Set')
   const keys = blocks.map((block) => {
@@ -82,7 +82,7 @@ const importSignatureKey = (jwk: JsonWebKey): KeyObject | undefined => {
 type KeySet = readonly { readonly kid: unknown; readonly key: KeyObject | undefined }[]
 
 /** Parses a JSON Web Key Set. Returns undefined if the text is not one. */
-const keySetIn = (text: string): KeySet | undefined => {
+const parseKeySet = (text: string): KeySet | undefined => {
   try {
     return JSON.parse(text).keys.map((jwk: JsonWebKey) => ({ kid: jwk.kid, key: importSignatureKey(jwk) }))
   } catch {
@@ -91,21 +91,21 @@ const keySetIn = (text: string): KeySet | undefined => {
 }
 
 /** Returns the keys that match the token's algorithm and key id. If the token has no `kid`, several keys may match. */
-const matchingKeys = (set: KeySet, header: TokenHeader): readonly Key[] =>
+const findMatchingKeys = (set: KeySet, header: TokenHeader): readonly Key[] =>
   set.flatMap(({ kid, key }) => {
     if (!key || algorithmOf(key) !== header.alg) return []
-    const wantedId = header.kid ?? kid
-    return wantedId === kid ? key : []
+    const requiredId = header.kid ?? kid
+    return requiredId === kid ? key : []
   })
 
 /** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws NodeError `bad_option`. */
-export const fileKeys = (text: string, file: string): KeySource => {
-  if (!text.trimStart().startsWith('{')) return pemKeys(text, file)
-  const set = keySetIn(text)
+export const parseKeyFile = (text: string, file: string): KeySource => {
+  if (!text.trimStart().startsWith('{')) return parsePemKeys(text, file)
+  const set = parseKeySet(text)
   if (!set) throw badFile(file, 'holds no JSON Web Key Set')
   // Refuse a JSON Web Key Set without usable keys at start-up, because a node without keys would refuse every token.
   if (set.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
-  return { algorithms: asymmetric, keysFor: (header) => matchingKeys(set, header) }
+  return { algorithms: asymmetric, keysFor: (header) => findMatchingKeys(set, header) }
 }
 
 export interface RemoteOptions {
@@ -168,22 +168,22 @@ export class RemoteKeys implements KeySource {
    * that needs a fetch throws this error again.
    */
   #failure: KeysUnavailable | undefined
-  #changed = (): void => {}
-  #failed = (_why: string): void => {}
+  #onChange = (): void => {}
+  #onFailure = (_why: string): void => {}
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly options: RemoteOptions) {}
 
   keysFor(header: TokenHeader): readonly Key[] | Promise<readonly Key[]> {
-    const cached = matchingKeys(this.#set ?? [], header)
-    return cached.length > 0 ? cached : this.#lookFor(header)
+    const cached = findMatchingKeys(this.#set ?? [], header)
+    return cached.length > 0 ? cached : this.#fetchForUnknownKey(header)
   }
 
   /**
    * Fetches the key set for a token whose key is unknown, unless the last fetch was too recent, and resolves with the
    * matching keys. Rejects if there is no key set, or if the key id could not be looked up, so that the client retries.
    */
-  async #lookFor(header: TokenHeader): Promise<readonly Key[]> {
+  async #fetchForUnknownKey(header: TokenHeader): Promise<readonly Key[]> {
     const id = String(header.kid)
     const mayFetch = this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
     if (mayFetch) {
@@ -192,7 +192,7 @@ export class RemoteKeys implements KeySource {
     }
 
     if (!this.#set) throw this.#failure
-    const keys = matchingKeys(this.#set, header)
+    const keys = findMatchingKeys(this.#set, header)
     if (keys.length > 0 || this.#checkedIds.has(id)) return keys
     throw new NodeError(
       'auth_unavailable',
@@ -217,13 +217,13 @@ export class RemoteKeys implements KeySource {
   adopt(fetched: FetchedKeys | undefined): void {
     if (fetched?.url !== this.options.url) return
     const isNewer = fetched.atMs > (this.known?.atMs ?? 0)
-    if (isNewer) this.#take(fetched)
+    if (isNewer) this.#applyKeySet(fetched)
   }
 
   /** Starts the periodic refresh. Calls `changed` when the key set changes, and `failed` when a refresh fails. */
   watch(changed: () => void, failed: (why: string) => void): void {
-    this.#failed = failed
-    this.#changed = changed
+    this.#onFailure = failed
+    this.#onChange = changed
     const refresh = (): void => {
       if (this.known) void this.#refresh()
     }
@@ -233,7 +233,7 @@ export class RemoteKeys implements KeySource {
 
   close(): void {
     clearInterval(this.#timer)
-    this.#changed = () => {}
+    this.#onChange = () => {}
   }
 
   /**
@@ -247,7 +247,7 @@ export class RemoteKeys implements KeySource {
       return true
     } catch (error) {
       if (!this.known) throw error
-      if (startsFetch) this.#failed(messageOf(error))
+      if (startsFetch) this.#onFailure(messageOf(error))
       return false
     }
   }
@@ -262,7 +262,7 @@ export class RemoteKeys implements KeySource {
       const response = await fetch(url, { ...request, signal: AbortSignal.timeout(timeoutMs) })
       const text = await response.text()
       if (response.status !== 200) throw new Error(`status ${response.status} instead of 200`)
-      this.#take({ url, text, atMs })
+      this.#applyKeySet({ url, text, atMs })
     } catch (error) {
       const why = messageOf((error as Error).cause ?? error)
       this.#failure = new KeysUnavailable(`--jwks-url fails: ${why}`, { cause: error })
@@ -273,14 +273,14 @@ export class RemoteKeys implements KeySource {
   /**
    * Parses a fetched key set and puts it into effect. Tells the listeners if it has changed. Throws if it is invalid.
    */
-  #take(fetched: FetchedKeys): void {
+  #applyKeySet(fetched: FetchedKeys): void {
     const before = this.known
-    const set = keySetIn(fetched.text)
+    const set = parseKeySet(fetched.text)
     if (!set) throw new Error('the response is not a JSON Web Key Set')
     this.#set = set
     this.known = fetched
     for (const { kid } of set) this.#checkedIds.set(String(kid), true)
-    if (before && before.text !== fetched.text) this.#changed()
+    if (before && before.text !== fetched.text) this.#onChange()
     this.onKnown()
   }
 }

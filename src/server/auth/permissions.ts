@@ -5,8 +5,8 @@ import { Glob } from '../../core/channels/glob.js'
 import { plainName } from '../../core/channels/names.js'
 import { reservedPublisher } from '../../shared/publishers.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
-import { fits, maxUserBytes } from '../http/names.js'
-import { insufficient, invalidToken, refusing } from './bearer.js'
+import { isValidName, maxUserBytes } from '../http/names.js'
+import { attachIdentity, insufficientScope, invalidToken } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
 /**
@@ -30,7 +30,7 @@ export class Patterns {
     return this.all.length === 0
   }
 
-  allow(text: string): boolean {
+  matches(text: string): boolean {
     const isListed = this.#exact ? this.#exact.has(text) : this.all.includes(text)
     if (isListed) return true
     return this.#globs?.some((glob) => glob.matches(text)) ?? false
@@ -71,7 +71,7 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
  */
 export const checkUserSub = (claims: RawClaims): void => {
   const user = readIdClaim(claims, 'sub')
-  if (user !== undefined && !fits(user, maxUserBytes))
+  if (user !== undefined && !isValidName(user, maxUserBytes))
     throw invalidToken(`the claim sub must have 1 to ${maxUserBytes} bytes without control characters`)
   if (reservedPublisher.test(user ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
@@ -135,15 +135,15 @@ export class Permissions implements Identity {
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
       const action = actions[permission] ?? permission
-      throw refusing(this, insufficient(`the token or API key has no permission to ${action}`))
+      throw attachIdentity(this, insufficientScope(`the token or API key has no permission to ${action}`))
     }
 
     // An admin may revoke in every tenant. A revocation in all tenants names the tenant `*`, so any other caller needs
     // the pattern `*` in its claim `tenants` for that.
     const isForAllTenants = permission === 'admin' || (permission === 'revoke' && this.isAdmin)
-    if (!isForAllTenants && !this.tenants.allow(tenant)) {
+    if (!isForAllTenants && !this.tenants.matches(tenant)) {
       const message = `the token is not for this tenant: choose another tenant, or add ${quoted(tenant)} to its claim "tenants"`
-      throw refusing(this, insufficient(message))
+      throw attachIdentity(this, insufficientScope(message))
     }
     return this
   }
@@ -166,23 +166,23 @@ export class Permissions implements Identity {
    * checked as if it were a channel name. For example, if the token's `subscribe` claim matches the literal text
    * `news:*`, it also matches every channel that `news:*` stands for.
    */
-  reads(channels: readonly string[]): readonly string[] {
+  authorizeChannels(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
       const name = plainName(channel)
-      if (!this.subscribe.allow(name))
-        throw insufficient(`the token or API key has no permission to subscribe to ${quoted(name)}`)
+      if (!this.subscribe.matches(name))
+        throw insufficientScope(`the token or API key has no permission to subscribe to ${quoted(name)}`)
     }
     return channels
   }
 
   checkOccupancy(channel: string): void {
-    if (!this.subscribe.allow(channel) && !this.publish.allow(channel))
-      throw insufficient(`occupancy needs the permission to subscribe or publish to ${quoted(channel)}`)
+    if (!this.subscribe.matches(channel) && !this.publish.matches(channel))
+      throw insufficientScope(`occupancy needs the permission to subscribe or publish to ${quoted(channel)}`)
   }
 
   checkPublish(channel: string): void {
-    if (!this.publish.allow(channel))
-      throw insufficient(`the token or API key has no permission to publish to ${quoted(channel)}`)
+    if (!this.publish.matches(channel))
+      throw insufficientScope(`the token or API key has no permission to publish to ${quoted(channel)}`)
   }
 }
 

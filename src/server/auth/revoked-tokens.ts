@@ -29,7 +29,7 @@ const rulePattern = new RegExp(
 )
 
 /** Removes the quotes from a value by parsing it as a JSON string. Returns undefined if the quoted value is invalid. */
-const unquoted = (value: string): string | undefined =>
+const unquote = (value: string): string | undefined =>
   value.startsWith('"') ? (parseJson(value) as string | undefined) : value
 
 /** Converts an ISO 8601 time with a time zone to seconds since 1970. Returns undefined for any other text. */
@@ -54,7 +54,7 @@ export class RevokedTokens {
     // issued.
     const [, claim, written = '', time] = rulePattern.exec(line) ?? []
     const before = time === undefined ? Number.POSITIVE_INFINITY : parseTime(time)
-    const value = unquoted(written)
+    const value = unquote(written)
     if (before === undefined || value === undefined) return false
 
     if (claim === 'jti' && time === undefined) this.#ids.add(value)

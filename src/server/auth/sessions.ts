@@ -8,7 +8,7 @@ import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } 
 import { readTimeClaim } from './jwt.js'
 import { checkUserSub, Permissions, type RawClaims } from './permissions.js'
 import type { TokenClaims } from './sign-token.js'
-import { clockMs } from './tickets.js'
+import { toMonotonicMs } from './tickets.js'
 
 /** What the `authenticate` function is given to look up a client's session. */
 export interface SessionRequest {
@@ -51,7 +51,7 @@ class SessionPermissions extends Permissions {
   ) {
     super(claims)
     checkUserSub(claims)
-    this.untilMs = clockMs(readTimeClaim(claims, 'exp') ?? Number.POSITIVE_INFINITY)
+    this.untilMs = toMonotonicMs(readTimeClaim(claims, 'exp') ?? Number.POSITIVE_INFINITY)
     this.sessionText = JSON.stringify({ ...claims, exp: undefined, iat: undefined, nbf: undefined, jti: undefined })
   }
 }
@@ -109,7 +109,7 @@ export class SessionAuthenticator implements Authenticator {
     const headers = withOwnCookies(caller, this.#isTls)
     const token = headers.authorization === undefined && readBearer(headers)
     const sessionHeaders = token ? { ...headers, authorization: `Bearer ${token}` } : headers
-    const session = await this.#ask({ headers: sessionHeaders, address: caller.clientAddress })
+    const session = await this.#callAuthenticate({ headers: sessionHeaders, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
 
     // End the connection if the session's permissions have changed. The client then reconnects, and is subscribed to
@@ -123,7 +123,7 @@ export class SessionAuthenticator implements Authenticator {
    * Calls the program's `authenticate`, and returns undefined if the client has no valid session. If the function
    * throws or returns invalid claims, the error is logged and NodeError is thrown.
    */
-  async #ask(request: SessionRequest): Promise<SessionPermissions | undefined> {
+  async #callAuthenticate(request: SessionRequest): Promise<SessionPermissions | undefined> {
     let timer: NodeJS.Timeout | undefined
     // Put a timeout on the application's `authenticate` function. If that function never returned, a push
     // connection could stay open after its login session has ended.
@@ -135,7 +135,7 @@ export class SessionAuthenticator implements Authenticator {
       if (!result) return undefined
       const claims = copyClaims(result)
       const session = new SessionPermissions(claims, Math.max(this.validMs, minWaitMs))
-      const fromMs = clockMs(readTimeClaim(claims, 'nbf') ?? 0)
+      const fromMs = toMonotonicMs(readTimeClaim(claims, 'nbf') ?? 0)
       const nowMs = performance.now()
       const isValidNow = fromMs <= nowMs && nowMs < session.untilMs
       return isValidNow ? session : undefined

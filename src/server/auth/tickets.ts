@@ -14,13 +14,13 @@ const typ = 'carillon-ticket'
 const unknownSource: TokenSource = { alg: '', key: '' }
 
 /** Converts a wall-clock time in seconds since 1970 to milliseconds on the monotonic clock. */
-export const clockMs = (seconds: number): number => performance.now() + seconds * 1000 - Date.now()
+export const toMonotonicMs = (seconds: number): number => performance.now() + seconds * 1000 - Date.now()
 
 /**
  * Derives the key for signing tickets (short-lived credentials for URLs) from the cluster's shared secret. A derived
  * key keeps the secret itself reserved for authentication between nodes.
  */
-const keyFrom = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha256', secret, '', typ, 32))
+const deriveKey = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha256', secret, '', typ, 32))
 
 /** The options for tickets, which are short-lived stand-ins for tokens in URLs. All times are in seconds. */
 export interface TicketOptions {
@@ -42,12 +42,12 @@ export class Tickets {
     private readonly options: TicketOptions,
     fallback: Uint8Array = randomBytes(32),
   ) {
-    this.#keys = (secrets.length > 0 ? secrets : [fallback]).map(keyFrom)
+    this.#keys = (secrets.length > 0 ? secrets : [fallback]).map(deriveKey)
     this.#verifier = new Verifier({ typ, leewaySeconds: options.jwtLeeway })
   }
 
   applyConfig(secrets: readonly Uint8Array[]): void {
-    if (secrets.length > 0) this.#keys = secrets.map(keyFrom)
+    if (secrets.length > 0) this.#keys = secrets.map(deriveKey)
   }
 
   /**
@@ -86,7 +86,7 @@ export class Tickets {
     const { claims, key } = this.#verifier.verify(ticket, this.#keys)
     const expires = readTimeClaim(claims, 'until') ?? 0
     const source = (claims.source ?? unknownSource) as TokenSource
-    const untilMs = clockMs(expires + this.options.jwtLeeway)
+    const untilMs = toMonotonicMs(expires + this.options.jwtLeeway)
     return new TokenPermissions(claims, { expires, untilMs, source, ticketKey: computeFingerprint(key) })
   }
 }

@@ -9,13 +9,13 @@ import type { Report } from '../../shared/report.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { hasExpired } from '../http/errors.js'
 import {
+  attachIdentity,
   foreignCookie,
-  insufficient,
+  insufficientScope,
   invalidToken,
   readBearer,
   readCookies,
   readTicket,
-  refusing,
   tokenNeeded,
   withOwnCookies,
 } from './bearer.js'
@@ -24,7 +24,7 @@ import { computeFingerprint, KeysUnavailable } from './keys.js'
 import { checkUserSub, readIdClaim, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
-import { clockMs, type TicketOptions, Tickets } from './tickets.js'
+import { type TicketOptions, Tickets, toMonotonicMs } from './tickets.js'
 
 /** The node's options for user tokens. `src/server/config/options.ts` describes each of them. */
 export interface JwtOptions extends TicketOptions {
@@ -64,7 +64,7 @@ export class TokenAuthenticator implements Authenticator {
    * last checked, and is checked again once the counter has moved on.
    */
   #generation = 1
-  #changed = (): void => {}
+  #onChange = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: maxCachedTokenBytes })
   readonly #refusals = new LRUCache<string, Error>(refusedTokens)
   /** The latest `iat` of all accepted tokens, in milliseconds. It shows how far the issuer's clock has advanced. */
@@ -104,8 +104,8 @@ export class TokenAuthenticator implements Authenticator {
     const headers = withOwnCookies(caller, this.#isTls)
     const bearer = readBearer(headers)
     const ticket = bearer === undefined ? readTicket(query) : undefined
-    const given = bearer ?? ticket
-    const tokens = given === undefined ? readCookies(headers, this.options.jwtCookie) : [given]
+    const credential = bearer ?? ticket
+    const tokens = credential === undefined ? readCookies(headers, this.options.jwtCookie) : [credential]
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
 
@@ -120,9 +120,11 @@ export class TokenAuthenticator implements Authenticator {
     return identity instanceof TokenPermissions && this.#isCurrent(identity) && identity.untilMs > performance.now()
   }
 
-  ticketFor(identity: Identity): Promise<Ticket> {
+  issueTicket(identity: Identity): Promise<Ticket> {
     if (!(identity instanceof TokenPermissions))
-      return Promise.reject(insufficient('a ticket is issued in exchange for a token, and the request has no token'))
+      return Promise.reject(
+        insufficientScope('a ticket is issued in exchange for a token, and the request has no token'),
+      )
     return Promise.resolve(this.#tickets.issue(identity, Date.now()))
   }
 
@@ -139,7 +141,7 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   watch(changed: () => void): void {
-    this.#changed = changed
+    this.#onChange = changed
   }
 
   /**
@@ -179,7 +181,7 @@ export class TokenAuthenticator implements Authenticator {
   #watchKeys(): void {
     const changed = (): void => {
       this.#startGeneration()
-      this.#changed()
+      this.#onChange()
     }
     this.#keys.watch?.(changed, (why) => {
       this.#failures++
@@ -196,7 +198,8 @@ export class TokenAuthenticator implements Authenticator {
 
   #refuseRevoked(permissions: TokenPermissions): void {
     const { source, user } = permissions
-    if (this.#revoked?.has({ ...source, sub: user })) throw refusing(permissions, invalidToken('the token was revoked'))
+    if (this.#revoked?.has({ ...source, sub: user }))
+      throw attachIdentity(permissions, invalidToken('the token was revoked'))
   }
 
   #isCurrent({ generation }: TokenPermissions): boolean {
@@ -309,7 +312,7 @@ export class TokenAuthenticator implements Authenticator {
     this.#issuedMs = this.latestIssuedMs([issuedMs])
 
     const expires = readTimeClaim(claims, 'exp') ?? 0
-    const untilMs = clockMs(expires + this.options.jwtLeeway)
+    const untilMs = toMonotonicMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })
     this.#refuseRevoked(permissions)
     return permissions

@@ -1,4 +1,4 @@
-// The interface between a node and its backend, which is either a mesh of direct links to other nodes, or NATS
+// The interface between a node and its transport, which is either a mesh of direct links to other nodes, or NATS
 // JetStream.
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
@@ -14,7 +14,7 @@ import type { Tls } from '../runtime/tls.js'
 export interface Self {
   id: NodeId
   name: string
-  /** The `host:port` at which other nodes dial this node. It is empty with the JetStream backend. */
+  /** The `host:port` at which other nodes dial this node. It is empty with the JetStream transport. */
   address: string
   /**
    * True if this node is an observer: it copies messages from other nodes and serves clients, but is not a cluster
@@ -35,7 +35,7 @@ export interface NatsLogin {
   readonly ca: string
 }
 
-export interface BackendOptions {
+export interface ClusterTransportOptions {
   readonly self: Self
   /**
    * The shared secrets of the cluster. This node authenticates itself with the first one, and accepts peers that know
@@ -48,40 +48,40 @@ export interface BackendOptions {
   step(input: Input): void
   report(report: Report): void
   /** Called when a peer has sent a survey message: an operator's query, or a reply to such a query. */
-  surveyed?(from: NodeId, survey: Survey): void
+  onSurvey?(from: NodeId, survey: Survey): void
 }
 
-export type CreateBackend = (options: BackendOptions) => Backend
+export type CreateClusterTransport = (options: ClusterTransportOptions) => ClusterTransport
 
 /**
  * Performs the network I/O that the core needs for replication, either over links to the node's peers (the mesh), or
  * over a connection to NATS JetStream.
  */
-export interface Backend {
+export interface ClusterTransport {
   readonly counters: CounterValues
   /**
-   * Warnings about configuration problems that the backend has noticed. Each is a sentence that also says how to fix
+   * Warnings about configuration problems that the transport has noticed. Each is a sentence that also says how to fix
    * the problem.
    */
   readonly warnings: readonly string[]
   /** True if this node starts a new cluster, because it has no other node to join. */
-  readonly founds: boolean
-  /** Opens the peer port and returns its address, or undefined if this backend has no such port. */
+  readonly isFounder: boolean
+  /** Opens the peer port and returns its address, or undefined if this transport has no such port. */
   listen(): Promise<Address | undefined>
   /**
    * Applies reloaded secrets and certificates. Peers that were authenticated by a secret or CA that has now been
    * removed are disconnected.
    */
   applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void
-  engine(options: CoreOptions): Engine
+  createEngine(options: CoreOptions): Engine
   /** Starts connecting to peers or to NATS. It is called once the engine exists. */
-  begin(): void
+  start(): void
   /**
    * Performs an action that the core has requested and that involves other nodes or NATS. Actions for subscribers and
    * publishers are handled elsewhere.
    */
-  carryOut(effect: Effect): void
+  execute(effect: Effect): void
   /** Sends a survey reply to the peer `to`, or a survey query to all peers. Delivery is not guaranteed. */
-  survey(survey: Survey, to?: NodeId): void
+  sendSurvey(survey: Survey, to?: NodeId): void
   close(): Promise<void>
 }

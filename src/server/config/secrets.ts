@@ -3,16 +3,16 @@
 import type { X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { NodeError } from '../../shared/errors.js'
-import { readApiKey } from '../auth/api-keys.js'
-import { fileKeys, RemoteKeys, secretKeys } from '../auth/keys.js'
+import { parseApiKey } from '../auth/api-keys.js'
+import { parseKeyFile, RemoteKeys, secretKeys } from '../auth/keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
 import type { KeySource, Secrets } from '../auth/secrets.js'
 import type { NatsLogin } from '../cluster/transport.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
-import { certificateEnds, certificatesIn, formatDay, privateKeyIn, type Tls } from '../runtime/tls.js'
+import { certificateEnds, formatDay, parseCertificates, parsePrivateKey, type Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
-import { brokenRule, refuse } from './validate.js'
+import { findBrokenRule, refuse } from './validate.js'
 
 /** Returns the text of a file. */
 type ReadFile = (file: string) => Promise<string>
@@ -32,15 +32,16 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   if (tlsCert === '') return undefined
   const cert = await read(tlsCert)
   const key = await read(tlsKey)
-  const [certificate] = certificatesIn(cert)
+  const [certificate] = parseCertificates(cert)
   if (!certificate) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
 
-  const privateKey = privateKeyIn(key)
+  const privateKey = parsePrivateKey(key)
   if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
   if (!certificate.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
 
   const ca = peerCa === '' ? undefined : await read(peerCa)
-  if (ca !== undefined && !certificatesIn(ca).some(isAuthority)) refuse(peerCa, 'holds no CA certificate (--peer-ca)')
+  if (ca !== undefined && !parseCertificates(ca).some(isAuthority))
+    refuse(peerCa, 'holds no CA certificate (--peer-ca)')
   try {
     createSecureContext({ cert, key, ca })
   } catch (error) {
@@ -58,10 +59,10 @@ const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
 /** Throws if a line with an API key is invalid. `location` names the line in the error message. */
 const checkApiKey = (line: string, location: string): void => {
-  const rule = brokenRule('apiKey', keyOf(line))
+  const rule = findBrokenRule('apiKey', keyOf(line))
   if (rule) refuse(`${location}: the key`, rule)
   try {
-    readApiKey(line)
+    parseApiKey(line)
   } catch (error) {
     throw error instanceof NodeError ? new NodeError(error.code, `${location} ${error.message}`) : error
   }
@@ -105,7 +106,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   if (found.some(isPem)) refuseSecret(name, file, 'must not be a certificate or a key')
 
   for (const each of found) {
-    const rule = brokenRule(name, each)
+    const rule = findBrokenRule(name, each)
     if (rule) refuseSecret(name, file, rule)
     if (name === 'apiKey') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
   }
@@ -123,7 +124,7 @@ const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
   if (auth !== 'jwt') return undefined
-  if (jwtKeyFile !== '') return fileKeys(await read(jwtKeyFile), jwtKeyFile)
+  if (jwtKeyFile !== '') return parseKeyFile(await read(jwtKeyFile), jwtKeyFile)
   if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
   return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
 }
@@ -144,7 +145,7 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
     servers,
     token: (await readChecked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
     credentials: await readChecked(jetstreamCredentials, 'NATS credentials', isCredentials),
-    ca: await readChecked(jetstreamTlsCa, 'certificate', (text) => certificatesIn(text).length > 0),
+    ca: await readChecked(jetstreamTlsCa, 'certificate', (text) => parseCertificates(text).length > 0),
   }
 }
 

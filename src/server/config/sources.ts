@@ -8,15 +8,16 @@ import { NodeError } from '../../shared/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { brokenRule, didYouMean, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
+import { didYouMean, findBrokenRule, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
 
 /** Converts an option's name to its flag or file key: `retentionCount` becomes `retention-count`. */
-export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+export const toKebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
 /** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
-export const toVariableName = (name: string): string => `CARILLON_${kebab(name).replaceAll('-', '_').toUpperCase()}`
+export const toVariableName = (name: string): string =>
+  `CARILLON_${toKebabCase(name).replaceAll('-', '_').toUpperCase()}`
 
 /**
  * True for options that may contain secrets. They must not be passed as command-line arguments, because every user of
@@ -28,8 +29,8 @@ export const isPrivate = (name: OptionName): boolean => specOf(name).secret === 
 export const asArguments = (given: Partial<Options>): readonly string[] =>
   Object.entries(given).flatMap(([name, value]) => {
     if (isPrivate(name as OptionName)) return []
-    if (typeof value === 'boolean') return value ? [`--${kebab(name)}`] : []
-    return [`--${kebab(name)}`, Array.isArray(value) ? value.join(',') : String(value)]
+    if (typeof value === 'boolean') return value ? [`--${toKebabCase(name)}`] : []
+    return [`--${toKebabCase(name)}`, Array.isArray(value) ? value.join(',') : String(value)]
   })
 
 /** Converts the secret options to environment variables for a child process. */
@@ -80,7 +81,7 @@ const findLine = (key: string, text: string): string => {
   return index < 0 ? '' : ` line ${index + 1}:`
 }
 
-const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
+const byKey = new Map(optionNames.map((name) => [toKebabCase(name), name]))
 
 /**
  * Returns the option that a key of the configuration file names. Throws if the key is unknown or names a secret.
@@ -117,7 +118,7 @@ const parse = (file: string, text: string): unknown => {
  */
 const parseValue = (name: OptionName, raw: unknown, subject: string): unknown => {
   const value = typeof raw === 'string' ? parseOption(name, raw) : raw
-  const rule = brokenRule(name, value)
+  const rule = findBrokenRule(name, value)
   if (rule) refuse(subject, isSensitive(name, raw) ? rule : `${rule}, not ${JSON.stringify(raw)}`)
   return value
 }
@@ -143,7 +144,7 @@ export const readConfig = (file: string): Partial<Options> => {
   return given
 }
 
-export interface GivenFlags {
+export interface ParsedFlags {
   readonly config?: string
   readonly [name: string]: unknown
 }
@@ -162,7 +163,7 @@ interface Setting {
 export const imageListenVariable = '_CARILLON_IMAGE_LISTEN'
 
 /** Returns the settings of each source, in rising priority: the image, the file, the environment, the flags. */
-const readLayers = (flags: GivenFlags, environment: Environment): readonly (readonly Setting[])[] => {
+const readLayers = (flags: ParsedFlags, environment: Environment): readonly (readonly Setting[])[] => {
   const file = flags.config ?? environment.CARILLON_CONFIG ?? ''
   const config = file === '' ? {} : readConfig(file)
   const readVariable = (name: OptionName): Setting => {
@@ -174,7 +175,7 @@ const readLayers = (flags: GivenFlags, environment: Environment): readonly (read
     [{ name: 'listen' as const, source: 'the image', value: environment[imageListenVariable] }],
     optionNames.map((name) => ({ name, source: file, value: config[name] })),
     optionNames.map(readVariable),
-    optionNames.map((name) => ({ name, source: `--${kebab(name)}`, value: flags[name] })),
+    optionNames.map((name) => ({ name, source: `--${toKebabCase(name)}`, value: flags[name] })),
   ].map((layer) => layer.filter(({ value }) => value !== undefined))
 }
 
@@ -185,18 +186,18 @@ const readLayers = (flags: GivenFlags, environment: Environment): readonly (read
 const isSameOption = (a: Setting, b: Setting): boolean => a.name.replace(/File$/, '') === b.name.replace(/File$/, '')
 
 /** Combines the sources: flags override variables, which override the file. Missing options are left out. */
-const combined = (flags: GivenFlags, environment: Environment): readonly Setting[] =>
+const mergeLayers = (flags: ParsedFlags, environment: Environment): readonly Setting[] =>
   readLayers(flags, environment).reduce((lower, layer) => [
     ...lower.filter((old) => !layer.some((setting) => isSameOption(old, setting))),
     ...layer,
   ])
 
-export const givenOptions = (flags: GivenFlags, environment: Environment): Partial<Options> =>
-  Object.fromEntries(combined(flags, environment).map(({ name, value }) => [name, value]))
+export const readOptions = (flags: ParsedFlags, environment: Environment): Partial<Options> =>
+  Object.fromEntries(mergeLayers(flags, environment).map(({ name, value }) => [name, value]))
 
 /** Returns, for each option that was set, the flag, variable or file that set it. */
-export const listSources = (flags: GivenFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
-  new Map(combined(flags, environment).map(({ name, source }) => [name, source]))
+export const listSources = (flags: ParsedFlags, environment: Environment): ReadonlyMap<OptionName, string> =>
+  new Map(mergeLayers(flags, environment).map(({ name, source }) => [name, source]))
 
 export interface Reload {
   /** The options that apply after the reload. */

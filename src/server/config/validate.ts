@@ -101,19 +101,19 @@ interface KindRules {
   readonly placeholder: string
   /**
    * Converts the text of a flag or environment variable to an option value. This function must not throw: for invalid
-   * text, it returns a value that the later validation (`holds`) rejects.
+   * text, it returns a value that the later validation (`isValid`) rejects.
    */
   parse?(text: string): unknown
-  holds(value: unknown, spec: Spec): boolean
+  isValid(value: unknown, spec: Spec): boolean
   /** Describes the valid values, to complete the error message "… must be …". */
   rule(spec: Spec): string
 }
 
 /** Returns the rules for an option that is a list of strings. In a flag or variable, commas separate the items. */
-const createListRules = (item: string, holds: (item: string) => boolean, rule: string): KindRules => ({
+const createListRules = (item: string, isValid: (item: string) => boolean, rule: string): KindRules => ({
   placeholder: `${item},…`,
   parse: splitList,
-  holds: (value) => Array.isArray(value) && value.every((each) => isText(each) && holds(each)),
+  isValid: (value) => Array.isArray(value) && value.every((each) => isText(each) && isValid(each)),
   rule: () => `a list of ${rule}`,
 })
 
@@ -121,26 +121,26 @@ const createListRules = (item: string, holds: (item: string) => boolean, rule: s
 const createNumberRules = (
   placeholder: string,
   parse: (text: string) => number,
-  holds: KindRules['holds'],
+  isValid: KindRules['isValid'],
   noun: string,
-): KindRules => ({ placeholder, parse, holds, rule: (spec) => `${noun} ${range(spec)}` })
+): KindRules => ({ placeholder, parse, isValid, rule: (spec) => `${noun} ${range(spec)}` })
 
 export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   text: {
     placeholder: 'text',
-    holds: (value, spec) => isText(value) && inRange(value.length, spec),
+    isValid: (value, spec) => isText(value) && inRange(value.length, spec),
     rule: (spec) => (spec.max === undefined ? 'text' : `text, ${range(spec)} characters long`),
   },
-  word: { placeholder: 'word', holds: isWord, rule: (spec) => `${range(spec)} letters, digits, - or _` },
+  word: { placeholder: 'word', isValid: isWord, rule: (spec) => `${range(spec)} letters, digits, - or _` },
   choice: {
     placeholder: 'word',
-    holds: (value, { choices = [] }) => isText(value) && choices.includes(value),
+    isValid: (value, { choices = [] }) => isText(value) && choices.includes(value),
     rule: ({ choices = [] }) => `one of ${choices.join(', ')}`,
   },
   flag: {
     placeholder: '',
     parse: (text) => truths.get(text.toLowerCase()),
-    holds: (value) => typeof value === 'boolean',
+    isValid: (value) => typeof value === 'boolean',
     rule: () => 'true or false',
   },
   count: createNumberRules('number', parseNumber, isInteger, 'a whole number'),
@@ -149,21 +149,21 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   processes: {
     placeholder: 'number|auto',
     parse: (text) => (text === 'auto' ? text : parseNumber(text)),
-    holds: (value, spec) => value === 'auto' || isInteger(value, spec),
+    isValid: (value, spec) => value === 'auto' || isInteger(value, spec),
     rule: (spec) => `auto or a whole number ${range(spec)}`,
   },
-  address: { placeholder: 'host:port', holds: isAddress, rule: () => addressForm },
+  address: { placeholder: 'host:port', isValid: isAddress, rule: () => addressForm },
   url: {
     placeholder: 'url',
-    holds: isUrl,
+    isValid: isUrl,
     rule: ({ max }) => `an http:// or https:// URL of at most ${max} characters, without a password`,
   },
   servers: {
     placeholder: 'nats://host:port,…',
-    holds: isServers,
+    isValid: isServers,
     rule: () => 'nats://host:port,… or tls://host:port,…',
   },
-  auth: { placeholder: 'none|jwt|trytond=url', holds: isAuth, rule: () => 'none, jwt, or trytond=URL' },
+  auth: { placeholder: 'none|jwt|trytond=url', isValid: isAuth, rule: () => 'none, jwt, or trytond=URL' },
   addresses: createListRules('host:port', isAddress, addressForm),
   origins: createListRules('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
   hosts: createListRules('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
@@ -213,11 +213,11 @@ export const didYouMean = (written: string, names: readonly string[]): string =>
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
 
 /** Returns the rule that the value breaks (`must be …`), or undefined if the value is valid. */
-export const brokenRule = (name: OptionName, value: unknown): string | undefined => {
+export const findBrokenRule = (name: OptionName, value: unknown): string | undefined => {
   const spec = specOf(name)
   if (spec.blank && value === '') return undefined
   const kind = kinds[spec.kind]
-  return kind.holds(value, spec) ? undefined : `must be ${kind.rule(spec)}`
+  return kind.isValid(value, spec) ? undefined : `must be ${kind.rule(spec)}`
 }
 
 /** Throws NodeError `bad_option`. `subject` names what breaks the rule: an option, a variable or a file. */
@@ -227,7 +227,7 @@ export const refuse = (subject: string, rule: string): never => refuseOption(`${
 export const isSensitive = (name: OptionName, value: unknown): boolean =>
   specOf(name).secret === true || specOf(name).masked === true || hasCredentials(value)
 
-const displayed = (name: OptionName, value: unknown): string =>
+const formatValue = (name: OptionName, value: unknown): string =>
   isSensitive(name, value) ? 'what was given' : (JSON.stringify(value) ?? String(value))
 
 /** Parses an address that has already been checked. */
@@ -312,8 +312,8 @@ const refuseMissingKeys = (options: Options): void => {
     if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
   } else if (second) refuse(second, `and ${first} are mutually exclusive`)
   else if (!first) {
-    const ways = '--jwt-secret-file, --jwt-key-file or --jwks-url'
-    refuse('auth', `jwt needs a key that signs tokens: give ${ways}; "carillon token" signs tokens for testing`)
+    const keyOptions = '--jwt-secret-file, --jwt-key-file or --jwks-url'
+    refuse('auth', `jwt needs a key that signs tokens: give ${keyOptions}; "carillon token" signs tokens for testing`)
   }
 }
 
@@ -322,7 +322,7 @@ const refuseMissingKeys = (options: Options): void => {
  * limit.
  */
 const refuseContradictions = (options: Options): void => {
-  const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
+  const { jetstream, join, observe, workers, jetstreamRetentionSeconds: streamSeconds, retentionSeconds } = options
   if (jetstream !== '' && join.length > 0)
     refuse('join', 'has no effect with jetstream (--jetstream): nodes on JetStream have no peers')
   if (observe.length > 0 && join.length > 0)
@@ -340,10 +340,10 @@ const refuseContradictions = (options: Options): void => {
       '(--state-file) must be removed with --jetstream or --observe: NATS or the members save the state',
     )
 
-  if (keptSeconds > 0 && keptSeconds < retentionSeconds)
+  if (streamSeconds > 0 && streamSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',
-      `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
+      `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${streamSeconds}`,
     )
   // `maxBatchBytes` and `retentionBytes` must each be at least `maxMessageBytes`, so that the largest allowed message
   // can be published and retained. A `retentionBytes` of 0 is chosen by the node.
@@ -360,8 +360,8 @@ export const resolveOptions = (given: Partial<Options>): Options => {
       const hint = didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`
       refuse(name, `is not an option${hint}`)
     }
-    const rule = brokenRule(name, value)
-    if (rule) refuse(name, `${rule}, not ${displayed(name, value)}`)
+    const rule = findBrokenRule(name, value)
+    if (rule) refuse(name, `${rule}, not ${formatValue(name, value)}`)
   }
 
   const options = { ...defaults, ...Object.fromEntries(entries) }

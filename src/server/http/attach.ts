@@ -187,7 +187,7 @@ const servePort = (port: HttpServer): Serve => {
       // and the embedding application's server has kept it, for example because its `shouldUpgradeCallback` returned
       // false.
       if (headers.upgrade) delete headers.upgrade
-      openRelay(socket, output as ServerResponse).protocol?.take(incoming)
+      openRelay(socket, output as ServerResponse).protocol?.handleParsed(incoming)
     }
   }
 }
@@ -225,8 +225,8 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   if (shouldUpgrade) {
     server.shouldUpgradeCallback = (incoming) => {
       // The node adds one `upgrade` listener itself, so any further listener belongs to the program.
-      const isWanted = prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1
-      return isWanted && shouldUpgrade(incoming)
+      const isAccepted = prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1
+      return isAccepted && shouldUpgrade(incoming)
     }
   }
 

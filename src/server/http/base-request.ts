@@ -22,8 +22,8 @@ import {
 import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
 import type { PublishRate } from './access/publish-rate.js'
-import type { Concerned } from './client-events.js'
-import type { Inbound } from './connections/body.js'
+import type { ClientLogContext } from './client-events.js'
+import type { InboundQuota } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
 import type { Counters } from './counters.js'
 import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, hasExpired, toErrorResponse } from './errors.js'
@@ -45,7 +45,7 @@ export interface PortContext {
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
   readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent' | 'unsentCopyBytes'>
-  readonly inbound: Inbound
+  readonly inbound: InboundQuota
   readonly responses: Responses
   readonly writeBatch: WriteBatch
   readonly workQueue: WorkQueue
@@ -97,7 +97,7 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /** The user, IP address and tenant under which this client's errors and gaps are logged. */
-  get concerned(): Concerned {
+  get logContext(): ClientLogContext {
     return { user: this.identity.publisher, address: this.clientAddress, tenant: this.tenant }
   }
 
@@ -105,7 +105,7 @@ export abstract class BaseRequest implements ResultHandler {
   reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
     const names = channels.slice(0, maxReportedChannels).map(plainName).join(', ')
     const others = channels.length > maxReportedChannels ? ' or others' : ''
-    this.context.counters.events.add('gap', `${reason}: ${names}${others}`, this.concerned)
+    this.context.counters.events.add('gap', `${reason}: ${names}${others}`, this.logContext)
   }
 
   /** Who is charged for this request's CPU time: the user that its token names, or else the client's address. */
@@ -220,19 +220,19 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /**
-   * Checks that the client may subscribe to the `wanted` channels, and returns the channels to subscribe it to. Throws
+   * Checks that the client may subscribe to the `requested` channels, and returns the channels to subscribe it to. Throws
    * NodeError if it may not.
    */
   authorizeChannels(
-    wanted: readonly string[],
+    requested: readonly string[],
     memberships?: readonly Membership[],
     identity = this.identity,
   ): readonly string[] {
-    let channels = wanted
+    let channels = requested
     try {
       channels = checkAccess(identity, { channels, memberships })
     } catch (error) {
-      this.deny('subscribe', error, wanted)
+      this.deny('subscribe', error, requested)
     }
     if (channels.length === 0) refuse('channels must name at least one channel')
 
@@ -344,7 +344,7 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Returns the response for an error. Anything but a NodeError is a bug, which is logged. */
   toRefusal(error: unknown): ErrorResponse {
-    if (!(error instanceof NodeError)) this.context.counters.internalError(error)
+    if (!(error instanceof NodeError)) this.context.counters.reportInternalError(error)
     return toErrorResponse(error)
   }
 
@@ -399,7 +399,7 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
     checkUser(identity, id)
     identity.checkPublish?.(channel)
   }
-  return identity.reads(channels)
+  return identity.authorizeChannels(channels)
 }
 
 /** Counts messages for the publish rate limit. A message counts once for each of its channels. */

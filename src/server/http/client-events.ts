@@ -11,7 +11,7 @@ export const eventLimits = { maxPerUser: 8, maxTotal: 10_000, maxTextLength: 256
 export const readsTooSlowly = 'the client reads too slowly'
 
 /** The user, address and tenant of the client that a logged event is about. */
-export type Concerned = Pick<ClientEvent, 'user' | 'address' | 'tenant'>
+export type ClientLogContext = Pick<ClientEvent, 'user' | 'address' | 'tenant'>
 
 interface LoggedEvent extends Omit<ClientEvent, 'time' | 'node' | 'user' | 'count'> {
   wallMs: number
@@ -32,7 +32,7 @@ export class ClientEvents {
    * Logs an event for the client's user, and drops that user's oldest event if there are too many. For a client without
    * a user, only refusals are logged.
    */
-  add(type: ClientEvent['type'], reason: string, { user = '', address, tenant }: Concerned): void {
+  add(type: ClientEvent['type'], reason: string, { user = '', address, tenant }: ClientLogContext): void {
     if (user === '' && type !== 'refusal') return
     // If an event repeats the user's last event, only increase its count, because refusing a request must cost less
     // than serving it.
@@ -60,7 +60,7 @@ export class ClientEvents {
    * Returns the logged events of one user. It also includes the refused requests of unidentified clients, because they
    * may have come from that user.
    */
-  of(user: string, tenant: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
+  list(user: string, tenant: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
     const concernsTenant = (event: LoggedEvent): boolean =>
       tenant === undefined || event.tenant === '' || event.tenant === tenant
     return [...new Set([shorten(user), ''])].flatMap((user) =>

@@ -4,7 +4,7 @@ import { devNull } from 'node:os'
 import type { CounterName, CounterValues } from '../../core/metric-names.js'
 import type { Limit } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
-import { ClientEvents, type Concerned } from './client-events.js'
+import { ClientEvents, type ClientLogContext } from './client-events.js'
 import { describeRefusal, type ErrorResponse } from './errors.js'
 
 /**
@@ -44,11 +44,11 @@ export class Counters {
    */
   slowPath = 0
   refused = 0
-  cut = 0
+  disconnected = 0
   /** The number of error responses, by error code. */
   readonly refusals = new Map<string, number>()
   /** The number of connections that were closed without a response, by reason. */
-  readonly cuts = new Map<string, number>()
+  readonly disconnects = new Map<string, number>()
   /** Error responses by the name of the limit that was reached. */
   readonly limits = new Map<Limit, number>()
   readonly events = new ClientEvents()
@@ -62,7 +62,7 @@ export class Counters {
   ) {}
 
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
-  refuse(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: Concerned): void {
+  recordRefusal(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: ClientLogContext): void {
     const { code, status, limit, user = client.user } = refusal
     // Do not count `moved`. It is sent as an error when a push connection is closed for load balancing, but nothing has
     // gone wrong.
@@ -79,14 +79,14 @@ export class Counters {
   }
 
   /** Counts and logs a connection that the node has closed without a complete response. */
-  cutOff(why: string, address: string): void {
-    this.cut++
-    count(this.cuts, why)
+  recordDisconnect(why: string, address: string): void {
+    this.disconnected++
+    count(this.disconnects, why)
     this.#logOncePerAddress(address, why)
   }
 
   /** Logs an unexpected exception, which is a bug in the node. */
-  internalError(error: unknown): void {
+  reportInternalError(error: unknown): void {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
     this.report({ event: 'http_internal_error', detail: { error: text } })
   }
@@ -97,7 +97,7 @@ export class Counters {
       http_requests: this.requests,
       http_fast_path: this.fastPath,
       http_refused: this.refused,
-      http_cut: this.cut,
+      http_cut: this.disconnected,
       http_slow_path: this.slowPath,
     }
     for (const [limit, count] of this.limits) values[`limit_${limit}`] = count

@@ -44,7 +44,7 @@ export class Directory {
    * Returns the list of cluster nodes for clients, rebuilding the cached list if it is out of date. Throws NodeError
    * while the node is starting.
    */
-  at(nowMs = performance.now()): Listing {
+  getListing(nowMs = performance.now()): Listing {
     if (this.#listing && nowMs - this.#listing.builtMs < this.options.pushCheckMs) return this.#listing
 
     const status = this.status()
@@ -73,7 +73,7 @@ export class Directory {
     if (isForwarded(headers)) return false
     if (!context.authenticator) return true
     const knownUrl = normalizeUrl(query.get('server') ?? '')
-    return this.at().urls.includes(knownUrl)
+    return this.getListing().urls.includes(knownUrl)
   }
 
   /**
@@ -114,7 +114,7 @@ export class DirectoryWatch {
     /** True if the client has asked for more pings than the client libraries do by default. */
     readonly isFrequent = false,
   ) {
-    this.attend(Math.floor(performance.now()))
+    this.sendIfDue(Math.floor(performance.now()))
   }
 
   /** When the next frame must be sent. */
@@ -129,7 +129,7 @@ export class DirectoryWatch {
 
   /** Returns true if a ping or the list of nodes should be sent now. A changed list is sent ahead of schedule. */
   check(nowMs: number): boolean {
-    const listing = this.directory?.at(nowMs)
+    const listing = this.directory?.getListing(nowMs)
     const hasChanged = listing !== undefined && listing.withoutLoads !== this.#sent
     if (hasChanged && listing.earlyListsLeft > 0) {
       listing.earlyListsLeft--
@@ -139,9 +139,9 @@ export class DirectoryWatch {
   }
 
   /** If a frame is due, sends the list of nodes if it has changed since it was last sent, and otherwise a ping. */
-  attend(nowMs: number, leadMs = 0): void {
+  sendIfDue(nowMs: number, leadMs = 0): void {
     if (!this.isDue(nowMs, leadMs)) return
-    const list = this.directory?.at(nowMs).withoutLoads
+    const list = this.directory?.getListing(nowMs).withoutLoads
     if (list && list !== this.#sent) this.send('nodes', list)
     else this.send('ping', '{}')
     this.#sent = list
@@ -153,7 +153,7 @@ export class DirectoryWatch {
    * can reconnect to a less loaded node.
    */
   sendLoads(): void {
-    if (this.directory) this.send('nodes', this.directory.at().withLoads)
+    if (this.directory) this.send('nodes', this.directory.getListing().withLoads)
   }
 }
 

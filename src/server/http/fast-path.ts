@@ -35,7 +35,7 @@ const lengthPattern = /^(?:0|[1-9]\d{0,8})$/
 const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade|expect|te|trailer|set-cookie)$/
 
 /** True if this header of a POST request is simple enough for the fast path. */
-const isFit = (name: string, value: string): boolean => {
+const isSimpleHeader = (name: string, value: string): boolean => {
   if (name === 'host') return hostPattern.test(value)
   if (name === 'content-length') return lengthPattern.test(value)
   if (name === 'content-type') return isJson(value)
@@ -44,7 +44,7 @@ const isFit = (name: string, value: string): boolean => {
 }
 
 /** True if this header of a WebSocket upgrade is simple enough for the fast path. */
-const isFitForUpgrade = (name: string, value: string): boolean => {
+const isSimpleUpgradeHeader = (name: string, value: string): boolean => {
   if (name === 'host') return hostPattern.test(value)
   if (name === 'connection') return /^(?:keep-alive, )?upgrade$/i.test(value)
   if (name === 'upgrade') return value === 'websocket'
@@ -53,15 +53,15 @@ const isFitForUpgrade = (name: string, value: string): boolean => {
 
 /**
  * Parses header lines. Returns undefined, which leaves the request to node:http, if a header is repeated, written in an
- * unusual way, or rejected by `fits`.
+ * unusual way, or rejected by `isSimple`.
  */
-const parseHeaders = (lines: readonly string[], fits: typeof isFit): IncomingHttpHeaders | undefined => {
+const parseHeaders = (lines: readonly string[], isSimple: typeof isSimpleHeader): IncomingHttpHeaders | undefined => {
   const headers: IncomingHttpHeaders = {}
   for (const line of lines) {
     const match = headerLine.exec(line)
     const name = match?.[1]?.toLowerCase() ?? ''
     const value = match?.[2] ?? ''
-    if (!match || !fits(name, value) || headers[name] !== undefined) return undefined
+    if (!match || !isSimple(name, value) || headers[name] !== undefined) return undefined
     headers[name] = value
   }
   return headers
@@ -81,7 +81,7 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
   if (url.length > options.maxUrlBytes || tenant.length > options.maxChannelBytes) return undefined
   if (lines.length > options.maxHeaders) return undefined
 
-  const headers = parseHeaders(lines, isFit)
+  const headers = parseHeaders(lines, isSimpleHeader)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
   if (headers['content-length'] === undefined || !allowedHosts.isAllowed(headers.host)) return undefined
 
@@ -120,7 +120,7 @@ export class FastPath {
    * Returns the request head that starts at index `at`, including its empty line, or '' if it is incomplete or too
    * long.
    */
-  #textAt(bytes: Buffer, at: number, size: number): string {
+  #readHeadText(bytes: Buffer, at: number, size: number): string {
     const end = bytes.subarray(at, Math.min(size, at + this.#maxLength)).indexOf(headEndBytes)
     return end < 0 ? '' : bytes.toString('latin1', at, at + end + headEnd.length)
   }
@@ -129,33 +129,33 @@ export class FastPath {
    * Parses the head of a POST request, or returns undefined if node:http must parse it. Clients usually repeat the same
    * head, so the input is first compared with `last`, the connection's previous head.
    */
-  headAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
+  parseHeadAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
     const isCurrent = last?.generation === this.#generation
     if (isCurrent && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text) return last
     // Only a head that begins with the letter P can be a POST request.
     if (bytes[at] !== letterP) return undefined
-    return parseHead(this.#textAt(bytes, at, size), this.context, this.#generation)
+    return parseHead(this.#readHeadText(bytes, at, size), this.context, this.#generation)
   }
 
   /**
    * Parses the head of a WebSocket upgrade, or returns undefined if node:http must do that. Its route is not checked
    * yet.
    */
-  upgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
+  parseUpgradeAt(bytes: Buffer, at: number, size: number): RequestHead | undefined {
     const { maxUrlBytes, maxHeaders } = this.context.options
-    const text = this.#textAt(bytes, at, size)
+    const text = this.#readHeadText(bytes, at, size)
     const lines = text.slice(0, -headEnd.length).split('\r\n')
     const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
     if (url === undefined) return undefined
     if (url.length > maxUrlBytes || lines.length > maxHeaders) return undefined
 
-    const headers = parseHeaders(lines, isFitForUpgrade)
+    const headers = parseHeaders(lines, isSimpleUpgradeHeader)
     if (!headers?.host || !headers.connection || !headers.upgrade) return undefined
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }
   }
 
   /** Invalidates all cached heads. It must be called when the options change. */
-  forget(): void {
+  invalidate(): void {
     this.#generation++
   }
 }

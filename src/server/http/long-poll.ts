@@ -23,7 +23,7 @@ export type PollTerms = Pick<Subscribe, 'limit' | 'waitMs' | 'lenientMs' | 'byte
  * The field that every subscription in a long-poll request must have: the position in the message history at which it
  * starts to read.
  */
-interface Asked {
+interface PollSubscribeRequest {
   readonly from: From
 }
 
@@ -34,10 +34,10 @@ const backlogged = createErrorResponse('overloaded', 'the client has too many un
   limit: 'outbound_total_bytes',
 })
 
-export abstract class LongPoll<Wanted extends Asked> {
-  readonly #parts: readonly PollPart<Wanted>[]
+export abstract class LongPoll<Request extends PollSubscribeRequest> {
+  readonly #parts: readonly PollPart<Request>[]
   /** The subscriptions of this poll that have not yet been passed to the core, in reverse order. */
-  #due: PollPart<Wanted>[]
+  #due: PollPart<Request>[]
   #unsettled: number
   /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
   #untilMs: number
@@ -45,11 +45,13 @@ export abstract class LongPoll<Wanted extends Asked> {
 
   constructor(
     readonly request: HttpRequest,
-    all: readonly Wanted[],
+    all: readonly Request[],
     protected readonly terms: PollTerms,
   ) {
     // The request's head is charged to the memory quota only once, with the first subscription.
-    this.#parts = all.map((wanted, i) => new PollPart(this, wanted, i === 0 ? request.headBytes : 0, terms))
+    this.#parts = all.map(
+      (subscribeRequest, i) => new PollPart(this, subscribeRequest, i === 0 ? request.headBytes : 0, terms),
+    )
     this.#due = this.#parts.toReversed()
     this.#unsettled = all.length
     this.#untilMs = Math.ceil(performance.now() + terms.waitMs)
@@ -59,12 +61,12 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Checks the client's permissions for one subscription, and returns its channels. Throwing NodeError refuses only
    * that subscription.
    */
-  protected abstract authorize(wanted: Wanted): Authorized
+  protected abstract authorize(subscribeRequest: Request): Authorized
   /** Adds the result of one subscription to the response. Returns true if the response has reached its size limit. */
-  protected abstract take(wanted: Wanted, result: Delivery | ErrorResponse): boolean
+  protected abstract addResult(subscribeRequest: Request, result: Delivery | ErrorResponse): boolean
   /**
-   * Sends the poll's response, built from the results that `take` has collected from its subscriptions. A subclass
-   * whose `take` sends the response itself need not override this.
+   * Sends the poll's response, built from the results that `addResult` has collected from its subscriptions. A subclass
+   * whose `addResult` sends the response itself need not override this.
    */
   protected respond(): void {}
 
@@ -90,7 +92,7 @@ export abstract class LongPoll<Wanted extends Asked> {
    * client could miss messages.
    */
   get hasNoPosition(): boolean {
-    const from = this.#parts[0]?.wanted.from
+    const from = this.#parts[0]?.subscribeRequest.from
     const hasCursor = typeof from === 'object' && 'cursor' in from
     const isOfTryton = this.terms.lenientMs !== undefined
     if (!isOfTryton) return false
@@ -130,10 +132,10 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Passes one subscription of this poll to the core. Its fields are copied one by one, because an object spread would
    * be a large part of a poll's CPU cost.
    */
-  #poll(part: PollPart<Wanted>, waitMs: number): void {
+  #poll(part: PollPart<Request>, waitMs: number): void {
     const { request, terms } = this
     try {
-      part.authorized ??= this.authorize(part.wanted)
+      part.authorized ??= this.authorize(part.subscribeRequest)
       // Only the first subscription counts the user as online, so that each poll counts as one connection.
       const isFirst = part === this.#parts[0]
       if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, isFirst)
@@ -161,7 +163,7 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Handles the core's result for one subscription. Messages or a refusal finish the subscription. If the core has
    * deferred it, it is passed to the core again later.
    */
-  settle(part: PollPart<Wanted>, effect: Effect): void {
+  settle(part: PollPart<Request>, effect: Effect): void {
     if (effect.type === 'page') this.#finish(part, effect.delivery)
     else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
@@ -177,24 +179,24 @@ export abstract class LongPoll<Wanted extends Asked> {
    * Adds the result of one subscription to the response. Sends the response if it is full or all subscriptions have a
    * result. Otherwise the remaining subscriptions stop waiting, so that the response follows soon.
    */
-  #finish(part: PollPart<Wanted>, result: Delivery | ErrorResponse): void {
+  #finish(part: PollPart<Request>, result: Delivery | ErrorResponse): void {
     part.isSettled = true
     this.#unsettled--
     if ('gap' in result) this.request.reportGap(result.gap, part.authorized?.channels ?? [])
     const willPollAgain = !('status' in result) || result.status === 503
-    this.#vacate(part, willPollAgain)
+    this.#releaseOccupancy(part, willPollAgain)
 
-    const isFull = this.take(part.wanted, result)
+    const isFull = this.addResult(part.subscribeRequest, result)
     if (!isFull && this.#unsettled > 0) this.stopWaiting()
     else {
-      for (const each of this.#parts) this.#vacate(each, true)
+      for (const each of this.#parts) this.#releaseOccupancy(each, true)
       this.close()
       this.respond()
     }
   }
 
   /** Stops counting a subscription for occupancy. `willPollAgain` is true if its client will poll again. */
-  #vacate(part: PollPart<Wanted>, willPollAgain: boolean): void {
+  #releaseOccupancy(part: PollPart<Request>, willPollAgain: boolean): void {
     if (part.occupied) this.request.context.node.occupancy?.leave(part.occupied, willPollAgain, part.principal)
     part.occupied = undefined
   }
@@ -213,7 +215,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     for (const part of this.#parts) {
       if (part.isSettled) continue
       part.isSettled = true
-      this.#vacate(part, false)
+      this.#releaseOccupancy(part, false)
       if (part.authorized) this.request.context.node.step({ type: 'cancel', subscriber: part })
     }
   }
@@ -223,7 +225,7 @@ export abstract class LongPoll<Wanted extends Asked> {
  * A long poll with a single subscription, whose permissions are already checked. Polls that receive the same messages
  * and cursor share one encoded response.
  */
-export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorized }> {
+export class PollOfOne extends LongPoll<PollSubscribeRequest & { readonly authorized: Authorized }> {
   constructor(
     request: HttpRequest,
     authorized: Authorized,
@@ -238,7 +240,7 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
     return authorized
   }
 
-  protected take(_: Asked, result: Delivery | ErrorResponse): boolean {
+  protected addResult(_: PollSubscribeRequest, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) this.request.refuse(result)
     else this.request.deliver(result, this.format)
     return true
@@ -246,7 +248,7 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
 }
 
 /** One subscription within a long poll. The core treats each of them as a separate subscriber. */
-class PollPart<Wanted extends Asked> implements ResultHandler {
+class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
   #subscription: object | undefined
   /**
    * True while this subscription is registered in the core as waiting for messages. It is reset when the core asks for
@@ -262,12 +264,12 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   readonly principal: string | undefined
 
   constructor(
-    private readonly poll: LongPoll<Wanted>,
-    readonly wanted: Wanted,
+    private readonly poll: LongPoll<Request>,
+    readonly subscribeRequest: Request,
     readonly headBytes: number,
     { waitMs, lenientMs }: PollTerms,
   ) {
-    const { from } = wanted
+    const { from } = subscribeRequest
     this.from = from
     // A poll that waits at a cursor gets each message as soon as it is committed, so it needs no read barrier.
     const hasCursor = typeof from === 'object' && 'cursor' in from

@@ -15,7 +15,7 @@ const forbidden = /[\p{Cc}\p{Cs}]/u
 const plain = /^[ -~]+$/
 
 /** True if the text has 1 to `maxBytes` bytes, and no control characters. */
-export const fits = (text: string, maxBytes: number): boolean => {
+export const isValidName = (text: string, maxBytes: number): boolean => {
   if (text === '' || text.length > maxBytes) return false
   if (plain.test(text)) return true
   return Buffer.byteLength(text) <= maxBytes && !forbidden.test(text)
@@ -25,7 +25,7 @@ export const fits = (text: string, maxBytes: number): boolean => {
 export type NameLimits = Pick<HttpOptions, 'maxChannelBytes' | 'maxKeyBytes'>
 
 export const checkChannel = (name: string, { maxChannelBytes }: NameLimits): string => {
-  if (fits(name, maxChannelBytes)) return name
+  if (isValidName(name, maxChannelBytes)) return name
   throw new NodeError('bad_channel', `a channel's name is 1 to ${maxChannelBytes} bytes without control characters`)
 }
 
@@ -34,7 +34,7 @@ export const checkChannel = (name: string, { maxChannelBytes }: NameLimits): str
  * resolve them in paths.
  */
 export const checkTenant = (name: string, { maxChannelBytes }: NameLimits): string => {
-  if (fits(name, maxChannelBytes) && name !== '.' && name !== '..') return name
+  if (isValidName(name, maxChannelBytes) && name !== '.' && name !== '..') return name
   return refuse(`a tenant's name is 1 to ${maxChannelBytes} bytes without control characters, and not . or ..`)
 }
 
@@ -42,7 +42,7 @@ export const checkTenant = (name: string, { maxChannelBytes }: NameLimits): stri
 export const maxUserBytes = 256
 
 export const checkUser = (user: string): string =>
-  fits(user, maxUserBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${maxUserBytes} bytes`)
+  isValidName(user, maxUserBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${maxUserBytes} bytes`)
 
 const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
 
@@ -53,6 +53,6 @@ export const readUser = (reader: JsonReader): string => {
 }
 
 export const checkKey = (key: string, { maxKeyBytes }: NameLimits): string => {
-  if (fits(key, maxKeyBytes)) return key
+  if (isValidName(key, maxKeyBytes)) return key
   throw new NodeError('bad_key', `an idempotency key is 1 to ${maxKeyBytes} bytes without control characters`)
 }

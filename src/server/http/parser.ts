@@ -103,7 +103,7 @@ export const carriageReturn = 0x0d
  * The most bytes that node:http parses in one call. A body may consist of thousands of tiny chunks, which must not
  * block other clients.
  */
-const maxPiece = 4096
+const maxChunkBytes = 4096
 
 /**
  * The maximum number of empty lines in a chunked request body. Each one costs a separate call of the parser, because
@@ -115,7 +115,7 @@ export const maxEmptyLines = 10_000
  * Returns the length of the input up to and including its first empty line, which is where a head or a chunked body may
  * end.
  */
-const pieceLength = (bytes: Buffer): number => {
+const measureChunk = (bytes: Buffer): number => {
   let lineStart = 0
   while (lineStart < bytes.length) {
     if (bytes[lineStart] === lineFeed) return lineStart + 1
@@ -167,8 +167,8 @@ export class RequestParser extends Duplex {
    * consumed.
    */
   feed(bytes: Buffer, at: number, size: number): number {
-    const limit = Math.min(size, at + maxPiece)
-    const end = at + pieceLength(bytes.subarray(at, limit))
+    const limit = Math.min(size, at + maxChunkBytes)
+    const end = at + measureChunk(bytes.subarray(at, limit))
     const endsAtEmptyLine = end < limit
     if (endsAtEmptyLine) {
       this.#emptyLines++

@@ -170,7 +170,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
 
     const { fastPath } = this.context
     const previousHead = this.#lastHead
-    const head = fastPath.headAt(bytes, at, size, previousHead)
+    const head = fastPath.parseHeadAt(bytes, at, size, previousHead)
     if (!head) return this.#beginToParse(bytes, at, size)
 
     const request = this.#open(head, true)
@@ -267,8 +267,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
 
     // A request that is refused anyway does not wait.
     if (request.priority === 'shed' || connection.limit) return false
-    const fitsMemory = connection.holdHeap(chargedHeadBytes(request.head))
-    if (!fitsMemory) return false
+    const isCharged = connection.tryChargeHeap(chargedHeadBytes(request.head))
+    if (!isCharged) return false
 
     // The connection passes on the body once it has resumed. A request without a body is completed here instead.
     const beginLate = (): void => {
@@ -293,7 +293,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * connection must be idle. The request is treated as HTTP/1.0, so that the node sends neither chunked encoding nor
    * `100 Continue`, which the application's server adds itself.
    */
-  take(incoming: IncomingMessage): void {
+  handleParsed(incoming: IncomingMessage): void {
     this.connection.charges.beginRequest()
     const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)
     const fault = findFault(incoming, request.context.options)
@@ -304,7 +304,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       request.receive(noBytes, 0, 0)
     }
     const begin = (): void => {
-      if (fault) request.breakOff(toErrorResponse(fault))
+      if (fault) request.abort(toErrorResponse(fault))
       else request.begin()
       if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
 
@@ -326,7 +326,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
 
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
-    const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
+    const upgrade = this.context.fastPath.parseUpgradeAt(bytes, at, size)
     if (upgrade) {
       const request = this.#open(upgrade, true)
       if (!this.#throttle(request)) request.begin()
@@ -344,7 +344,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #parse(parser: RequestParser, bytes: Buffer, at: number, size: number): number {
     const end = parser.feed(bytes, at, size)
     const { head, fault, request: message } = parser
-    if (fault) this.#breakOff(toErrorResponse(fault))
+    if (fault) this.#abort(toErrorResponse(fault))
     else if (this.request && message) {
       const chunk: Buffer = message.read() ?? noBytes
       if (message.complete) {
@@ -393,21 +393,21 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /** Refuses a request whose end cannot be found, and reads nothing more from this connection. */
-  #breakOff(refusal: ErrorResponse): void {
+  #abort(refusal: ErrorResponse): void {
     this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? unreadableHead)
     this.request.assignConnection()
     this.#dropParser()
     this.connection.pause()
-    this.request.breakOff(refusal)
+    this.request.abort(refusal)
   }
 
   /**
    * Called when a request and its response are complete. Starts the idle timeout, and lets the next request be read.
    */
-  finished(nowMs: number): void {
+  onRequestFinished(nowMs: number): void {
     this.request = undefined
     this.#sinceMs = Math.ceil(nowMs)
-    this.connection.holdHeap(0)
+    this.connection.tryChargeHeap(0)
     this.connection.proceed()
   }
 
@@ -415,11 +415,11 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * Handles a client that has closed its sending side. Nearly all such clients have gone, so a waiting poll or SSE
    * response is ended.
    */
-  inputEnded(): void {
+  onInputEnd(): void {
     const { request, connection } = this
     const isIncomplete = request ? request.missingBytes > 0 : this.#parser !== undefined
-    const isWaiting = request?.waiter !== undefined && !request.answered
-    if (isIncomplete) this.#breakOff(incomplete)
+    const isWaiting = request?.waiter !== undefined && !request.hasResponded
+    if (isIncomplete) this.#abort(incomplete)
     else if (request?.poll && connection.hasInput) request.poll.stopWaiting()
     else if (!request || isWaiting) connection.close()
   }
@@ -427,10 +427,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   /** Handles a timeout: closes an idle keep-alive connection, or refuses a request that has not arrived in time. */
   expire(): void {
     if (this.isIdle && !this.#isNew) this.connection.close()
-    else this.#breakOff(timedOut)
+    else this.#abort(timedOut)
   }
 
-  closed(): void {
+  onClose(): void {
     this.#dropParser()
     this.request?.abandon()
   }

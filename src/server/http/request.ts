@@ -8,7 +8,7 @@ import { detachString } from '../../core/log/block.js'
 import type { Delivery } from '../../core/step.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
 import { JsonReader } from '../json/reader.js'
-import { type Output, plain } from '../runtime/rope.js'
+import { type Output, toWritable } from '../runtime/rope.js'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
@@ -94,7 +94,7 @@ interface RequestReader {
    * Called when the whole request has arrived and the whole response has been flushed to the operating system, so that
    * the next request can be read.
    */
-  finished(nowMs: number): void
+  onRequestFinished(nowMs: number): void
 }
 
 /**
@@ -105,7 +105,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   declare readonly context: RequestContext
   /** The bytes of the body that have not arrived yet. Infinity while a chunked body is incomplete. */
   missingBytes: number
-  answered = false
+  hasResponded = false
   /** The complete response, including its status line, while it waits to be written. */
   reply: Output | undefined
   /** The push connection or long poll that this request has opened, and that is waiting for messages. */
@@ -163,7 +163,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
   /** This request's long poll while it is waiting, and otherwise undefined. */
   get poll(): Required<Waiter> | undefined {
-    return this.waiter?.stopWaiting && !this.answered ? (this.waiter as Required<Waiter>) : undefined
+    return this.waiter?.stopWaiting && !this.hasResponded ? (this.waiter as Required<Waiter>) : undefined
   }
 
   /**
@@ -173,7 +173,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    */
   begin(fastPathRoute?: RouteMatch<Route>, previousIdentity = anonymous): void {
     try {
-      const hasCapacity = fastPathRoute !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
+      const hasCapacity = fastPathRoute !== undefined || this.connection.tryChargeHeap(chargedHeadBytes(this.head))
       // If the request exceeds a connection limit or its headers exceed the memory quota, close the connection after
       // the error response. Keeping it open would mean holding the headers until the body has arrived.
       const limit = this.connection.limit
@@ -191,7 +191,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       if (!hasCapacity) this.refuse(requestMemoryFull)
       else if (this.priority === 'shed') this.shed()
       else if (this.expiry) this.refuse(this.expiry)
-      if (this.answered) return
+      if (this.hasResponded) return
       if (target.query !== '') this.#checkCluster(target)
 
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
@@ -283,7 +283,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.#isAuthenticating = false
       // Do not assign the connection to this user if the request already has its response. A proxy may by now be using
       // the connection for another client.
-      if (this.answered) return
+      if (this.hasResponded) return
       this.assignConnection()
       this.#handleIfDue()
     }
@@ -320,7 +320,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     const { options, inbound } = this.context
     const bodyLimit = this.#bodyLimit
     this.missingBytes -= end - from
-    if (this.answered || !bodyLimit) {
+    if (this.hasResponded || !bodyLimit) {
       this.#finishIfDue(performance.now())
       return
     }
@@ -334,8 +334,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
     // Shed the request before its body is buffered, if it would wait too long in the work queue anyway.
     const mayShed = !this.#body && this.#isSheddable
-    if (mayShed && this.context.workQueue.rejects(this.principal)) {
-      this.shed(options.shedding.holdMs)
+    if (mayShed && this.context.workQueue.shouldReject(this.principal)) {
+      this.shed(options.shedding.refusalDelayMs)
       return
     }
 
@@ -389,20 +389,20 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Rejects the request with status 503 because the node is overloaded, after `holdMs` at the earliest. With the header
+   * Rejects the request with status 503 because the node is overloaded, after `minDelayMs` at the earliest. With the header
    * `X-Carillon-Shed-Status: 429`, the status is 429 instead. That is for proxies that retry every 503 at another node,
    * which would multiply the load.
    */
-  shed(holdMs = 0): void {
+  shed(minDelayMs = 0): void {
     const wants429 = this.headers['x-carillon-shed-status'] === '429'
-    this.refuse(wants429 ? { ...shedding, status: 429 } : shedding, holdMs)
+    this.refuse(wants429 ? { ...shedding, status: 429 } : shedding, minDelayMs)
   }
 
   /**
    * Calls the route's handler with the body between the indexes `from` and `end`. If it throws, the request is refused.
    */
   #handle(bytes: Buffer, from: number, end: number): void {
-    if (this.answered) return
+    if (this.hasResponded) return
     try {
       this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end))
     } catch (error) {
@@ -424,33 +424,33 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   /** Sends the messages and cursor that this long poll has received as its response, in the given format. */
   deliver(delivery: Delivery, format: PollFormat): void {
     const { responses } = this.context
-    if (this.#hasCommonHead()) this.#send(responses.shared(format, delivery))
-    else this.#send(this.#buildResponse(200, json, responses.pollBody(format, delivery)))
+    if (this.#hasCommonHead()) this.#send(responses.formatShared(format, delivery))
+    else this.#send(this.#buildResponse(200, json, responses.formatPollBody(format, delivery)))
   }
 
   protected succeed(body: string): void {
-    this.#send(this.#hasCommonHead() ? this.context.responses.ok(body) : this.#buildResponse(200, json, body))
+    this.#send(this.#hasCommonHead() ? this.context.responses.formatOk(body) : this.#buildResponse(200, json, body))
   }
 
   /** Sends a response. `headers` alternates between names and values, and `body` has one character per byte. */
   respond(status: number, headers: readonly string[], body: Output): void {
-    if (!this.answered) this.#send(this.#buildResponse(status, headers, body))
+    if (!this.hasResponded) this.#send(this.#buildResponse(status, headers, body))
   }
 
-  /** Sends an error response, after `holdMs` at the earliest. */
-  refuse(refusal: ErrorResponse, holdMs = 0): void {
-    if (this.answered) return
+  /** Sends an error response, after `minDelayMs` at the earliest. */
+  refuse(refusal: ErrorResponse, minDelayMs = 0): void {
+    if (this.hasResponded) return
     const { counters, node } = this.context
     if (refusal.message === hasExpired) this.expiry = refusal
 
     const { charges } = this.connection
     if (refusal.limit === 'queue_delay') charges.report('shed')
     else if (!node.serves) charges.report('not_serving')
-    counters.refuse(charges.toCounted(refusal), this.concerned)
+    counters.recordRefusal(charges.toCounted(refusal), this.logContext)
 
     const routeResponse = this.#target?.route.formatRefusal?.(this, refusal)
     if (routeResponse) {
-      this.connection.breakOff(routeResponse)
+      this.connection.endAfterDelay(routeResponse)
       return
     }
 
@@ -461,7 +461,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     if (refusal.status === 503 && isUnfit) this.#isLast = true
 
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
-    const pauseMs = holdMs || this.#chooseDelayMs(refusal)
+    const pauseMs = minDelayMs || this.#chooseDelayMs(refusal)
     this.abandon()
     this.reply = reply
     if (pauseMs > 0) setTimeout(() => this.write(performance.now()), pauseMs).unref()
@@ -474,7 +474,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     // The node learns the user only by reading the request, so it cannot make a throttled user's input wait. It delays
     // the refusal instead.
     const isThrottledUser = charges.isThrottled && !charges.isAnonymous
-    if (isThrottledUser && refusal.status < 500) return this.context.options.shedding.holdMs
+    if (isThrottledUser && refusal.status < 500) return this.context.options.shedding.refusalDelayMs
     return this.context.publishRate.pauseMs(refusal, address)
   }
 
@@ -482,7 +482,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    * Refuses a request whose remaining bytes are malformed or will never arrive. The connection is closed after the
    * response.
    */
-  breakOff(refusal: ErrorResponse): void {
+  abort(refusal: ErrorResponse): void {
     this.missingBytes = Number.POSITIVE_INFINITY
     this.#isLast = true
     if (this.#isSent) this.connection.end()
@@ -499,7 +499,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
   /** Gives up on the request without a response: drops its body, and ends its waiting poll or push connection. */
   abandon(): void {
-    this.answered = true
+    this.hasResponded = true
     this.#dropBody()
     this.waiter?.close()
   }
@@ -535,12 +535,12 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     const headers = ownHeaders.includes('Access-Control-Allow-Origin')
       ? ownHeaders
       : [...ownHeaders, ...cors.headers(this.headers)]
-    return responses.of({ status, headers, body, isLast: this.#isLast, isHead: this.head.method === 'HEAD' })
+    return responses.build({ status, headers, body, isLast: this.#isLast, isHead: this.head.method === 'HEAD' })
   }
 
   #send(reply: Output): void {
-    if (this.answered) return
-    this.answered = true
+    if (this.hasResponded) return
+    this.hasResponded = true
     this.reply = reply
     this.context.writeBatch.add(this, performance.now())
   }
@@ -552,13 +552,13 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     // generation, it would otherwise keep the text in memory until the next full garbage collection.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
-    connection.socket.write(plain(reply), 'latin1')
-    if (connection.socket.writableLength === 0) this.#sent(nowMs)
-    else connection.whenSent(reply.length, () => this.#sent(performance.now()))
+    connection.socket.write(toWritable(reply), 'latin1')
+    if (connection.socket.writableLength === 0) this.#onSent(nowMs)
+    else connection.whenSent(reply.length, () => this.#onSent(performance.now()))
   }
 
   /** Called once the response has been flushed. Goes on to the next request, or closes the connection. */
-  #sent(nowMs: number): void {
+  #onSent(nowMs: number): void {
     const { connection } = this
     this.#isSent = true
     const staysOpen = !this.#isLast && !this.context.connections.isClosing
@@ -576,7 +576,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
   /** Lets the connection read its next request, once the response is sent and the whole body has arrived. */
   #finishIfDue(nowMs: number): void {
-    if (this.#isSent && this.missingBytes === 0) this.reader?.finished(nowMs)
+    if (this.#isSent && this.missingBytes === 0) this.reader?.onRequestFinished(nowMs)
   }
 }
 

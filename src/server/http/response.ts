@@ -1,7 +1,7 @@
 // Builds HTTP responses as strings. Subscribers that receive the same messages and cursor share one string.
 import { STATUS_CODES } from 'node:http'
 import type { Delivery } from '../../core/step.js'
-import { framed, type Output } from '../runtime/rope.js'
+import { type Output, wrapOutput } from '../runtime/rope.js'
 
 /** Memoizes a function for its most recent argument. */
 export class LastResult<Key extends object, Value> {
@@ -9,7 +9,7 @@ export class LastResult<Key extends object, Value> {
 
   constructor(private readonly make: (key: Key) => Value) {}
 
-  of(key: Key): Value {
+  get(key: Key): Value {
     if (this.#last?.key === key) return this.#last.value
     const value = this.make(key)
     this.#last = { key, value }
@@ -28,13 +28,13 @@ export const json = headerList({
 })
 
 /** Formats a list of alternating names and values as header lines. */
-const headText = (headers: readonly string[]): string => {
+const formatHeaders = (headers: readonly string[]): string => {
   let text = ''
   for (let i = 0; i < headers.length; i += 2) text += `${headers[i]}: ${headers[i + 1]}\r\n`
   return text
 }
 
-const okLine = `HTTP/1.1 200 OK\r\n${headText(json)}`
+const okLine = `HTTP/1.1 200 OK\r\n${formatHeaders(json)}`
 interface ResponseParts {
   readonly status: number
   readonly headers: readonly string[]
@@ -75,27 +75,27 @@ export class Responses {
   }
 
   /** Returns a complete response with these parts, and adds the headers `Content-Length`, `Date` and `Connection`. */
-  of({ status, headers, body, isLast, isHead = false }: ResponseParts): Output {
+  build({ status, headers, body, isLast, isHead = false }: ResponseParts): Output {
     const length = status === 204 || status === 304 ? '' : `Content-Length: ${body.length}\r\n`
     const end = this.#dateLine() + (isLast ? 'Connection: close\r\n\r\n' : this.#keepAlive)
-    return framed(
-      `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n${headText(headers)}${length}${end}`,
+    return wrapOutput(
+      `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n${formatHeaders(headers)}${length}${end}`,
       isHead ? '' : body,
     )
   }
 
   /** Returns the head of an open-ended response, such as SSE, which lasts as long as its connection. */
-  openEndedHead(headers: readonly string[]): string {
-    return `HTTP/1.1 200 OK\r\n${headText(headers)}${this.#dateLine()}\r\n`
+  formatOpenEndedHead(headers: readonly string[]): string {
+    return `HTTP/1.1 200 OK\r\n${formatHeaders(headers)}${this.#dateLine()}\r\n`
   }
 
   /** Returns a complete response with status 200, for a client that needs no CORS headers. */
-  ok(body: Output): Output {
-    return framed(`${okLine}Content-Length: ${body.length}\r\n${this.#dateLine()}${this.#keepAlive}`, body)
+  formatOk(body: Output): Output {
+    return wrapOutput(`${okLine}Content-Length: ${body.length}\r\n${this.#dateLine()}${this.#keepAlive}`, body)
   }
 
   /** Returns only the body of the response to a poll, for a client that needs headers of its own. */
-  pollBody(format: PollFormat, delivery: Delivery): Output {
+  formatPollBody(format: PollFormat, delivery: Delivery): Output {
     return this.#getShared(format, delivery).body
   }
 
@@ -103,9 +103,9 @@ export class Responses {
    * Returns the complete response to a long poll, for clients that need no CORS headers. Polls that receive the same
    * messages and cursor get the same cached string.
    */
-  shared(format: PollFormat, delivery: Delivery): Output {
+  formatShared(format: PollFormat, delivery: Delivery): Output {
     const shared = this.#getShared(format, delivery)
-    shared.text ??= this.ok(shared.body)
+    shared.text ??= this.formatOk(shared.body)
     // When a second subscriber needs the same response, flatten the string: V8 keeps a concatenated string as a tree of
     // pieces, and would otherwise walk that tree for every socket write.
     shared.subscribers++

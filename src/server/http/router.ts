@@ -27,7 +27,7 @@ export interface RouteMatch<Route> {
  * Decodes a percent-encoded part of a URL. Throws NodeError for raw characters outside of ASCII, because their encoding
  * is unknown. The result is a copy, so that a name does not keep the whole head of its request in memory.
  */
-export const decoded = (part: string): string => {
+export const decodePart = (part: string): string => {
   if (/[^!-~]/.test(part)) return refuse('the target is not percent-encoded UTF-8')
   try {
     return part.includes('%') ? decodeURIComponent(part) : detachString(part)
@@ -80,7 +80,7 @@ export class Router<Route extends Routable> {
     const route = this.findBelowTenant(path)
     if (!route) return undefined
     const tenant = route.alias?.exec(path)?.[1] ?? path.slice(1, path.indexOf('/', 1))
-    return { route, tenant: checkTenant(decoded(tenant), this.options), query }
+    return { route, tenant: checkTenant(decodePart(tenant), this.options), query }
   }
 
   /** Returns the route for a path that begins with a tenant, whose name is not checked. */

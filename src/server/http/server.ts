@@ -8,7 +8,7 @@ import { type AddressInfo, createServer, type ListenOptions, type Server, type S
 import type { Moves } from '../../core/balancer.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
 import { plainAddress } from '../runtime/address.js'
-import { listenToo, ownPort } from '../runtime/listening.js'
+import { listenOnOtherAddresses, ownPort } from '../runtime/listening.js'
 import { acceptBufferedSockets, setBacklog } from '../runtime/socket-internals.js'
 import type { Tls } from '../runtime/tls.js'
 import { WorkQueue } from '../runtime/work-queue.js'
@@ -18,7 +18,7 @@ import { type Authenticator, anonymous } from './access/authenticator.js'
 import { TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
-import { Inbound } from './connections/body.js'
+import { InboundQuota } from './connections/body.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { ConnectionMemory } from './connections/memory.js'
@@ -78,7 +78,7 @@ export class HttpServer {
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
   /**
-   * The connections on which a client may be long polling. `#polling` removes those that have since closed or switched
+   * The connections on which a client may be long polling. `#listPolling` removes those that have since closed or switched
    * to SSE or WebSocket.
    */
   #httpProtocols: HttpProtocol[] = []
@@ -120,9 +120,9 @@ export class HttpServer {
       trustedProxies,
       publishRate: new PublishRate(options, trustedProxies),
       connections: this.connections,
-      inbound: new Inbound(options),
+      inbound: new InboundQuota(options),
       responses: new Responses(options.keepAliveTimeoutMs),
-      writeBatch: new WriteBatch((error) => counters.internalError(error)),
+      writeBatch: new WriteBatch((error) => counters.reportInternalError(error)),
       workQueue,
       counters,
     }
@@ -139,23 +139,23 @@ export class HttpServer {
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
     this.#server.on('error', (error) => {
-      if (this.#server.listening) counters.internalError(error)
+      if (this.#server.listening) counters.reportInternalError(error)
     })
     authenticator?.watch?.(() => this.#confirmClients())
   }
 
   /** Listens on all of these addresses with the same port, and resolves with that port's number. */
-  async listen(addresses: readonly string[], wanted: ListenOptions): Promise<number> {
+  async listen(addresses: readonly string[], listenOptions: ListenOptions): Promise<number> {
     const { options } = this.context
     const server = this.#server
     const [host = '', ...others] = addresses
-    await once(server.listen({ ...ownPort, ...wanted, host }), 'listening')
+    await once(server.listen({ ...ownPort, ...listenOptions, host }), 'listening')
 
     const mayUseInternals = !options.standardSockets && !this.#handshakes
     this.usesInternals = mayUseInternals && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
 
     const { port } = server.address() as AddressInfo
-    this.#otherServers = await listenToo(server, others, { ...wanted, port }, this.#socketOptions)
+    this.#otherServers = await listenOnOtherAddresses(server, others, { ...listenOptions, port }, this.#socketOptions)
     return port
   }
 
@@ -197,8 +197,8 @@ export class HttpServer {
    */
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
-    context.workQueue.accepted()
-    this.#fitBacklog()
+    context.workQueue.recordAccept()
+    this.#resizeBacklog()
 
     // A socket has no remote address if its client has already closed the connection.
     if (remoteAddress === undefined) {
@@ -212,14 +212,14 @@ export class HttpServer {
     if (limit) connections.addExcess(socket, address, limit)
     if (!handshakes) return this.#open(socket, address, limit)
 
-    const secured = (secure: Socket): void => {
+    const onSecure = (secure: Socket): void => {
       this.#open(secure, address, limit)
     }
-    const abandoned = (): void => {
+    const onAbandoned = (): void => {
       // `admit` has counted the connection only if it was within the limits.
       if (!limit) connections.release(address)
     }
-    handshakes.add({ socket, address, secured, abandoned })
+    handshakes.add({ socket, address, onSecure, onAbandoned })
     return undefined
   }
 
@@ -227,7 +227,7 @@ export class HttpServer {
    * Shortens the kernel's accept queue during a flood of connections, when a long queue would hold only clients that
    * have given up. The kernel drops the excess at no cost, and those clients retry.
    */
-  #fitBacklog(): void {
+  #resizeBacklog(): void {
     const { workQueue, options } = this.context
     const elapsedMs = performance.now() - this.#accepts.sinceMs
     this.#accepts.count++
@@ -254,7 +254,7 @@ export class HttpServer {
     const { counters, publishRate } = this.context
     this.connections.check(nowMs)
     // This call is needed only for its side effect, which is to forget closed connections.
-    this.#polling()
+    this.#listPolling()
     counters.expire(nowMs)
     counters.checkDescriptors()
     publishRate.expire()
@@ -299,7 +299,7 @@ export class HttpServer {
       try {
         await authenticator?.confirm?.(client.identity, request.tenant)
       } catch (error) {
-        if (!(error instanceof NodeError)) counters.internalError(error)
+        if (!(error instanceof NodeError)) counters.reportInternalError(error)
         request.reportAccess('connected', undefined, error)
         end(toErrorResponse(error))
       }
@@ -333,14 +333,14 @@ export class HttpServer {
     const countedMs = this.#pollCounts.at(-1)?.ms ?? -recountMs
     if (ms - countedMs >= recountMs) {
       this.#pollCounts = this.#pollCounts.filter((each) => ms - each.ms < peakMs)
-      this.#pollCounts.push({ ms, count: this.#polling().length })
+      this.#pollCounts.push({ ms, count: this.#listPolling().length })
     }
     const peakPolls = Math.max(0, ...this.#pollCounts.map(({ count }) => count))
     return this.pushRegistry.openCount + peakPolls
   }
 
   /** Returns the connections on which a client is long polling, and forgets those that no longer speak HTTP. */
-  #polling(): readonly HttpProtocol[] {
+  #listPolling(): readonly HttpProtocol[] {
     const nowMs = performance.now()
     const speaksHttp = (each: HttpProtocol): boolean => !each.connection.ended && each.connection.protocol === each
     this.#httpProtocols = this.#httpProtocols.filter(speaksHttp)
@@ -356,7 +356,7 @@ export class HttpServer {
     if (pushConnections + polls === 0 || this.context.workQueue.refusesSubscribers) return
     const leaving = [
       ...pickOldest([...this.pushRegistry.connections], pushConnections),
-      ...pickOldest(this.#polling(), polls),
+      ...pickOldest(this.#listPolling(), polls),
     ]
     if (leaving.length === 0) return
 
@@ -381,7 +381,7 @@ export class HttpServer {
     const { context } = this
     Object.assign(context.options, options)
     context.cors.applyConfig(context.options.corsOrigins)
-    this.#protocolContext.fastPath.forget()
+    this.#protocolContext.fastPath.invalidate()
     if (tls) this.#handshakes?.applyConfig(tls)
   }
 

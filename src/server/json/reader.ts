@@ -161,7 +161,7 @@ export class JsonReader {
    * equals `a`.
    */
   keyIs(name: string): boolean {
-    if (this.#isEscaped) return spells(this.bytes, this.from + 1, this.#to - 1, name)
+    if (this.#isEscaped) return decodesTo(this.bytes, this.from + 1, this.#to - 1, name)
     if (this.#to - this.from - 2 !== name.length) return false
     for (let i = 0; i < name.length; i++) if (this.bytes[this.from + 1 + i] !== name.charCodeAt(i)) return false
     return true
@@ -179,7 +179,7 @@ export class JsonReader {
     const from = this.at
     this.#skipNumber()
     this.#isFirst = false
-    return Number(this.own(from, this.at))
+    return Number(this.copy(from, this.at))
   }
 
   /** Skips a value of any type. */
@@ -258,22 +258,22 @@ export class JsonReader {
     this.checkUtf8(this.start, this.last)
   }
 
-  /** Skips a value of any type, and returns its source text as `own` does. */
+  /** Skips a value of any type, and returns its source text as `copy` does. */
   raw(): string {
     const from = this.at
     this.skip()
-    return this.own(from, this.at)
+    return this.copy(from, this.at)
   }
 
   /** Copies a range of the bytes into a latin1 string, which stays valid after the read buffer has been reused. */
-  own(from: number, to: number): string {
+  copy(from: number, to: number): string {
     return this.bytes.toString('latin1', from, to)
   }
 
   /**
    * Returns a view of a range of the bytes, without copying. The view is valid only until the read buffer is reused.
    */
-  piece(from: number, to: number): ByteSlice {
+  slice(from: number, to: number): ByteSlice {
     return new ByteSlice(this.bytes, from, to - from)
   }
 
@@ -390,7 +390,7 @@ const hexValue = (code: number): number => (isDigit(code) ? code - 0x30 : (code 
  * True if the JSON string between `from` and `to` equals `name` once its escapes are decoded. `name` has only letters,
  * digits and `_`.
  */
-const spells = (bytes: Buffer, from: number, to: number, name: string): boolean => {
+const decodesTo = (bytes: Buffer, from: number, to: number, name: string): boolean => {
   let at = from
   for (let i = 0; i < name.length; i++) {
     let code = bytes[at++]

@@ -4,7 +4,7 @@ import { RetentionRules } from '../../core/channels/retention-rules.js'
 import { capacityMargin } from '../../core/memory/usage.js'
 import type { CounterValues } from '../../core/metric-names.js'
 import { type CoreOptions, coreDefaults } from '../../core/options.js'
-import { createInspection, type Inspected } from '../admin/inspect/routes.js'
+import { createInspection, type InspectedParts } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { purgeRoute } from '../admin/purge.js'
 import { revokeRoute } from '../admin/revoke.js'
@@ -29,7 +29,7 @@ export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, '
   readonly adminListen?: Address | undefined
   readonly healthListen?: Address | undefined
   /** Enables the routes that concern the whole cluster, such as `/clients`. */
-  readonly inspected?: Inspected
+  readonly inspected?: InspectedParts
 }
 
 /**
@@ -167,7 +167,7 @@ export class ClientPort {
   /** Returns the state of this process. Throws NodeError while the node is starting. */
   snapshot(): Snapshot {
     const { context, connections, pushRegistry, subscribers } = this.server
-    const { requests, refusals, cuts, limits } = context.counters
+    const { requests, refusals, disconnects, limits } = context.counters
     const status = context.node.status()
 
     const connectionCapacity = Math.ceil(context.options.maxConnections * (1 - capacityMargin)) - connections.size
@@ -189,7 +189,7 @@ export class ClientPort {
       traffic: {
         requests,
         refusals,
-        cuts,
+        disconnects,
         limits,
         queueDelayMs: context.workQueue.delayMs,
         connections: connections.size,

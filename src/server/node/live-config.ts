@@ -14,7 +14,7 @@ const fingerprintLength = 6
 const gaugeNames = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
 
 export class LiveConfig {
-  /** The secrets that authenticate peers. The backend keeps a reference to this array, so it is changed in place. */
+  /** The secrets that authenticate peers. The transport keeps a reference to this array, so it is changed in place. */
   readonly peerSecrets: Uint8Array[] = []
   secrets: Secrets = { secrets: [], apiKeys: [] }
   #certificateEnds: readonly CertificateEnd[] = []

@@ -114,7 +114,7 @@ export type ProgramLogger = {
 type LoggerOptions = Pick<Options, 'logLevel' | 'logFormat'>
 
 /** Passes one of pino's JSON lines on to the logger of the program that embeds the node. */
-const passOn = (line: string, logger: ProgramLogger): void => {
+const forwardLine = (line: string, logger: ProgramLogger): void => {
   const { level, time: _, msg, ...fields } = JSON.parse(line)
   logger[pino.levels.labels[level] as keyof ProgramLogger](fields, msg)
 }
@@ -129,7 +129,7 @@ export const createLogger = ({ logLevel, logFormat }: LoggerOptions, programLogg
   const output = new LogOutput()
   const usesText = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
   const write = (line: string): void => {
-    if (programLogger) queueMicrotask(() => passOn(withoutTokens(line), programLogger))
+    if (programLogger) queueMicrotask(() => forwardLine(withoutTokens(line), programLogger))
     else output.write(withoutTokens(usesText ? asText(line) : line))
   }
   return pino({ level: logLevel, base: null, redact: [...redaction] }, { write })

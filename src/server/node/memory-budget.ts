@@ -125,7 +125,7 @@ export class MemoryBudget {
   #peakTableBytes = 0
 
   constructor(
-    private readonly given: Limits,
+    private readonly configured: Limits,
     private readonly options: BudgetOptions,
   ) {
     const { heapBytes, totalBytes, hasTls } = options
@@ -134,15 +134,20 @@ export class MemoryBudget {
     this.#protectedBytes = Math.min(protectedRetention.bytes, totalBytes * protectedRetention.share)
     this.#userBytes = typical.userBytes + (hasTls ? connectionCosts.tls : connectionCosts.plain)
 
-    const fixed = this.#fitFixedShares()
+    const fixed = this.#computeFixedShares()
     const fixedBytes = Object.values({ ...fixed.core, ...fixed.http }).reduce((sum, bytes) => sum + bytes)
-    this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
+    this.#sharedBytes = Math.max(configured.http.maxBatchBytes, this.#availableBytes - fixedBytes)
 
-    const { users, maxMessages } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
-    const core: CoreOptions = { ...given.core, ...fixed.core, ...this.#fitCore(), maxMessages }
-    const maxRequestMemoryBytes = Math.max(given.http.maxRequestMemoryBytes, core.maxMemory / 4)
-    const http: HttpOptions = { ...given.http, ...fixed.http, ...this.#fitConnections(users), maxRequestMemoryBytes }
-    this.limits = { ...given, core, http }
+    const { users, maxMessages } = this.#divideUsersAndTables(fixed.http.connectionReserveBytes)
+    const core: CoreOptions = { ...configured.core, ...fixed.core, ...this.#computeCoreLimits(), maxMessages }
+    const maxRequestMemoryBytes = Math.max(configured.http.maxRequestMemoryBytes, core.maxMemory / 4)
+    const http: HttpOptions = {
+      ...configured.http,
+      ...fixed.http,
+      ...this.#computeConnectionLimits(users),
+      maxRequestMemoryBytes,
+    }
+    this.limits = { ...configured, core, http }
   }
 
   /**
@@ -150,7 +155,7 @@ export class MemoryBudget {
    * count as full, so nothing that happens within them evicts a message. Below `protectedRetention`, messages are
    * evicted only if the container would overflow, so only the connections' reserve counts as full there.
    */
-  fitRetention(core: CoreMemory, port: PortMemory): RetentionBudget {
+  computeRetention(core: CoreMemory, port: PortMemory): RetentionBudget {
     const { retentionBytes, maxUserMemory, maxPublisherMemory } = this.limits.core
     // Record tables count at their peak, because malloc does not return their memory to the operating system.
     this.#peakTableBytes = Math.max(this.#peakTableBytes, core.tableBytes)
@@ -171,24 +176,24 @@ export class MemoryBudget {
 
   /** How many users and messages fit, and which setting raises each number. */
   get capacity(): Capacity {
-    const { given, options } = this
+    const { configured, options } = this
     const { core, http } = this.limits
     const ofHeap = options.heapBytes < options.totalBytes / 3 ? settings.heap : settings.memory
-    const ofMaxMemory = core.maxMemory === given.core.maxMemory ? '--max-memory' : ofHeap
+    const ofMaxMemory = core.maxMemory === configured.core.maxMemory ? '--max-memory' : ofHeap
 
     const tenantShare = core.maxTenantShare / 100
     const [users, raiseUsers] = lowestOf([
-      [given.http.maxStreamingConnections * tenantShare, '--max-streaming-connections'],
+      [configured.http.maxStreamingConnections * tenantShare, '--max-streaming-connections'],
       [http.maxStreamingConnections * tenantShare, settings.memory],
-      [given.http.maxConnections, '--max-connections'],
+      [configured.http.maxConnections, '--max-connections'],
       [http.maxConnections, ofHeap],
       [(core.maxMemory * (1 - messageShare) * tenantShare) / typical.userBytes, ofMaxMemory],
     ])
 
     const { messageBytes } = typical
-    const isAsGiven = !options.retainsAll && core.retentionBytes === given.core.retentionBytes
+    const isAsConfigured = !options.retainsAll && core.retentionBytes === configured.core.retentionBytes
     const [messages, raiseMessages] = lowestOf([
-      [core.retentionBytes / messageBytes, isAsGiven ? '--retention-bytes' : settings.memory],
+      [core.retentionBytes / messageBytes, isAsConfigured ? '--retention-bytes' : settings.memory],
       [(core.maxMemory * messageShare) / costs.message, ofMaxMemory],
       [core.maxMessages, settings.memory],
     ])
@@ -209,42 +214,42 @@ export class MemoryBudget {
   get reports(): readonly Report[] {
     const { core } = this.limits
     const capacity: Report = { event: 'capacity', detail: this.capacity }
-    const wanted =
+    const requiredBytes =
       core.maxChannels * costs.channel +
       core.maxSubscribers * costs.subscriber +
       core.maxSubscriptions * costs.subscription
-    if (wanted <= core.maxMemory && this.#lowered.length === 0) return [capacity]
+    if (requiredBytes <= core.maxMemory && this.#lowered.length === 0) return [capacity]
 
-    const detail = { memory_mib: toMib(core.maxMemory), limits_mib: toMib(wanted), lowered: this.#lowered }
+    const detail = { memory_mib: toMib(core.maxMemory), limits_mib: toMib(requiredBytes), lowered: this.#lowered }
     return [{ event: 'limits_exceed_memory', detail }, capacity]
   }
 
-  #fitFixedShares() {
-    const { core, http } = this.given
+  #computeFixedShares() {
+    const { core, http } = this.configured
     const share = (name: keyof typeof fixedShares): number => Math.floor(this.#availableBytes * fixedShares[name])
     const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * maxHeapShares.unacknowledged)
     const outbound = Math.min(share('outbound'), this.#heapBytes * maxHeapShares.outbound)
     const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
     return {
       core: {
-        maxUnacknowledgedBytes: this.#fit('maxUnacknowledgedBytes', core.maxUnacknowledgedBytes, unacknowledged),
+        maxUnacknowledgedBytes: this.#clampBytes('maxUnacknowledgedBytes', core.maxUnacknowledgedBytes, unacknowledged),
         maxUserMemory: Math.min(core.maxUserMemory, share('heavySubscriber')),
         maxPublisherMemory: Math.min(core.maxPublisherMemory, share('heavyPublisher')),
       } satisfies Partial<CoreOptions>,
       http: {
-        maxInboundBytes: this.#fit('inboundBytes', http.maxInboundBytes, share('inbound')),
-        maxOutboundTotalBytes: this.#fit('outboundTotalBytes', http.maxOutboundTotalBytes, outbound),
+        maxInboundBytes: this.#clampBytes('inboundBytes', http.maxInboundBytes, share('inbound')),
+        maxOutboundTotalBytes: this.#clampBytes('outboundTotalBytes', http.maxOutboundTotalBytes, outbound),
         connectionReserveBytes: Math.min(http.connectionReserveBytes, connections),
       } satisfies Partial<HttpOptions>,
     }
   }
 
-  #fitCore(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'maxLastValueBytes'> {
-    const { core } = this.given
-    const wantedBytes = this.options.retainsAll ? 0 : core.retentionBytes
+  #computeCoreLimits(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'maxLastValueBytes'> {
+    const { core } = this.configured
+    const configuredBytes = this.options.retainsAll ? 0 : core.retentionBytes
     return {
-      maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * maxHeapShares.memory),
-      retentionBytes: this.#fit('retentionBytes', wantedBytes, this.#sharedBytes),
+      maxMemory: this.#clampBytes('maxMemory', core.maxMemory, this.#heapBytes * maxHeapShares.memory),
+      retentionBytes: this.#clampBytes('retentionBytes', configuredBytes, this.#sharedBytes),
       // Every node must hold all last values, so their limit does not grow with this node's container.
       maxLastValueBytes: core.retentionBytes,
     }
@@ -254,8 +259,8 @@ export class MemoryBudget {
    * Divides the memory that the protected retention leaves between users and record tables, because neither ever gives
    * its memory back to messages. That retention may consist of large messages, with holes between them.
    */
-  #fitUsersAndTables(connectionReserveBytes: number): { users: number; maxMessages: number } {
-    const { core, http } = this.given
+  #divideUsersAndTables(connectionReserveBytes: number): { users: number; maxMessages: number } {
+    const { core, http } = this.configured
     const protectedBytes = Math.min(this.#protectedBytes, core.retentionBytes)
     const leftBytes = this.#availableBytes - connectionReserveBytes - protectedBytes * (1 + wasteShare)
 
@@ -268,29 +273,29 @@ export class MemoryBudget {
     return { users, maxMessages: Math.min(core.maxMessages, Math.floor(messages)) }
   }
 
-  #fitConnections(users: number): Pick<HttpOptions, ConnectionLimit> {
-    const { http } = this.given
+  #computeConnectionLimits(users: number): Pick<HttpOptions, ConnectionLimit> {
+    const { http } = this.configured
     const inHeap = Math.floor((this.#heapBytes * maxHeapShares.connections) / costs.subscriber)
-    const maxConnections = this.#lower('maxConnections', http.maxConnections, inHeap)
+    const maxConnections = this.#clamp('maxConnections', http.maxConnections, inHeap)
     const perAddressShare = Math.max(minAddressShare, http.maxConnectionsPerAddress / http.maxConnections)
     const perAddress = Math.ceil(maxConnections * perAddressShare)
     return {
       maxConnections,
-      maxConnectionsPerAddress: this.#lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
+      maxConnectionsPerAddress: this.#clamp('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
       maxUserConnections: Math.min(http.maxUserConnections, users),
-      maxStreamingConnections: this.#lower('maxStreamingConnections', http.maxStreamingConnections, users),
+      maxStreamingConnections: this.#clamp('maxStreamingConnections', http.maxStreamingConnections, users),
     }
   }
 
   /** Lowers a limit in bytes, but not below the size of one batch, or the node could not accept a valid request. */
-  #fit(name: string, given: number, bytes: number): number {
-    return this.#lower(name, given, Math.max(this.given.http.maxBatchBytes, Math.floor(bytes)))
+  #clampBytes(name: string, configured: number, bytes: number): number {
+    return this.#clamp(name, configured, Math.max(this.configured.http.maxBatchBytes, Math.floor(bytes)))
   }
 
-  /** Returns the limit `given`, but at most `most`, and records it if it was lowered. A limit of 0 becomes `most`. */
-  #lower(name: string, given: number, most: number): number {
-    if (given > most) this.#lowered.push(`${name}: ${given} to ${most}`)
-    return given > 0 ? Math.min(given, most) : most
+  /** Returns the limit `configured`, but at most `max`, and records it if it was lowered. A limit of 0 becomes `max`. */
+  #clamp(name: string, configured: number, max: number): number {
+    if (configured > max) this.#lowered.push(`${name}: ${configured} to ${max}`)
+    return configured > 0 ? Math.min(configured, max) : max
   }
 }
 

@@ -23,7 +23,7 @@ interface MonitoredNode extends NodeHandle {
  * Returns the subscriber counts of the nodes with which this node balances its load. A cluster member is compared with
  * the other members, and an observer with the other observers.
  */
-const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive']) => {
+const listLoads = ({ members, observers = [], observer }: Status, states = ['alive']) => {
   const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
   return nodes.flatMap(
     ({ id, name, ready, subscribers = 0, polls = 0, capacity = 0, processes = 0, weight, settings }) => {
@@ -139,7 +139,7 @@ export class Monitor {
   #check(nowMs: number): void {
     const state = this.node.http.state()
     const { published = 0, delivered = 0 } = state.status.counters
-    this.#noteShedding(state.traffic, nowMs)
+    this.#recordShedding(state.traffic, nowMs)
 
     const perSecond = (count: number): number => Math.max(0, Math.round((count * 1000) / (nowMs - this.#last.ms)))
     this.#rates = {
@@ -155,7 +155,7 @@ export class Monitor {
   }
 
   /** Notes whether the node has shed requests since the last check, and logs the start of each overload episode. */
-  #noteShedding({ limits, queueDelayMs }: Traffic, nowMs: number): void {
+  #recordShedding({ limits, queueDelayMs }: Traffic, nowMs: number): void {
     const count = limits.get('queue_delay') ?? 0
     if (count <= this.#shed.count) return
     if (!this.#isOverloaded)
@@ -201,7 +201,7 @@ export class Monitor {
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
     // Include the members that are marked as partitioned (unreachable). Just after a change of cluster membership,
     // healthy members briefly still have that state.
-    const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
+    const others = listLoads(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isGraceOver = nowMs - this.reloadedMs >= this.limits.reloadGraceMs
@@ -239,7 +239,7 @@ export class Monitor {
    * load is, and sets `lastingSkew` if it has been uneven for too long.
    */
   #balance(status: Status, nowMs: number): void {
-    const loads = loadsIn(status)
+    const loads = listLoads(status)
     const own = loads.find(({ id }) => id === status.id)
     const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
     this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)

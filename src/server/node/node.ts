@@ -1,5 +1,5 @@
 // The life cycle of a node: a `NodeRuntime` assembles the parts, and starts, reloads and stops them in the right order.
-// The parts are the loop that runs the engine, the backend that links it to other nodes, the client port and the
+// The parts are the loop that runs the engine, the transport that links it to other nodes, the client port and the
 // monitor. `create-node.ts` constructs it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
@@ -18,7 +18,7 @@ import { ApiKeyAuthenticator } from '../auth/api-keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import { type Authenticate, SessionAuthenticator } from '../auth/sessions.js'
 import { TokenAuthenticator } from '../auth/token-authenticator.js'
-import type { Backend, CreateBackend, Self } from '../cluster/transport.js'
+import type { ClusterTransport, CreateClusterTransport, Self } from '../cluster/transport.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import { type Options, parseTrytondUrl } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
@@ -72,7 +72,7 @@ export interface NodeParts {
   readonly options: Options
   readonly limits: Limits
   readonly secrets: Secrets
-  readonly createBackend: CreateBackend
+  readonly createTransport: CreateClusterTransport
   readonly role?: ProcessRole | undefined
   readonly siblings?: Siblings
   /** True if the node runs inside an application, whose memory it must leave free. */
@@ -92,7 +92,7 @@ export class NodeRuntime implements NodeHandle {
   readonly #budget: MemoryBudget
   #budgetTimer: NodeJS.Timeout | undefined
   #log: Logger
-  readonly #backend: Backend
+  readonly #transport: ClusterTransport
   readonly #bridges: readonly DatabaseBridge[]
   readonly #authenticator: ApiKeyAuthenticator | undefined
   readonly #self: Self
@@ -112,7 +112,7 @@ export class NodeRuntime implements NodeHandle {
   #isDraining = false
   #closing: Promise<void> | undefined
 
-  constructor({ options, limits, secrets, createBackend, logger, ...parts }: NodeParts) {
+  constructor({ options, limits, secrets, createTransport, logger, ...parts }: NodeParts) {
     const { role, siblings, onChange, authenticate } = parts
     this.#parts = parts
     this.config = new LiveConfig(options, secrets, onChange)
@@ -133,8 +133,8 @@ export class NodeRuntime implements NodeHandle {
     const surveys = new Surveys({
       self: this,
       status: () => this.http.state().status,
-      send: (survey, to) => this.#backend.survey(survey, to),
-      failed: (reason) => report({ event: 'survey_failed', detail: { reason } }),
+      send: (survey, to) => this.#transport.sendSurvey(survey, to),
+      onFailure: (reason) => report({ event: 'survey_failed', detail: { reason } }),
     })
     this.http = new ClientPort({
       node: this,
@@ -157,21 +157,21 @@ export class NodeRuntime implements NodeHandle {
     // Create this node's identity with a placeholder id and address. The real ones are filled in when the port for
     // other nodes is bound, before any of them can connect.
     this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
-    this.#backend = createBackend({
+    this.#transport = createTransport({
       self: this.#self,
       secrets: this.config.peerSecrets,
       tls: secrets.tls,
       natsLogin: secrets.natsLogin,
       step: (input) => this.step(input),
-      surveyed: (from, survey) => surveys.receive(from, survey),
+      onSurvey: (from, survey) => surveys.receive(from, survey),
       report,
     })
     this.#loop = new StepLoop({
-      backend: this.#backend,
+      transport: this.#transport,
       report,
       logError: (detail, event) => this.#log.error(detail, event),
       defer: (work, principal) => this.http.server.context.workQueue.defer(work, principal),
-      afterSteps: (engine) => this.#passOnChanges(engine),
+      afterSteps: (engine) => this.#notifyChanges(engine),
     })
   }
 
@@ -243,14 +243,14 @@ export class NodeRuntime implements NodeHandle {
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const failure = this.stateFile?.failure
     const failures = [engine.warnings, failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
-    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
+    const warnings = [...this.#transport.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
 
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
     const { machine } = this.config.options
     return {
       ...engine,
-      counters: { ...engine.counters, ...this.#backend.counters },
+      counters: { ...engine.counters, ...this.#transport.counters },
       gauges: {
         ...engine.gauges,
         ...this.config.gauges,
@@ -290,13 +290,13 @@ export class NodeRuntime implements NodeHandle {
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
       const configuredPort = client?.port ?? 0
-      const wanted =
+      const listenOptions =
         this.#parts.role?.part === 'member' ? await reservePort(configuredPort, addresses[0]) : configuredPort
-      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, wanted)
-      this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
+      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, listenOptions)
+      this.#setIdentity(client && { ...client, port }, await this.#transport.listen())
       this.#startEngine()
     } catch (error) {
-      await Promise.all([this.http.close(0), this.#backend.close(), this.stateFile?.close(false)])
+      await Promise.all([this.http.close(0), this.#transport.close(), this.stateFile?.close(false)])
       throw error
     }
   }
@@ -320,7 +320,7 @@ export class NodeRuntime implements NodeHandle {
     this.monitor.reloadedMs = performance.now()
     this.#parts.onChange?.()
     this.#log.level = options.logLevel
-    this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
+    this.#transport.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
 
     // Accept the cluster's previous ids too. The id is derived from the cluster's secret, so a client that was idle
@@ -392,7 +392,7 @@ export class NodeRuntime implements NodeHandle {
     await Promise.all([this.http.close(leftMs()), isReleased])
 
     if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
-    await this.#backend.close()
+    await this.#transport.close()
     clearInterval(this.#budgetTimer)
     this.#loop.close()
     await this.stateFile?.close(!this.hasFailed)
@@ -420,15 +420,15 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Creates the engine and restores its saved state. Then starts everything that needs it: the backend, the step loop,
+   * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step loop,
    * the monitor, webhooks and the bridges to Tryton's databases.
    */
   #startEngine(): void {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'
     const { limits, reports } = this.#budget
-    const role = { founder: this.#backend.founds, isWorker, hasUsers: this.#authenticator !== undefined }
-    const engine = this.#backend.engine({ ...limits.core, name, address, url, ...role })
+    const role = { founder: this.#transport.isFounder, isWorker, hasUsers: this.#authenticator !== undefined }
+    const engine = this.#transport.createEngine({ ...limits.core, name, address, url, ...role })
     if (engine.durable) this.stateFile?.start(engine.durable, this.config.options.cluster)
     this.#engine = engine
     this.#self.id = engine.id
@@ -441,9 +441,9 @@ export class NodeRuntime implements NodeHandle {
     }
     this.#reportCertificates()
 
-    this.#backend.begin()
+    this.#transport.start()
     this.#loop.start(engine)
-    this.#budgetTimer = setInterval(() => this.#fitRetention(engine), budgetCheckMs).unref()
+    this.#budgetTimer = setInterval(() => this.#updateRetention(engine), budgetCheckMs).unref()
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) {
       this.monitor.start()
@@ -454,13 +454,13 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /** Gives retained messages the memory that nothing else uses. */
-  #fitRetention(engine: Engine): void {
-    const { bytes, reclaimedBytes } = this.#budget.fitRetention(engine.measureMemory(), this.http.measureMemory())
+  #updateRetention(engine: Engine): void {
+    const { bytes, reclaimedBytes } = this.#budget.computeRetention(engine.measureMemory(), this.http.measureMemory())
     if (bytes !== engine.retentionLimit || reclaimedBytes > 0) this.step({ type: 'retain', bytes, reclaimedBytes })
   }
 
   /** Tells the other parts of the node about new revocations, and about a change of readiness. */
-  #passOnChanges(engine: Engine): void {
+  #notifyChanges(engine: Engine): void {
     if (engine.revocations.changed.size > 0) this.http.server.confirmUsers(engine.revocations.changed)
     if (engine.ready === this.#wasReady) return
     this.#wasReady = engine.ready

@@ -105,7 +105,7 @@ export class StateFile {
   async close(isIntact: boolean): Promise<void> {
     clearInterval(this.#timer)
     if (isIntact) await this.#save()
-    if (isIntact && this.#journal?.mayHoldPurged) await this.#rewrite()
+    if (isIntact && this.#journal?.mayContainPurged) await this.#rewrite()
     this.#journal = undefined
     await this.#running
     await this.#unlock?.()

@@ -140,7 +140,7 @@ export class StateJournal<Result> {
   }
 
   /** True from a purge until the file has been rewritten. A rewrite in progress may be the one for a purge. */
-  get mayHoldPurged(): boolean {
+  get mayContainPurged(): boolean {
     return this.state.purgeVersion !== this.#rewritten.purgeVersion || this.isRewriting
   }
 

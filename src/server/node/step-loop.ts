@@ -5,14 +5,14 @@ import type { Engine } from '../../core/engine.js'
 import { detachBlock } from '../../core/log/block.js'
 import type { Effect, Input } from '../../core/step.js'
 import type { Report } from '../../shared/report.js'
-import type { Backend } from '../cluster/transport.js'
+import type { ClusterTransport } from '../cluster/transport.js'
 import type { ResultHandler } from '../http/node-handle.js'
 import { clock, WakeTimer } from '../runtime/clock.js'
 import { messageOf } from '../runtime/error-message.js'
 import { sliceFairly } from '../runtime/fair-slices.js'
 
 interface LoopContext {
-  readonly backend: Backend
+  readonly transport: ClusterTransport
   report(report: Report): void
   logError(detail: object, event: Report['event']): void
   /** Queues work that is charged to a principal. Without a principal, it is the node's own work. */
@@ -58,7 +58,7 @@ export class StepLoop {
     if (this.#closed) return
     if (input.type === 'publish') this.publishing++
     if (this.#engine && !this.#stepping) this.#run(this.#engine, input)
-    else this.#queuedInputs.push(this.#engine ? input : keepable(input))
+    else this.#queuedInputs.push(this.#engine ? input : detachInput(input))
   }
 
   start(engine: Engine): void {
@@ -106,11 +106,11 @@ export class StepLoop {
     else this.#wakeTimer.set(engine.wakeAt, ms)
   }
 
-  /** Carries out one effect. Results go to their subscribers or publisher, and network requests to the backend. */
+  /** Carries out one effect. Results go to their subscribers or publisher, and network requests to the transport. */
   #execute(effect: Effect): void {
     switch (effect.type) {
       case 'page':
-        this.#page(effect)
+        this.#respondToPolls(effect)
         break
       case 'push':
       case 'deferred':
@@ -133,7 +133,7 @@ export class StepLoop {
         this.#reportFailure(effect.reason)
         break
       default:
-        this.context.backend.carryOut(effect)
+        this.context.transport.execute(effect)
     }
   }
 
@@ -154,7 +154,7 @@ export class StepLoop {
    * Responds to long polls in batches. Thousands may wait for the same message, and other requests must be served in
    * between.
    */
-  #page(effect: Extract<Effect, { type: 'page' }>): void {
+  #respondToPolls(effect: Extract<Effect, { type: 'page' }>): void {
     const { subscribers } = effect
     const respond = (batch: readonly object[]): void => {
       for (const subscriber of batch) this.#settle(subscriber, effect)
@@ -195,5 +195,5 @@ export class StepLoop {
  * Returns a version of an engine input that stays valid while it waits in the queue. The messages of a publish are
  * copied, because they point into the socket's read buffer, which is about to be reused.
  */
-export const keepable = (input: Input): Input =>
+export const detachInput = (input: Input): Input =>
   input.type === 'publish' ? { ...input, messages: input.messages.map(detachBlock) } : input

@@ -21,13 +21,14 @@ import type { NodeRuntime, ProcessRole } from './node.js'
 export const reportMs = 1000
 
 /** A process counts as unresponsive after this many of its periodic reports have failed to arrive. */
-export const silentReports = 3
+export const maxMissedReports = 3
 
 /**
  * Returns how many periodic status reports a worker or main process must miss to be considered hung. That is
- * `silentReports`, plus the number of reports that are normally sent during the time `--max-observer-lag`.
+ * `maxMissedReports`, plus the number of reports that are normally sent during the time `--max-observer-lag`.
  */
-export const hungReports = ({ maxObserverLag }: Options): number => silentReports + (maxObserverLag * 1000) / reportMs
+export const countReportsUntilHung = ({ maxObserverLag }: Options): number =>
+  maxMissedReports + (maxObserverLag * 1000) / reportMs
 
 /**
  * Everything that a worker needs to run. A worker reads no files itself, because they may have changed since the main
@@ -86,8 +87,8 @@ export type PrimaryMessage = MetricsMessage | NodeMessage | WorkerConfiguration
  * request to `/metrics`.
  */
 export class ProcessMetrics {
-  #asking: Promise<readonly string[]> | undefined
-  #answered: (metrics: readonly string[]) => void = () => {}
+  #pendingRequest: Promise<readonly string[]> | undefined
+  #onResponse: (metrics: readonly string[]) => void = () => {}
 
   constructor(
     private readonly send: (message: MetricsMessage) => void,
@@ -96,23 +97,23 @@ export class ProcessMetrics {
   ) {}
 
   /** Requests the other process's metrics. Resolves with its reply, or with an empty list after the timeout. */
-  ask(timeoutMs: number): Promise<readonly string[]> {
-    this.#asking ??= new Promise((resolve) => {
-      const timer = setTimeout(() => this.#answered([]), timeoutMs)
-      this.#answered = (metrics) => {
+  request(timeoutMs: number): Promise<readonly string[]> {
+    this.#pendingRequest ??= new Promise((resolve) => {
+      const timer = setTimeout(() => this.#onResponse([]), timeoutMs)
+      this.#onResponse = (metrics) => {
         clearTimeout(timer)
-        this.#asking = undefined
+        this.#pendingRequest = undefined
         resolve(metrics)
       }
       this.send({ metrics: 'wanted' })
     })
-    return this.#asking
+    return this.#pendingRequest
   }
 
-  /** Answers a request for this process's metrics, or completes `ask` with the other process's reply. */
+  /** Answers a request for this process's metrics, or completes `request` with the other process's reply. */
   async receive({ metrics }: MetricsMessage): Promise<void> {
     if (metrics === 'wanted') this.send({ metrics: await this.collect().catch(() => []) })
-    else this.#answered(metrics)
+    else this.#onResponse(metrics)
   }
 }
 
@@ -145,13 +146,13 @@ class MainProcess implements Siblings {
   readonly collectMetrics = async (): Promise<readonly string[]> => {
     // Wait twice as long for the main process's reply as the main process waits for the workers' metrics, because it
     // must collect those before it can reply.
-    const all = await this.#metrics.ask(2 * reportMs)
+    const all = await this.#metrics.request(2 * reportMs)
     return all.length > 0 ? all : this.#ownMetrics()
   }
 
   async #ownMetrics(): Promise<readonly string[]> {
     const { http, name } = this.#node ?? missing()
-    return [await http.admin.metrics.ofProcess(name)]
+    return [await http.admin.metrics.collectProcess(name)]
   }
 
   /** Starts the exchange of reports. Calls `listening` once the worker accepts clients. */
@@ -180,13 +181,13 @@ class MainProcess implements Siblings {
   #check(node: NodeRuntime): void {
     this.report()
     this.#missed++
-    if (this.#missed <= silentReports) return
+    if (this.#missed <= maxMissedReports) return
 
     // The main process has stopped reporting, so forget the node-wide status that it last sent. Status requests now
     // show only this worker's own state.
     this.wholeNode = undefined
     this.unready = silent
-    this.isMainHung = this.#missed > hungReports(node.config.options)
+    this.isMainHung = this.#missed > countReportsUntilHung(node.config.options)
   }
 
   /**

@@ -9,7 +9,7 @@ import { availableParallelism } from 'node:os'
 import { MixedBalancer, type Moves } from '../../core/balancer.js'
 import { type Refusal, refuseOption } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
-import { endedWorker, plusWorker } from '../admin/combine.js'
+import { addWorker, withoutGauges } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import type { Siblings } from '../admin/siblings.js'
 import { type Options, specOf } from '../config/options.js'
@@ -20,11 +20,11 @@ import { startNode } from './create-node.js'
 import type { NodeRuntime } from './node.js'
 import { processMemory } from './process-memory.js'
 import {
-  hungReports,
+  countReportsUntilHung,
+  maxMissedReports,
   type PrimaryMessage,
   ProcessMetrics,
   reportMs,
-  silentReports,
   type WorkerMessage,
 } from './worker.js'
 
@@ -129,16 +129,16 @@ export class Workers implements Siblings {
     const worker: SupervisedProcess = new SupervisedProcess(
       { name, launch },
       {
-        onMessage: (message) => this.#received(worker, message as WorkerMessage),
-        onCrash: (how, restartMs) => this.#ended(worker, how, restartMs),
+        onMessage: (message) => this.#onMessage(worker, message as WorkerMessage),
+        onCrash: (how, restartMs) => this.#onExit(worker, how, restartMs),
       },
     )
     return worker
   }
 
   readonly collectMetrics = async (): Promise<readonly string[]> => {
-    const ofWorkers = this.#reportingWorkers.map(({ metrics }) => metrics.ask(reportMs))
-    return (await Promise.all([this.node.http.admin.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
+    const ofWorkers = this.#reportingWorkers.map(({ metrics }) => metrics.request(reportMs))
+    return (await Promise.all([this.node.http.admin.metrics.collectProcess(this.node.name), ...ofWorkers])).flat()
   }
 
   /**
@@ -147,7 +147,7 @@ export class Workers implements Siblings {
   get #reportingWorkers() {
     return [...this.#running].flatMap(([worker, running]) => {
       const { report, missed } = running
-      return report ? [{ ...running, worker, report, ready: report.status.ready && missed <= silentReports }] : []
+      return report ? [{ ...running, worker, report, ready: report.status.ready && missed <= maxMissedReports }] : []
     })
   }
 
@@ -185,10 +185,10 @@ export class Workers implements Siblings {
   }
 
   /** Handles an IPC message from a worker. See `WorkerMessage`. */
-  #received(worker: SupervisedProcess, message: WorkerMessage): void {
+  #onMessage(worker: SupervisedProcess, message: WorkerMessage): void {
     const running = this.#running.get(worker)
     if ('configuration' in message) {
-      const metrics = new ProcessMetrics((answer) => worker.send(answer), this.collectMetrics)
+      const metrics = new ProcessMetrics((reply) => worker.send(reply), this.collectMetrics)
       this.#running.set(worker, { metrics, balancer: new MixedBalancer(), missed: 0 })
       this.#configure(worker)
     } else if ('metrics' in message) void running?.metrics.receive(message)
@@ -207,10 +207,10 @@ export class Workers implements Siblings {
    * Handles the exit of a worker, and keeps its counters in the node's totals. If the worker will not be restarted,
    * because it never became ready, the whole node fails.
    */
-  #ended(worker: SupervisedProcess, how: string, restartMs: number | undefined): void {
+  #onExit(worker: SupervisedProcess, how: string, restartMs: number | undefined): void {
     const last = this.#running.get(worker)?.report
     this.#running.delete(worker)
-    if (last) this.#past = this.#past ? plusWorker(this.#past, endedWorker(last)) : endedWorker(last)
+    if (last) this.#past = this.#past ? addWorker(this.#past, withoutGauges(last)) : withoutGauges(last)
     this.#sendState()
     if (restartMs === undefined) this.#fail(`${worker.name} ended ${how} before it was ready`)
     else this.node.report({ event: 'worker_exited', detail: { worker: worker.name, how, restart_ms: restartMs } })
@@ -220,7 +220,7 @@ export class Workers implements Siblings {
   #check(): void {
     for (const [worker, running] of this.#running) {
       if (!running.report) continue
-      const isHung = running.missed >= hungReports(this.node.config.options)
+      const isHung = running.missed >= countReportsUntilHung(this.node.config.options)
       running.missed++
       if (!isHung) continue
       this.node.report({ event: 'worker_unresponsive', detail: { worker: worker.name } })
@@ -277,7 +277,7 @@ export class Workers implements Siblings {
     // memory use is included in `memory_bytes`.
     const maxima = { memory: own.traffic.maxima['memory'] ?? missing() }
     const traffic = { ...own.traffic, capacity: 0, reached: [], maxima }
-    const total = reports.reduce(plusWorker, { ...own, traffic })
+    const total = reports.reduce(addWorker, { ...own, traffic })
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node
     this.unready = ready || unready ? undefined : noWorker

@@ -89,7 +89,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     request.connection.protocol = this.reader
   }
 
-  abstract received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
+  abstract onMessage(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
   abstract end(why: EndReason): void
   protected abstract ping(): void
 
@@ -101,7 +101,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     return this.reconnects && this.#publishing === 0
   }
 
-  ponged(): void {
+  onPong(): void {
     this.#isResponsive = true
   }
 
@@ -113,11 +113,11 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     this.ping()
   }
 
-  drained(): void {
-    this.pushConnection.drained()
+  onDrain(): void {
+    this.pushConnection.onDrain()
   }
 
-  overrun(error: unknown): void {
+  onLimitExceeded(error: unknown): void {
     this.end(this.request.toRefusal(error))
   }
 
@@ -198,8 +198,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
   /** Counts and logs a refusal, and pauses a client that has exceeded its publish rate. */
   protected countRefusal(refusal: ErrorResponse): void {
-    const { context, connection, concerned } = this.request
-    context.counters.refuse(refusal, concerned)
+    const { context, connection, logContext } = this.request
+    context.counters.recordRefusal(refusal, logContext)
     const pauseMs = context.publishRate.pauseMs(refusal, connection.address)
     if (pauseMs === 0) return
     connection.pause()

@@ -9,13 +9,13 @@ import type { PublishFormat } from '../http/base-request.js'
 import { readInteger, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { toByteString } from '../json/to-byte-string.js'
-import { type DedupKeySource, type Defaults, type PublishItem, toNewMessage } from './publishing.js'
-import { checkMember, interestReaders, readObjectText } from './subscribing.js'
+import { type Defaults, type PublishContext, type PublishItem, toNewMessage } from './publishing.js'
+import { checkMember, readObjectText, subscribeReaders } from './subscribing.js'
 
 /** The parsers for the fields that a presence request (a state update or a leave) has instead of `message`. */
 export const memberReaders = {
-  member: interestReaders.member,
-  presence_session: interestReaders.presence_session,
+  member: subscribeReaders.member,
+  presence_session: subscribeReaders.presence_session,
   state: (reader: JsonReader) => readObjectText(reader, 'state'),
   state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
   leave: (reader: JsonReader): true => reader.raw().trim() === 'true' || refuse('leave must be true'),
@@ -31,7 +31,7 @@ export type MemberFields = {
  */
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
-  source: DedupKeySource,
+  context: PublishContext,
   defaults: Defaults,
 ): NewMessage => {
   const {
@@ -43,7 +43,7 @@ export const toMemberUpdate = (
     leave,
     key,
   } = item
-  const { options, user } = source
+  const { options, user } = context
 
   if (member === undefined || !isPresenceName(room))
     return refuse('state and leave need member, and a channel that begins with presence:')
@@ -70,7 +70,7 @@ export const toMemberUpdate = (
   // The record expires after twice the presence timeout. `ttl` is in seconds.
   const ttl = (2 * options.presenceTimeoutMs) / 1000
   const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
-  return toNewMessage(record, { options, user, tenant: leaseTenantOf(source.tenant) }, defaults)
+  return toNewMessage(record, { options, user, tenant: leaseTenantOf(context.tenant) }, defaults)
 }
 
 /**

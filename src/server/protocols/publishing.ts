@@ -11,7 +11,7 @@ import type { DedupKey, Mutable, NewMessage } from '../../core/log/record.js'
 import { NodeError } from '../../shared/errors.js'
 import type { BaseRequest, PublishFormat } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, checkKey, fits } from '../http/names.js'
+import { checkChannel, checkKey, isValidName } from '../http/names.js'
 import {
   Fields,
   isNull,
@@ -76,9 +76,9 @@ export const readMessage = (reader: JsonReader, maxBytes: number): MessagePayloa
 
   // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
   // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.
-  if (!idRange) return { head: fieldCount > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
-  const head = `${reader.own(start, idRange[0])}"message_id":`
-  return { head, tail: reader.piece(idRange[1], end), ownId }
+  if (!idRange) return { head: fieldCount > 0 ? '' : '{"message_id":', tail: reader.slice(start + 1, end), ownId }
+  const head = `${reader.copy(start, idRange[0])}"message_id":`
+  return { head, tail: reader.slice(idRange[1], end), ownId }
 }
 
 /**
@@ -91,7 +91,7 @@ const computeDigest = (channel: string, { head, tail }: MessagePayload): number 
 }
 
 /** The details of the publisher, which all messages of a request share. */
-export interface DedupKeySource {
+export interface PublishContext {
   readonly options: HttpOptions
   readonly tenant: string
   /** The user who publishes. See `Identity.publisher`. */
@@ -107,7 +107,7 @@ export interface DedupKeySource {
   readonly sender?: string | undefined
 }
 
-export const createDedupKeySource = ({ context, tenant, identity }: BaseRequest): DedupKeySource => ({
+export const createPublishContext = ({ context, tenant, identity }: BaseRequest): PublishContext => ({
   options: context.options,
   tenant,
   user: identity.publisher,
@@ -137,14 +137,14 @@ const shorten = (name: string, maxLength: number): string => {
  * name, so that operators can normally read it.
  */
 const toPublisher = (user: string, { maxChannelBytes }: HttpOptions): string =>
-  fits(user, maxChannelBytes) ? user : shorten(user, 0)
+  isValidName(user, maxChannelBytes) ? user : shorten(user, 0)
 
 /**
  * Creates the dedup key by which a repeated publish is recognized. Dedup keys are scoped to the token's user. Otherwise
  * one user could suppress or detect another user's messages by guessing their idempotency keys.
  */
 export const createDedupKey = (
-  { user }: Pick<DedupKeySource, 'user'>,
+  { user }: Pick<PublishContext, 'user'>,
   key: string,
   digest?: number,
   ackedBelow?: number,
@@ -210,12 +210,12 @@ const readTtl = (reader: JsonReader): number | undefined => {
  * Converts one item of a publish request to a message for the core. Throws NodeError if the channel or the message is
  * missing.
  */
-export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults: Defaults = {}): NewMessage => {
+export const toNewMessage = (item: PublishItem, context: PublishContext, defaults: Defaults = {}): NewMessage => {
   const { message, key, traceparent, ttl } = item
-  const channel = kindOf(source.tenant) === 'leases' ? item.channel : resolveChannel(item)
+  const channel = kindOf(context.tenant) === 'leases' ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are required')
 
-  const { tenant, options, sender, publisher } = source
+  const { tenant, options, sender, publisher } = context
   const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Mutable<NewMessage> = { tenant, channel, head, tail }
@@ -227,10 +227,10 @@ export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults
     // A key that the client library has made stands for a producer id and a sequence number. See `producerKey`.
     const [, producerId, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
     if (producerId) {
-      newMessage.dedupKey = createDedupKey(source, producerId)
+      newMessage.dedupKey = createDedupKey(context, producerId)
       newMessage.number = Number(number)
     } else {
-      newMessage.dedupKey = createDedupKey(source, givenKey, computeDigest(channel, message))
+      newMessage.dedupKey = createDedupKey(context, givenKey, computeDigest(channel, message))
     }
   } else if (producer) {
     newMessage.dedupKey = producer.dedupKey
@@ -246,13 +246,13 @@ export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults
 }
 
 export const itemReaders = {
-  channel: (reader: JsonReader, { options }: DedupKeySource) => checkChannel(readString(reader, 'channel'), options),
-  message: (reader: JsonReader, { options }: DedupKeySource) => readMessage(reader, options.maxMessageBytes),
+  channel: (reader: JsonReader, { options }: PublishContext) => checkChannel(readString(reader, 'channel'), options),
+  message: (reader: JsonReader, { options }: PublishContext) => readMessage(reader, options.maxMessageBytes),
   /** The idempotency key. It takes precedence over a `message_id` inside the message. */
   key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),
-  channels: (reader: JsonReader, { options }: DedupKeySource): readonly string[] | undefined =>
+  channels: (reader: JsonReader, { options }: PublishContext): readonly string[] | undefined =>
     readChannels(reader, options),
   /** The message's time to live, in seconds. */
   ttl: readTtl,
@@ -264,7 +264,7 @@ export const itemFields = new Fields(itemReaders)
  * Returns the value of the `Idempotency-Key` header, decoded as UTF-8 like a key in the body. node:http decodes headers
  * as latin1.
  */
-export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
+export const readHeaderKey = (headers: IncomingHttpHeaders): string | undefined => {
   const given = headers['idempotency-key']
   if (given === undefined) return undefined
   const bytes = Buffer.from(String(given), 'latin1')
@@ -275,7 +275,7 @@ export const headerKey = (headers: IncomingHttpHeaders): string | undefined => {
 /**
  * Formats the JSON response to a publish of one message. The response is pure ASCII, and so needs no UTF-8 encoding.
  */
-export const publishedOne: PublishFormat = ({ ids, replicas, duplicates }) =>
+export const formatPublishResponse: PublishFormat = ({ ids, replicas, duplicates }) =>
   `{"message_id":"${ids[0]}","replicas":${replicas}${duplicates[0] ? ',"duplicate":true' : ''}}`
 
 const maxReplicas = 1024

@@ -8,7 +8,7 @@ import { parseJson } from '../../shared/parse-json.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BaseRequest, isUnnamed } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
-import { checkChannel, fits } from '../http/names.js'
+import { checkChannel, isValidName } from '../http/names.js'
 import { isNull, readList, readString, refuse, wrongType } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { toByteString } from '../json/to-byte-string.js'
@@ -32,7 +32,7 @@ export const readChannels = (reader: JsonReader, options: HttpOptions): readonly
  * The channels, patterns and room membership that a subscriber requests. The names in `channels` have been validated;
  * the other fields are validated by `authorize`.
  */
-export interface Interest {
+export interface SubscribeRequest {
   readonly channels?: readonly string[] | undefined
   readonly patterns?: readonly string[] | undefined
   readonly member?: string | undefined
@@ -49,7 +49,7 @@ export const readObjectText = (reader: JsonReader, name: string): string => {
   return Buffer.from(reader.raw(), 'latin1').toString()
 }
 
-export const interestReaders = {
+export const subscribeReaders = {
   patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
   member: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'member')),
   presence_session: (reader: JsonReader) => (isNull(reader) ? undefined : readString(reader, 'presence_session')),
@@ -65,7 +65,7 @@ export const checkPattern = (pattern: string, options: HttpOptions): string => {
 }
 
 /** Returns the channels and patterns as one list for the core. Throws NodeError for an invalid pattern. */
-const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
+const resolveNames = ({ channels = [], patterns }: SubscribeRequest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
   const { maxPatternsPerRequest } = options
   if (patterns.length > maxPatternsPerRequest) refuse(`at most ${maxPatternsPerRequest} patterns: use broader patterns`)
@@ -74,7 +74,7 @@ const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOption
 
 /** Throws NodeError if a room member's id or presence session id is invalid. */
 export const checkMember = (id: string, presenceSession: string | undefined, { maxMemberBytes }: HttpOptions): void => {
-  if (!fits(id, maxMemberBytes)) refuse(`member is 1 to ${maxMemberBytes} bytes without control characters`)
+  if (!isValidName(id, maxMemberBytes)) refuse(`member is 1 to ${maxMemberBytes} bytes without control characters`)
   if (presenceSession !== undefined && !/^[\w-]{1,64}$/.test(presenceSession))
     refuse('presence_session is 1 to 64 letters, digits, - or _')
 }
@@ -102,7 +102,7 @@ const encodeMember = (id: string, requestedInfo: string | undefined, { identity,
  */
 const createMemberships = (
   request: BaseRequest,
-  { channels = [], member, presence_session: presenceSession, info }: Interest,
+  { channels = [], member, presence_session: presenceSession, info }: SubscribeRequest,
 ): readonly Membership[] | undefined => {
   if (member === undefined) {
     if (info === undefined && presenceSession === undefined) return undefined
@@ -121,17 +121,17 @@ const createMemberships = (
  * Validates what a client wants to subscribe to, checks the client's permissions, and returns the channels and
  * memberships for the core. Throws NodeError if the request is invalid or forbidden.
  */
-export const authorize = (request: BaseRequest, interest: Interest): Authorized => {
-  const memberships = createMemberships(request, interest)
-  const names = resolveNames(interest, request.context.options)
-  const channels = request.authorizeChannels(names, memberships, interest.grant)
+export const authorize = (request: BaseRequest, subscribeRequest: SubscribeRequest): Authorized => {
+  const memberships = createMemberships(request, subscribeRequest)
+  const names = resolveNames(subscribeRequest, request.context.options)
+  const channels = request.authorizeChannels(names, memberships, subscribeRequest.grant)
   return { channels, memberships }
 }
 
 /**
  * Limits a long poll's waiting time, so that the poll ends no later than when the client's token or session expires.
  */
-export const waitWithin = (waitMs: number, { untilMs, maxWaitMs = waitMs }: Identity): number => {
+export const clampWaitMs = (waitMs: number, { untilMs, maxWaitMs = waitMs }: Identity): number => {
   const validForMs = untilMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - performance.now())
   return Math.min(waitMs, maxWaitMs, validForMs)
 }
@@ -145,7 +145,7 @@ const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : t
  * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
  * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
  */
-export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
+export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): string => {
   const channelsField = channels ? `"channels":[${channels.map(quoted)}],` : ''
   const start = `"channel":${quoted(channel)},${channelsField}"message":`
   return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
@@ -155,5 +155,5 @@ export const headText = ({ channel, channels, head, id }: DeliveredMessage): str
  * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
  * brace.
  */
-export const endText = ({ late, attributes = '' }: DeliveredMessage): string =>
+export const encodeMessageEnd = ({ late, attributes = '' }: DeliveredMessage): string =>
   late ? `,"late":true${attributes}}` : `${attributes}}`

@@ -9,10 +9,10 @@ import type { PushConnection } from '../http/push/connection.js'
 import type { PushSubscription, SubscriptionTransport } from '../http/push/subscription.js'
 import type { HttpRequest } from '../http/request.js'
 import { refuse } from '../json/fields.js'
-import { authorize, type Interest } from './subscribing.js'
+import { authorize, type SubscribeRequest } from './subscribing.js'
 
 /** What a client requests for one subscription. */
-export interface Requested extends Interest {
+export interface UnvalidatedSubscribeRequest extends SubscribeRequest {
   /**
    * The channel names that one subscription requests, not validated yet. Validation happens after parsing, so that an
    * invalid name fails only this subscription and not the whole request.
@@ -31,10 +31,10 @@ export interface Requested extends Interest {
  */
 export class SubscriptionSet<Key> {
   readonly #all = new Map<Key, PushSubscription>()
-  readonly #allowance: Allowance
+  readonly #quota: SubscriptionQuota
 
   constructor(protected readonly pushConnection: PushConnection) {
-    this.#allowance = new Allowance(pushConnection.request)
+    this.#quota = new SubscriptionQuota(pushConnection.request)
   }
 
   get(key: Key): PushSubscription | undefined {
@@ -47,14 +47,14 @@ export class SubscriptionSet<Key> {
    */
   open(
     key: Key,
-    wanted: Requested,
+    subscribeRequest: UnvalidatedSubscribeRequest,
     transport: SubscriptionTransport,
   ): { subscription: PushSubscription; authorized: Authorized } {
     this.remove(key)
-    const authorized = this.#allowance.take(wanted)
+    const authorized = this.#quota.acquire(subscribeRequest)
     const subscription = this.pushConnection.addSubscription(transport)
     subscription.channels = authorized.channels
-    subscription.grant = wanted.grant
+    subscription.grant = subscribeRequest.grant
     this.#all.set(key, subscription)
     return { subscription, authorized }
   }
@@ -64,7 +64,7 @@ export class SubscriptionSet<Key> {
     const subscription = this.#all.get(key)
     if (!subscription) return
     this.#all.delete(key)
-    this.#allowance.giveBack(subscription.channels)
+    this.#quota.release(subscription.channels)
     subscription.close()
   }
 
@@ -97,7 +97,7 @@ export const tooMany = ({
   )
 
 /** Enforces the limits on the number of subscriptions and channels of one connection. */
-export class Allowance {
+export class SubscriptionQuota {
   #subscriptions = 0
   #channels = 0
 
@@ -107,24 +107,24 @@ export class Allowance {
    * Counts a subscription against the connection's limits, and returns the channels that the client may read. Throws
    * NodeError if the client lacks a permission or exceeds a limit.
    */
-  take(wanted: Requested): Authorized {
-    const { channels: names, patterns = [] } = wanted
+  acquire(subscribeRequest: UnvalidatedSubscribeRequest): Authorized {
+    const { channels: names, patterns = [] } = subscribeRequest
     const { options } = this.request.context
-    if (wanted.fault) throw wanted.fault
+    if (subscribeRequest.fault) throw subscribeRequest.fault
     if (names.length > options.maxChannelsPerRequest) refuse(`at most ${options.maxChannelsPerRequest} channels`)
     const isFull = this.#subscriptions >= options.maxSubscriptionsPerConnection
     const totalChannels = this.#channels + names.length + patterns.length
     if (isFull || totalChannels > options.maxChannelsPerConnection) throw tooMany(options)
 
     const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
-    const authorized = authorize(this.request, { ...wanted, channels })
+    const authorized = authorize(this.request, { ...subscribeRequest, channels })
     this.#subscriptions++
     this.#channels += authorized.channels.length
     return authorized
   }
 
   /** Stops counting a subscription with these channels against the connection's limits. */
-  giveBack(channels: readonly string[]): void {
+  release(channels: readonly string[]): void {
     this.#subscriptions--
     this.#channels -= channels.length
   }

@@ -35,7 +35,7 @@ export const plainAddress = (address: string): string => {
 }
 
 /** Removes the port, brackets and quotes that proxies add to an address. */
-const unwrapped = (text: string): string => {
+const stripPortAndBrackets = (text: string): string => {
   const bare = text.replace(/^"(.*)"$/, '$1')
   if (isIP(bare) > 0) return bare
   return bare.replace(/:\d{0,5}$/, '').replace(/^\[(.*)\]$/, '$1')
@@ -45,7 +45,7 @@ const unwrapped = (text: string): string => {
 export const bareAddress = (text: string): string => {
   const trimmed = text.trim()
   if (isIPv4(trimmed)) return trimmed
-  const address = unwrapped(trimmed)
+  const address = stripPortAndBrackets(trimmed)
   if (!isIPv6(address)) return isIPv4(address) ? address : trimmed
   const [withoutZone = ''] = address.split('%')
   return plainAddress(new SocketAddress({ address: withoutZone, family: 'ipv6' }).address)

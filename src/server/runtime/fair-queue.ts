@@ -19,7 +19,7 @@ class Slots {
    * Counts how many task slots each group (a client or a database) holds. The counter has no total limit of its own,
    * because one task can belong to several groups, and is then counted several times.
    */
-  readonly #taken = new SharedLimit(Number.POSITIVE_INFINITY, 1)
+  readonly #used = new SharedLimit(Number.POSITIVE_INFINITY, 1)
 
   constructor(count: number) {
     this.#free = count
@@ -29,16 +29,16 @@ class Slots {
    * Reserves one concurrency slot for a task, and charges it to each of the task's groups (such as its client and its
    * database). Returns false if any of these groups already holds its fair share of the slots.
    */
-  take(groups: readonly string[]): boolean {
-    if (this.#free === 0 || groups.some((group) => this.#taken.usedBy(group) >= this.#free)) return false
+  tryAcquire(groups: readonly string[]): boolean {
+    if (this.#free === 0 || groups.some((group) => this.#used.usedBy(group) >= this.#free)) return false
     this.#free--
-    for (const group of groups) this.#taken.add(group, 1)
+    for (const group of groups) this.#used.add(group, 1)
     return true
   }
 
   release(groups: readonly string[]): void {
     this.#free++
-    for (const group of groups) this.#taken.add(group, -1)
+    for (const group of groups) this.#used.add(group, -1)
   }
 }
 
@@ -71,9 +71,9 @@ export class FairQueue {
    * the signal aborts.
    */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
-    if (!this.#all.take(groups)) throw new QueueFullError()
+    if (!this.#all.tryAcquire(groups)) throw new QueueFullError()
     try {
-      if (!this.#running.take(groups)) await this.#wait(groups, signal)
+      if (!this.#running.tryAcquire(groups)) await this.#wait(groups, signal)
       return await task().finally(() => this.#release(groups))
     } finally {
       this.#all.release(groups)
@@ -98,7 +98,7 @@ export class FairQueue {
   #release(groups: readonly string[]): void {
     this.#running.release(groups)
     for (const waiting of this.#waiting) {
-      if (!this.#running.take(waiting.groups)) continue
+      if (!this.#running.tryAcquire(waiting.groups)) continue
       this.#waiting.delete(waiting)
       waiting.start()
       return

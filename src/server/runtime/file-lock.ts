@@ -42,7 +42,7 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
   const listening = listen(join(folder, ownSocket))
   await listening.catch(() => {})
   try {
-    const isLocked = await hasOtherHolder(folder, ownSocket)
+    const isLocked = await hasOtherOwner(folder, ownSocket)
     if (!isLocked) {
       await listening
       return unlock
@@ -56,7 +56,7 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
 }
 
 /** True if a process listens on any socket in this folder but `ownSocket`. Removes the sockets of dead processes. */
-const hasOtherHolder = async (folder: string, ownSocket: string): Promise<boolean> => {
+const hasOtherOwner = async (folder: string, ownSocket: string): Promise<boolean> => {
   for (const other of await readdir(folder)) {
     if (other === ownSocket) continue
     if (await isListening(join(folder, other))) return true

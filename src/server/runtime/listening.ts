@@ -50,7 +50,7 @@ const unavailable = new Set(['EADDRNOTAVAIL', 'EAFNOSUPPORT'])
  * Listens on further IP addresses of the same host name, and passes their connections to `server`. Addresses that this
  * machine lacks are ignored, because hosts files often list ::1 although IPv6 is turned off.
  */
-export const listenToo = async (
+export const listenOnOtherAddresses = async (
   server: Server,
   hosts: readonly string[],
   options: ListenOptions,
@@ -95,13 +95,13 @@ const lock = async (name: string): Promise<void> => {
 export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
   // If the caller accepts any port (0), try the next port of the range `freePorts`. After its last port comes its first.
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
-  const wanted = port || nextPort
+  const candidate = port || nextPort
   try {
-    if (port === 0) await lock(`chosen ${wanted}`)
-    const server = createServer().listen({ ...ownPort, port: wanted, host: address })
+    if (port === 0) await lock(`chosen ${candidate}`)
+    const server = createServer().listen({ ...ownPort, port: candidate, host: address })
     await once(server, 'listening')
     await new Promise((resolve) => server.close(resolve))
-    return wanted
+    return candidate
   } catch (error) {
     if (port === 0 && (error as NodeJS.ErrnoException).code === 'EADDRINUSE') return freePort(port, address)
     throw error
@@ -112,8 +112,8 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
  * Checks that the port that the worker processes will share is free, and locks it for as long as this process runs.
  * Without the lock, `reusePort` would let the workers of a second node bind the same port.
  */
-export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
-  const port = await freePort(wanted, address)
+export const reservePort = async (candidate: number, address: string | undefined): Promise<number> => {
+  const port = await freePort(candidate, address)
   await lock(`${address} ${port}`).catch((error) => Promise.reject(Object.assign(error, { address, port })))
   return port
 }

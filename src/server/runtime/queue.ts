@@ -4,7 +4,7 @@ const batchSize = 256
 /** A first-in, first-out queue. */
 export class Queue<Item> {
   #items: Item[] = []
-  /** The index of the item that `take` returns next. */
+  /** The index of the item that `dequeue` returns next. */
   #next = 0
 
   get length(): number {
@@ -15,12 +15,12 @@ export class Queue<Item> {
     return this.#items[this.#next]
   }
 
-  add(item: Item): void {
+  enqueue(item: Item): void {
     this.#items.push(item)
   }
 
   /** Takes the oldest item or, with `isLifo`, the newest. */
-  take(isLifo = false): Item | undefined {
+  dequeue(isLifo = false): Item | undefined {
     if (isLifo && this.length > 0) return this.#items.pop()
     const item = this.#items[this.#next]
     if (item === undefined) return undefined

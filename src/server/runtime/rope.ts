@@ -21,7 +21,7 @@ const partBytes = 8192
  */
 export class Rope {
   readonly length: number
-  #whole: Buffer | undefined
+  #buffer: Buffer | undefined
 
   constructor(readonly parts: readonly string[]) {
     this.length = parts.reduce((length, part) => length + part.length, 0)
@@ -29,16 +29,16 @@ export class Rope {
 
   /** True once the buffer exists, so that sending the body to a further socket takes no more memory. */
   get isBuilt(): boolean {
-    return this.#whole !== undefined
+    return this.#buffer !== undefined
   }
 
   /** Returns the whole body as one buffer, which is built at the first call. */
-  whole(): Buffer {
-    if (this.#whole) return this.#whole
-    this.#whole = Buffer.allocUnsafeSlow(this.length)
+  toBuffer(): Buffer {
+    if (this.#buffer) return this.#buffer
+    this.#buffer = Buffer.allocUnsafeSlow(this.length)
     let at = 0
-    for (const part of this.parts) at += this.#whole.write(part, at, 'latin1')
-    return this.#whole
+    for (const part of this.parts) at += this.#buffer.write(part, at, 'latin1')
+    return this.#buffer
   }
 
   toString(): string {
@@ -77,8 +77,9 @@ export class RopeBuilder {
 }
 
 /** Returns the body with text before and after it. */
-export const framed = (before: string, body: Output, after = ''): Output =>
+export const wrapOutput = (before: string, body: Output, after = ''): Output =>
   typeof body === 'string' ? before + body + after : new Rope([before, ...body.parts, after])
 
 /** Returns the body as a string or a buffer, for functions that do not accept a `Rope`. */
-export const plain = (body: string | Buffer | Rope): string | Buffer => (body instanceof Rope ? body.whole() : body)
+export const toWritable = (body: string | Buffer | Rope): string | Buffer =>
+  body instanceof Rope ? body.toBuffer() : body

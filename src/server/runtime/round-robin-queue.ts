@@ -2,7 +2,7 @@
 import { Queue } from './queue.js'
 
 /** One first-in, first-out queue for each key. The keys are served round robin, one item at a time. */
-export class Rotation<Item> {
+export class RoundRobinQueue<Item> {
   length = 0
   /** The queues that are not empty, in the order in which they will be served. */
   readonly #queues = new Map<string, Queue<Item>>()
@@ -16,21 +16,21 @@ export class Rotation<Item> {
     return this.#queues.get(key)?.length ?? 0
   }
 
-  add(item: Item, key = ''): void {
+  enqueue(item: Item, key = ''): void {
     const queue = this.#queues.get(key) ?? new Queue()
-    queue.add(item)
+    queue.enqueue(item)
     this.#queues.set(key, queue)
     this.length++
   }
 
   /** Takes the oldest item of the key whose turn is next or, with `isLifo`, its newest item. */
-  take(isLifo = false): Item | undefined {
+  dequeue(isLifo = false): Item | undefined {
     const [key = '', queue] = this.#queues.entries().next().value ?? []
     if (!queue) return undefined
     // Move the key to the end of the rotation, unless this is its last item.
     this.#queues.delete(key)
     if (queue.length > 1) this.#queues.set(key, queue)
     this.length--
-    return queue.take(isLifo)
+    return queue.dequeue(isLifo)
   }
 }

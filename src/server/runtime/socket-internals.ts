@@ -5,12 +5,12 @@ import { shared } from '../json/string-end.js'
 
 export interface Receiver {
   /** Called with input from the socket: the first `size` bytes of `bytes`. The bytes are valid only during the call. */
-  received(bytes: Buffer, size: number): void
+  onData(bytes: Buffer, size: number): void
 }
 
 /** The `onread` callback of every buffered socket. node:net calls it with the socket as `this`. */
 function onRead(this: BufferedSocket, size: number): boolean {
-  this.receiver?.received(shared, size)
+  this.receiver?.onData(shared, size)
   return true
 }
 
@@ -40,7 +40,7 @@ export class BufferedSocket extends Socket {
 /** Passes all input of a socket to the receiver, whether or not the socket uses the shared read buffer. */
 export const readFrom = (socket: Socket, receiver: Receiver): void => {
   if (socket instanceof BufferedSocket) socket.receiver = receiver
-  else socket.on('data', (chunk: Buffer) => receiver.received(chunk, chunk.length))
+  else socket.on('data', (chunk: Buffer) => receiver.onData(chunk, chunk.length))
   socket.resume()
 }
 

@@ -108,7 +108,7 @@ export class SupervisedProcess {
         const wasEndedFromOutside = signal === 'SIGKILL' || signal === 'SIGHUP'
         if (wasEndedFromOutside) this.#mayRestart = true
         const how = signal ? `by ${signal}` : `with status ${code}`
-        this.#crashed(failure || how, performance.now() - startedAt)
+        this.#onCrash(failure || how, performance.now() - startedAt)
       })
     })
 
@@ -171,7 +171,7 @@ export class SupervisedProcess {
    * Reports a crash after `ranMs` of running. Schedules a restart if that is allowed, with a delay that doubles with
    * each crash in a row.
    */
-  #crashed(how: string, ranMs: number): void {
+  #onCrash(how: string, ranMs: number): void {
     this.#crashes = ranMs >= steadyMs ? 1 : this.#crashes + 1
     const pauseMs = Math.min(backoffMs.max, backoffMs.first * 2 ** (this.#crashes - 1))
     if (this.#mayRestart) this.#restart = setTimeout(() => void this.start(), pauseMs)

@@ -50,7 +50,7 @@ export const describeEndpoints = ({ remoteAddress, remotePort, localAddress, loc
 const pattern = /-----BEGIN (?:X509 )?CERTIFICATE-----[^-]+-----END (?:X509 )?CERTIFICATE-----/g
 
 /** Returns the certificates in a PEM text, leaving out any that cannot be parsed. */
-export const certificatesIn = (pem: string): readonly X509Certificate[] =>
+export const parseCertificates = (pem: string): readonly X509Certificate[] =>
   (pem.match(pattern) ?? []).flatMap((block) => {
     try {
       return new X509Certificate(block)
@@ -60,7 +60,7 @@ export const certificatesIn = (pem: string): readonly X509Certificate[] =>
   })
 
 /** Returns the private key in a PEM text, or undefined if there is none or it has a passphrase. */
-export const privateKeyIn = (pem: string): KeyObject | undefined => {
+export const parsePrivateKey = (pem: string): KeyObject | undefined => {
   try {
     return createPrivateKey(pem)
   } catch {
@@ -76,7 +76,7 @@ export interface CertificateEnd {
 
 /** Returns when the node's own certificate expires, and when the last of the authorities in `peerCa` expires. */
 export const certificateEnds = ({ cert, peerCa = '' }: Pick<Tls, 'cert' | 'peerCa'>): readonly CertificateEnd[] => {
-  const endsIn = (pem: string): readonly number[] => certificatesIn(pem).map(({ validTo }) => Date.parse(validTo))
+  const endsIn = (pem: string): readonly number[] => parseCertificates(pem).map(({ validTo }) => Date.parse(validTo))
   const own = endsIn(cert).slice(0, 1)
   const ofPeers = endsIn(peerCa)
   return [

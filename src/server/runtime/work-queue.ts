@@ -18,7 +18,7 @@ import { performance } from 'node:perf_hooks'
 import { missing } from '../../shared/missing.js'
 import { Ledger } from './ledger.js'
 import { Queue } from './queue.js'
-import { Rotation } from './round-robin-queue.js'
+import { RoundRobinQueue } from './round-robin-queue.js'
 
 type Work = () => void
 
@@ -52,7 +52,7 @@ export const sheddingDefaults = {
    * The response to a request that is rejected on arrival is held back this long. A client that retries immediately
    * would otherwise use up the CPU time with rejections.
    */
-  holdMs: 1000,
+  refusalDelayMs: 1000,
   /** The queue counts as overloaded for this long after it has shed a request. */
   overloadMs: 2000,
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
@@ -84,7 +84,7 @@ export const sheddingDefaults = {
 /** The queued tasks of one principal, and how much CPU time it has used beyond its fair share. */
 interface WorkAccount {
   readonly principal: string
-  readonly tasks: Queue<Task> | Rotation<Task>
+  readonly tasks: Queue<Task> | RoundRobinQueue<Task>
   /**
    * How much more CPU time this principal has used than the others with queued work. It is skipped until they have
    * caught up.
@@ -153,7 +153,7 @@ export class WorkQueue {
    * among clients.
    */
   readonly #own: WorkAccount = { principal: ownWork.node, tasks: new Queue(), debtMs: 0 }
-  readonly #throttled = new Rotation<Task>()
+  readonly #throttled = new RoundRobinQueue<Task>()
   /** The principal whose queued task is running right now. */
   #running: string | undefined
   #waiting = 0
@@ -212,7 +212,7 @@ export class WorkQueue {
     return this.isFlooded || this.now() < this.#refusesSubscribersUntilMs
   }
 
-  /** True while queued work is skipped, so that the port accepts connections faster. See `accepted`. */
+  /** True while queued work is skipped, so that the port accepts connections faster. See `recordAccept`. */
   get isAccepting(): boolean {
     return this.#skippedTurns > 0
   }
@@ -285,9 +285,9 @@ export class WorkQueue {
       const tasks = principal === ownWork.throttled ? this.#throttled : new Queue<Task>()
       account = { principal, tasks, debtMs: 0 }
       this.#accounts.set(principal, account)
-      this.#round.add(account)
+      this.#round.enqueue(account)
     }
-    account.tasks.add({ work, request, queuedMs: this.now() }, client)
+    account.tasks.enqueue({ work, request, queuedMs: this.now() }, client)
     this.#waiting++
     this.#schedule()
   }
@@ -321,7 +321,7 @@ export class WorkQueue {
    * True if a new request of this principal would wait so long that it would be shed anyway. The caller then rejects it
    * immediately, without buffering its body.
    */
-  rejects(principal: string): boolean {
+  shouldReject(principal: string): boolean {
     const oldest = this.isBusy ? this.#accounts.get(principal)?.tasks.first : undefined
     if (!oldest || !this.#isOverloaded) return false
     const waitedMs = this.now() - oldest.queuedMs
@@ -366,7 +366,7 @@ export class WorkQueue {
    * Otherwise new clients and health checks would wait in the kernel's accept queue, where the node can neither measure
    * their delay nor prioritize them.
    */
-  accepted(): void {
+  recordAccept(): void {
     this.#hasAccepted = true
     this.#schedule()
   }
@@ -376,7 +376,7 @@ export class WorkQueue {
    * flood, the kernels of such clients retransmit their requests for a minute or more, and accepting those first would
    * prolong the overload. Each closed connection delays accepting by one time slice and one task at most.
    */
-  abandoned(): void {
+  recordAbandoned(): void {
     this.#mustServe = true
   }
 
@@ -390,12 +390,12 @@ export class WorkQueue {
     if (own.tasks.length > 0 && own.debtMs <= 0) return own
 
     // Skip the principals that have had more than their share. Each skip pays off one quantum of their debt.
-    let account = this.#current ?? this.#round.take()
+    let account = this.#current ?? this.#round.dequeue()
     if (account && this.#round.length === 0) account.debtMs = 0
     while (account && account.debtMs >= quantumMs) {
       account.debtMs -= quantumMs
-      this.#round.add(account)
-      account = this.#round.take()
+      this.#round.enqueue(account)
+      account = this.#round.dequeue()
     }
     this.#current = account
     return account
@@ -429,8 +429,8 @@ export class WorkQueue {
     const isBacklog = this.isThrottledTurn && oldest.request !== undefined && waitedMs >= this.options.shedding.targetMs
     const isLifo = isBacklog || (principal === ownWork.connections && this.#isOverloaded)
     // A request that has waited too long is taken first in any case, so that it is shed in time.
-    const takesNewest = isLifo && !this.#isLate(oldest, nowMs)
-    const task = tasks.take(takesNewest) ?? missing()
+    const servesNewest = isLifo && !this.#isLate(oldest, nowMs)
+    const task = tasks.dequeue(servesNewest) ?? missing()
 
     if (this.#isLate(task, nowMs)) {
       if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
@@ -457,11 +457,11 @@ export class WorkQueue {
     }
 
     const endMs = this.now()
-    const tookMs = endMs - startMs
+    const elapsedMs = endMs - startMs
     const weight = account.principal === ownWork.throttled ? throttledWeight : 1
-    account.debtMs += weight * tookMs
+    account.debtMs += weight * elapsedMs
     // For each millisecond of a client's task, the node's own work may run for `ownWeight` milliseconds.
-    if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * tookMs
+    if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * elapsedMs
     return endMs
   }
 

@@ -42,7 +42,7 @@ export class WriteBatch {
 
   /** Adds a response to the batch. The first one schedules the write, and a full batch is written immediately. */
   #defer(write: PendingWrite): void {
-    this.#writes.add(write)
+    this.#writes.enqueue(write)
     const { length } = this.#writes
     if (length === 1) setImmediate(this.#writePortion)
     else if (length === maxBatch) this.#write(maxPortionBytes)
@@ -62,7 +62,7 @@ export class WriteBatch {
     const nowMs = performance.now()
     let left = maxBytes
     while (left > 0) {
-      const write = this.#writes.take()
+      const write = this.#writes.dequeue()
       if (!write) return
       left -= write.reply?.length ?? 0
       try {

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { TrialRequest } from '../../server/admin/routes.js'
 import { type OptionName, type Options, optionNames, specOf } from '../../server/config/options.js'
-import { clusterOptions, givenOptions, kebab, toVariableName } from '../../server/config/sources.js'
+import { clusterOptions, readOptions, toKebabCase, toVariableName } from '../../server/config/sources.js'
 import type { LocalCluster } from '../../server/node/local-cluster.js'
 import { readText } from '../../server/runtime/text-file.js'
 import { DemoBackend } from './demo-backend.js'
@@ -68,8 +68,8 @@ const prepareJoining = (options: Partial<Options>, name: string): string => {
     return join(folder, file)
   }
   const entries = Object.entries(options).flatMap(([option, value]) => {
-    if (!specOf(option as OptionName).secret) return [[kebab(option), value]]
-    return value === '' ? [] : [[`${kebab(option)}-file`, save(option, String(value))]]
+    if (!specOf(option as OptionName).secret) return [[toKebabCase(option), value]]
+    return value === '' ? [] : [[`${toKebabCase(option)}-file`, save(option, String(value))]]
   })
   const configFile = save('join.json', JSON.stringify(Object.fromEntries(entries)))
   return `${program} start --name ${name} --config ${configFile}`
@@ -138,7 +138,7 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
  */
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
-  const explicitOptions = givenOptions(flags, process.env)
+  const explicitOptions = readOptions(flags, process.env)
   // Like a production cluster, three or more nodes have a quorum. On JetStream, the majority is that of NATS.
   const hasQuorum = flags.nodes >= 3 && !explicitOptions.jetstream
   const shared = withKey({

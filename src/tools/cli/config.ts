@@ -17,11 +17,11 @@ import {
 import { readSecrets } from '../../server/config/secrets.js'
 import {
   type Environment,
-  type GivenFlags,
-  givenOptions,
   isPrivate,
-  kebab,
   listSources,
+  type ParsedFlags,
+  readOptions,
+  toKebabCase,
   toVariableName,
 } from '../../server/config/sources.js'
 import { didYouMean, resolveOptions } from '../../server/config/validate.js'
@@ -33,7 +33,7 @@ import { toCommandError } from './start.js'
 import { computeMajority } from './status.js'
 import { CommandError, print, printMessage } from './terminal.js'
 
-const formatLine = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
+const formatLine = (name: OptionName, value: unknown): string => `${toKebabCase(name)} = ${JSON.stringify(value)}`
 
 /** Describes the allowed values of an option, such as `1 to 100`. Returns '' if it has no choices or numeric range. */
 const describeLimits = (name: OptionName): string => {
@@ -69,7 +69,9 @@ export const formatEffectiveConfig = (options: Options, sources: Sources): strin
         const from = sources.get(name)
         const comment = from === undefined ? '' : ` # ${from}`
         if (!isPrivate(name)) return `${formatLine(name, options[name])}${comment}`
-        return from === undefined ? `# ${kebab(name)}: not set` : `# ${kebab(name)}: set${comment.replace(' #', ',')}`
+        return from === undefined
+          ? `# ${toKebabCase(name)}: not set`
+          : `# ${toKebabCase(name)}: set${comment.replace(' #', ',')}`
       })
       return `# ${title}\n${lines.join('\n')}\n`
     })
@@ -80,7 +82,7 @@ const escapeCell = (text: string): string => text.replaceAll('|', '\\|').replace
 /** Returns an option's row in the Markdown table: its flag (or variable, for a secret), default, range and help. */
 const formatRow = (name: OptionName): string => {
   const { secret, default: value } = specOf(name)
-  const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${kebab(name)}\``
+  const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${toKebabCase(name)}\``
   const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : formatValue(name, value as string | number)
   const unit = choosePlaceholder(name) === 'seconds' ? ' s' : ''
   const defaultCell = shown === '' ? '' : `${escapeCell(shown)}${unit}`
@@ -223,9 +225,9 @@ const warnOfVariables = (environment: Environment): void => {
 }
 
 /** Returns a node's effective options. Ends the command if an option or a secret file is invalid. */
-const loadOptions = async (flags: GivenFlags): Promise<Options> => {
+const loadOptions = async (flags: ParsedFlags): Promise<Options> => {
   try {
-    const options = resolveOptions(givenOptions(flags, process.env))
+    const options = resolveOptions(readOptions(flags, process.env))
     await readSecrets(options)
     return options
   } catch (error) {
@@ -233,7 +235,7 @@ const loadOptions = async (flags: GivenFlags): Promise<Options> => {
   }
 }
 
-interface ConfigFlags extends GivenFlags {
+interface ConfigFlags extends ParsedFlags {
   readonly markdown?: boolean
   readonly production?: boolean
 }

@@ -2,9 +2,9 @@
 // of `--help`.
 import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } from 'commander'
 import { type OptionName, optionGroups, optionNames, specOf } from '../../server/config/options.js'
-import { kebab } from '../../server/config/sources.js'
+import { toKebabCase } from '../../server/config/sources.js'
 import {
-  brokenRule,
+  findBrokenRule,
   kinds,
   parseBytes,
   parseNumber,
@@ -53,12 +53,12 @@ const samples: { readonly [kind: string]: string } = { seconds: ', such as 30 or
 const createFlag = (name: OptionName): Option => {
   const spec = specOf(name)
   const placeholder = choosePlaceholder(name)
-  const flags = placeholder === '' ? `--${kebab(name)}` : `--${kebab(name)} <${placeholder}>`
+  const flags = placeholder === '' ? `--${toKebabCase(name)}` : `--${toKebabCase(name)} <${placeholder}>`
   const option = new Option(flags, `${spec.help}${formatDefault(name)}`)
   if (spec.kind === 'flag') return option
   return option.argParser((text, earlier) => {
     const value = parseOption(name, text)
-    const rule = brokenRule(name, value)
+    const rule = findBrokenRule(name, value)
     if (rule) throw new InvalidArgumentError(`It ${rule}${samples[spec.kind] ?? ''}.`)
     // Append to the earlier values if the option is a list, so that a list can be given by repeating the flag as well
     // as with commas.

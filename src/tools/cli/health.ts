@@ -5,7 +5,7 @@ import { get as getSecure } from 'node:https'
 import { Command } from 'commander'
 import { describeConnectionError } from '../../sdk/client/node-errors.js'
 import { defaults } from '../../server/config/options.js'
-import { givenOptions } from '../../server/config/sources.js'
+import { readOptions } from '../../server/config/sources.js'
 import { formatAddress, isLoopback, parseAddress } from '../../server/runtime/address.js'
 import { addNodeFlags, configOption, createCommand, createServerOption, secondsParser } from './flags.js'
 import { CommandError } from './terminal.js'
@@ -35,7 +35,7 @@ const readContainerFlags = (): readonly string[] => {
 const findOwnUrl = (): string => {
   const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
   const flags = start.parse(readContainerFlags(), { from: 'user' }).opts()
-  const { listen, adminListen, healthListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
+  const { listen, adminListen, healthListen, tlsCert } = { ...defaults, ...readOptions(flags, process.env) }
   const { host = '', port = 0 } = parseAddress(healthListen || adminListen || listen) ?? {}
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
   const isLocalAdminPort = adminListen !== '' && isLoopback(host)

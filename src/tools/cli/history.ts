@@ -1,6 +1,6 @@
 // `carillon history`: prints the retained messages of one channel with their times and senders, and then exits.
 import type { Command } from 'commander'
-import { formatCount, visible } from '../../server/admin/page/format.js'
+import { escapeInvisible, formatCount } from '../../server/admin/page/format.js'
 import type { HistoryPage } from '../../shared/inspection.js'
 import { createClientCommand } from './flags.js'
 import { type InspectFlags, inspect } from './inspect.js'
@@ -13,7 +13,7 @@ import { print, printMessage } from './terminal.js'
 const formatLine = ({ time, sender, text }: HistoryPage['messages'][number], json: boolean): string => {
   const message = text.replace(/[\r\n]+/g, ' ')
   if (json) return `${JSON.stringify({ time, sender }).slice(0, -1)},"message":${message}}`
-  return visible(`${time}  ${sender ?? '-'}  ${message}`)
+  return escapeInvisible(`${time}  ${sender ?? '-'}  ${message}`)
 }
 
 /** Runs `carillon history`: requests a channel's retained messages page by page, and prints each message and gap. */

@@ -1,6 +1,6 @@
 // `carillon occupancy`: shows how many subscribers channels have, and whether users are online.
 import type { Command } from 'commander'
-import { visible } from '../../server/admin/page/format.js'
+import { escapeInvisible } from '../../server/admin/page/format.js'
 import { awaitOutcome, createClient } from './client.js'
 import { createClientCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable, joinBlocks, print } from './terminal.js'
@@ -18,7 +18,7 @@ const occupancy = async (flags: OccupancyFlags): Promise<void> => {
   const client = createClient({ servers, tenant })
   const call = client.occupancy({ channels, users }, { timeoutMs: timeout * 1000 })
   const result = await awaitOutcome(call).finally(() => client.close())
-  const toRows = (values: object) => Object.entries(values).map(([name, value]) => [visible(name), `${value}`])
+  const toRows = (values: object) => Object.entries(values).map(([name, value]) => [escapeInvisible(name), `${value}`])
   const tables = joinBlocks(
     formatTable(['channel', 'subscribers'], toRows(result.channels)),
     formatTable(['user', 'status'], toRows(result.users)),

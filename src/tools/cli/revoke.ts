@@ -1,7 +1,7 @@
 // `carillon revoke`: revokes a user's access on all nodes, lifts a ban, or lists the active revocations and bans.
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { allTenants } from '../../core/channels/revocations.js'
-import { formatCount, visible } from '../../server/admin/page/format.js'
+import { escapeInvisible, formatCount } from '../../server/admin/page/format.js'
 import { parseSeconds } from '../../server/config/validate.js'
 import type { RevocationList } from '../../shared/inspection.js'
 import { awaitOutcome, createClient, requireConfirmation } from './client.js'
@@ -31,7 +31,7 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
   const response = await inspect<RevocationList>('/revocations', flags, { user })
   const { node, total, revocations } = response
   const rows = revocations.map(({ user, tenant, kind, time, until = 'never' }) =>
-    [user, tenant, kind === 'ban' ? 'all tokens (banned)' : `tokens issued before ${time}`, until].map(visible),
+    [user, tenant, kind === 'ban' ? 'all tokens (banned)' : `tokens issued before ${time}`, until].map(escapeInvisible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
   const table = formatTable(['user', 'tenant', 'revoked', 'expires'], rows)

@@ -3,7 +3,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
 import type { Options } from '../../server/config/options.js'
-import { type GivenFlags, givenOptions, unreadableFile } from '../../server/config/sources.js'
+import { type ParsedFlags, readOptions, unreadableFile } from '../../server/config/sources.js'
 import { resolveOptions } from '../../server/config/validate.js'
 import { startNode } from '../../server/node/create-node.js'
 import type { NodeRuntime } from '../../server/node/node.js'
@@ -16,7 +16,7 @@ import { NodeError } from '../../shared/errors.js'
 import { addNodeFlags, configOption, createCommand } from './flags.js'
 import { CommandError, ignoreClosedOutput, printMessage } from './terminal.js'
 
-type StartFlags = GivenFlags & {
+type StartFlags = ParsedFlags & {
   /** If true, the node exits when its parent process does. */
   readonly tethered?: boolean
   /**
@@ -82,7 +82,7 @@ const create = async (flags: StartFlags, startSingleNode: StartFunction): Promis
   if (containerLimit() !== undefined) setFlagsFromString(growthFlag)
   try {
     if (flags.asWorker) return await startWorker()
-    const explicitOptions = givenOptions(flags, process.env)
+    const explicitOptions = readOptions(flags, process.env)
     if (!explicitOptions.workers) return { node: await startSingleNode(explicitOptions) }
     const { Workers, workerCount } = await import('../../server/node/workers.js')
     const count = workerCount(explicitOptions.workers)
@@ -114,7 +114,7 @@ const waitForStopSignal = (tethered: boolean): Promise<number> =>
 const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> => {
   if (flags.asWorker) return
   try {
-    await node.reload(resolveOptions(givenOptions(flags, process.env)))
+    await node.reload(resolveOptions(readOptions(flags, process.env)))
   } catch (error) {
     const why = toCommandError(error)
     node.report({ event: 'reload_failed', detail: { reason: messageOf(why) } })
@@ -149,7 +149,7 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
   const sendToParent = (request: object): void => {
     setTimeout(() => process.send?.(request), responseMs)
   }
-  if (tethered && flags.trial) node.http.admin.askTrial = sendToParent
+  if (tethered && flags.trial) node.http.admin.sendTrialRequest = sendToParent
   void Promise.resolve(started).then(() => {
     if (process.connected) process.send?.('up')
     // A worker, or a node of `carillon cluster`, inherits the variables of its parent's unit.

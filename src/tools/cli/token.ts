@@ -2,7 +2,7 @@
 import type { KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken, type TokenClaims } from '../../server/auth/sign-token.js'
-import { privateKeyIn } from '../../server/runtime/tls.js'
+import { parsePrivateKey } from '../../server/runtime/tls.js'
 import { createCommand, parseObjectFlag, readFlagFile, secondsParser } from './flags.js'
 import { CommandError, print, printMessage } from './terminal.js'
 
@@ -28,7 +28,7 @@ const readSigningKey = async ({ secretFile, keyFile }: TokenFlags): Promise<stri
   if (!hasOneSource) throw new CommandError(2, 'specify either --secret-file or --key-file')
   const file = secretFile || keyFile || ''
   const text = await readFlagFile(file)
-  const key = secretFile ? text.trim() && text : privateKeyIn(text)
+  const key = secretFile ? text.trim() && text : parsePrivateKey(text)
   if (!key) throw new CommandError(1, `${file} contains no ${secretFile ? 'secret' : 'private key in PEM format'}`)
   return key
 }

@@ -2,7 +2,7 @@
 import { connect, type NatsConnection } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { checkVersion, type JetStreamOptions, loadNats } from '../../../src/server/cluster/jetstream/nats.js'
-import { openStream, streamFrom } from '../../../src/server/cluster/jetstream/streams.js'
+import { openStream, toDescription } from '../../../src/server/cluster/jetstream/streams.js'
 import type { NodeRuntime } from '../../../src/server/node/node.js'
 import { freePort, host } from '../../support/free-port.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
@@ -126,7 +126,7 @@ test('a stream says how much time it spans once its size limit drops messages', 
   const hasSpan: boolean[] = []
   for (let i = 0; i < 3; i++) {
     await manager.jetstream().publish('a', new Uint8Array(1000))
-    hasSpan.push(Number(streamFrom(await manager.streams.info('leases')).spanMs) >= 0)
+    hasSpan.push(Number(toDescription(await manager.streams.info('leases')).spanMs) >= 0)
   }
   t.strictSame(hasSpan, [false, false, true])
 })

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { test } from 'tap'
 import { parse } from 'yaml'
 import { optionNames, specOf } from '../../../src/server/config/options.js'
-import { kebab, toVariableName } from '../../../src/server/config/sources.js'
+import { toKebabCase, toVariableName } from '../../../src/server/config/sources.js'
 import { compare } from '../../support/compare.js'
 import { readText } from '../../support/paths.js'
 import { expectGenerated } from '../../support/recorded.js'
@@ -24,10 +24,10 @@ const renderPods = (values: Manifest): Manifest[] => {
 }
 
 test('the chart knows every option, and accepts no secret as a value', (t) => {
-  const names = optionNames.map((name) => `${kebab(name)}\n`).sort()
+  const names = optionNames.map((name) => `${toKebabCase(name)}\n`).sort()
   expectGenerated(t, 'docs/deploy/helm/files/options.txt', names.join(''))
   for (const name of optionNames.filter((name) => specOf(name).secret))
-    t.throws(() => render({ config: { [kebab(name)]: 'x' } }), /put it into existingSecret/, name)
+    t.throws(() => render({ config: { [toKebabCase(name)]: 'x' } }), /put it into existingSecret/, name)
   t.end()
 })
 

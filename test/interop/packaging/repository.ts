@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Command } from 'commander'
 import type { Options } from '../../../src/server/config/options.js'
-import { givenOptions } from '../../../src/server/config/sources.js'
+import { readOptions } from '../../../src/server/config/sources.js'
 import { resolveOptions } from '../../../src/server/config/validate.js'
 import { addNodeFlags, configOption } from '../../../src/tools/cli/flags.js'
 import { root } from '../../support/paths.js'
@@ -26,5 +26,5 @@ export const optionsOf = (line: readonly string[], env: { readonly [name: string
     throw new Error(`no start: ${line}`)
   const command = addNodeFlags(new Command(name).addOption(configOption)).exitOverride()
   command.configureOutput({ writeErr: () => {} })
-  return resolveOptions(givenOptions(command.parse(args, { from: 'user' }).opts(), env))
+  return resolveOptions(readOptions(command.parse(args, { from: 'user' }).opts(), env))
 }

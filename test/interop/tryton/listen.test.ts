@@ -51,14 +51,16 @@ const listen = (t: Test, url: string, options: Partial<DatabaseBridgeOptions> = 
 }
 
 test('behind PgBouncer in transaction mode, it says what to do and never claims to listen', async (t) => {
-  const { events, loses } = listen(t, await site.pgbouncer('transaction'), { answerMs })
+  const { events, loses } = listen(t, await site.pgbouncer('transaction'), { responseTimeoutMs: answerMs })
   await loses(/pooler in session mode/)
   t.strictSame(events, ['tryton_lost'])
 })
 
 test('it also says what to do if that pooler starts after the node, but only once', async (t) => {
   const [pooler, proxy] = [await site.pgbouncer('transaction'), await TcpProxy.open(t)]
-  const { bridge, events, loses } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, { answerMs })
+  const { bridge, events, loses } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, {
+    responseTimeoutMs: answerMs,
+  })
   await loses(/./)
   proxy.lay(Number(new URL(pooler).port))
   await loses(/pooler in session mode/)
@@ -90,7 +92,10 @@ test('it follows a failover, whether the former primary keeps responding or goes
   const proxy = await TcpProxy.open(t)
   const promote = ({ databaseUrl }: Site): void => proxy.lay(Number(new URL(databaseUrl).port))
   promote(site)
-  const { receivesFrom } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, { probeMs: 500, answerMs: 1000 })
+  const { receivesFrom } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, {
+    probeMs: 500,
+    responseTimeoutMs: 1000,
+  })
   await receivesFrom(site)
   promote(other)
   await t.resolves(receivesFrom(other))

@@ -43,10 +43,14 @@ function* listAll({ pushRegistry, connections }: HttpServer): Generator<OpenClie
 }
 
 /**
- * Calls `take` for each client of this process that matches the filter. The generator yields after each client, so that
+ * Calls `visit` for each client of this process that matches the filter. The generator yields after each client, so that
  * a long scan does not block the event loop.
  */
-export function* visitClients(server: HttpServer, filter: Filter, take: (client: OpenClient) => void): Generator<void> {
+export function* visitClients(
+  server: HttpServer,
+  filter: Filter,
+  visit: (client: OpenClient) => void,
+): Generator<void> {
   const { user, tenant, channel = '' } = filter
   const glob = new Glob(channel)
   const matches = (name: string): boolean =>
@@ -56,7 +60,7 @@ export function* visitClients(server: HttpServer, filter: Filter, take: (client:
     if (!client) continue
     if (user !== undefined && client.request.identity.publisher !== user) continue
     if (tenant !== undefined && client.request.tenant !== tenant) continue
-    if (channel === '' || client.subscriptions.some(({ channels }) => channels.some(matches))) take(client)
+    if (channel === '' || client.subscriptions.some(({ channels }) => channels.some(matches))) visit(client)
   }
 }
 
@@ -67,7 +71,7 @@ const toTime = (monotonicMs: number): string =>
   new Date(Math.min(latestMs, Date.now() - performance.now() + monotonicMs)).toISOString()
 
 /** Describes one client for the response of `/clients`. */
-const describe = ({ pushRegistry }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
+const describeClient = ({ pushRegistry }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
   const { request, pushConnection, subscriptions, openedMs } = client
   const { publisher: user, untilMs = Number.POSITIVE_INFINITY } = request.identity
   const pushed = pushConnection?.subscriptions ?? []
@@ -99,31 +103,31 @@ const describe = ({ pushRegistry }: HttpServer, node: string, client: OpenClient
  */
 export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: Filter) => Promise<ClientList>) => {
   const { workQueue, counters } = server.context
-  const ask = surveys.define('clients', async (filter: Filter) => {
+  const startSurvey = surveys.define('clients', async (filter: Filter) => {
     const node = surveys.ownName
     const clients: ConnectedClient[] = []
     let total = 0
     let bytes = 0
-    const take = (client: OpenClient): void => {
+    const visit = (client: OpenClient): void => {
       total++
       if (total > filter.limit || bytes > clientLimits.maxBytes) return
-      const described = describe(server, node, client)
+      const described = describeClient(server, node, client)
       bytes += Buffer.byteLength(JSON.stringify(described))
       clients.push(described)
     }
-    await workQueue.complete(visitClients(server, filter, take))
-    const events = filter.user === undefined ? [] : counters.events.of(filter.user, filter.tenant)
+    await workQueue.complete(visitClients(server, filter, visit))
+    const events = filter.user === undefined ? [] : counters.events.list(filter.user, filter.tenant)
     return { total, clients, events: events.map((event) => ({ node, ...event })) }
   })
 
   return async (filter) => {
-    const { values, ...coverage } = await ask(filter)
+    const { values, ...coverage } = await startSurvey(filter)
     const total = values.reduce((sum, value) => sum + value.total, 0)
     const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
     // If the response has too many events (refusals, gaps and disconnects), keep those of the requested user and drop
     // those of unidentified clients first, because anybody can cause the latter.
-    const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.maxEvents)
-    return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
+    const latest = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.maxEvents)
+    return { ...coverage, total, clients, events: all.filter((event) => latest.includes(event)) }
   }
 }

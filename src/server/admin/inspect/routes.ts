@@ -14,7 +14,7 @@ import type { Surveys } from './surveys.js'
 import { defineTop } from './top.js'
 
 /** The parts of a node that the inspection routes use. */
-export interface Inspected {
+export interface InspectedParts {
   readonly surveys: Surveys
   stores(): readonly Channels[]
 }
@@ -25,7 +25,7 @@ export interface Inspected {
  * misleading result.
  */
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
-  const [defaultLimit, most] = rowLimits[route]
+  const [defaultLimit, maxLimit] = rowLimits[route]
   const {
     tenant,
     channel,
@@ -34,7 +34,8 @@ const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimi
     ...rest
   } = Object.fromEntries(new URLSearchParams(query))
   if (Object.keys(rest).length > 0) refuse(`the parameters are tenant, channel, limit and ${extra}`)
-  if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > most) refuse(`limit must be a whole number from 1 to ${most}`)
+  if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > maxLimit)
+    refuse(`limit must be a whole number from 1 to ${maxLimit}`)
   if (tenant !== undefined) checkTenant(tenant, context.options)
   if (channel !== undefined) checkChannel(channel, context.options)
   return [{ tenant, channel, limit: Number(limit) } satisfies Filter, extraValue] as const
@@ -46,18 +47,18 @@ const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimi
 export type Inspection = { readonly [path: string]: (request: HttpRequest) => Promise<object> }
 
 /** Creates the handlers of `/clients`, `/top`, `/revocations` and `/history`. */
-export const createInspection = (server: HttpServer, { surveys, stores }: Inspected): Inspection => {
-  const askClients = defineClients(surveys, server)
-  const askTop = defineTop(surveys, server, stores)
+export const createInspection = (server: HttpServer, { surveys, stores }: InspectedParts): Inspection => {
+  const surveyClients = defineClients(surveys, server)
+  const surveyTop = defineTop(surveys, server, stores)
   return {
     '/clients': (request) => {
       const [filter, user] = parseQuery(request, 'clients', 'user')
-      return askClients({ ...filter, user })
+      return surveyClients({ ...filter, user })
     },
     '/top': (request) => {
       const [filter, order = 'rate'] = parseQuery(request, 'top', 'sort')
       const sort = topOrders.find((each) => each === order) ?? refuse(`sort must be one of ${topOrders.join(', ')}`)
-      return askTop({ ...filter, sort })
+      return surveyTop({ ...filter, sort })
     },
     '/revocations': (request) => {
       const [filter, user] = parseQuery(request, 'revocations', 'user')

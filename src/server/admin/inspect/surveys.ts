@@ -60,7 +60,7 @@ export interface Replies<Value> extends Coverage {
  * Sends a query to all processes of the cluster. `earlier` is the optional result of a previous, related query:
  * processes that did not answer that query are not waited for again.
  */
-export type Ask<Question, Value> = (question: Question, earlier?: Coverage) => Promise<Replies<Value>>
+export type StartSurvey<Query, Value> = (query: Query, earlier?: Coverage) => Promise<Replies<Value>>
 
 interface SurveyPorts {
   readonly self: { readonly id: NodeId; readonly name: string }
@@ -68,20 +68,20 @@ interface SurveyPorts {
   status(): Status
   /** Sends a query or reply to the neighbour `to`, or to all neighbours if `to` is undefined. */
   send(survey: Survey, to?: NodeId): void
-  failed(reason: string): void
+  onFailure(reason: string): void
 }
 
 export class Surveys {
   readonly #cheapKinds = new Set<string>()
-  readonly #handlers = new Map<string, (question: never) => unknown>()
+  readonly #handlers = new Map<string, (query: never) => unknown>()
   /**
    * The reply handler of each recent survey. If this process started the survey, the handler collects the replies.
    * Otherwise it forwards them towards the process that did.
    */
   readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.maxRemembered })
-  #asked = 0
-  #asking = 0
-  #answering = 0
+  #lastNumber = 0
+  #openSurveys = 0
+  #runningHandlers = 0
 
   constructor(private readonly ports: SurveyPorts) {}
 
@@ -94,25 +94,28 @@ export class Surveys {
    * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.maxOpen` does not
    * apply to answering surveys of this kind.
    */
-  define<Question, Value>(
+  define<Query, Value>(
     kind: string,
-    answer: (question: Question) => Value | Promise<Value>,
+    handler: (query: Query) => Value | Promise<Value>,
     isCheap = false,
-  ): Ask<Question, Value> {
-    this.#handlers.set(kind, answer)
+  ): StartSurvey<Query, Value> {
+    this.#handlers.set(kind, handler)
     if (isCheap) this.#cheapKinds.add(kind)
-    return async (question, earlier) => {
-      if (this.#asking >= surveyLimits.maxOpen)
+    return async (query, earlier) => {
+      if (this.#openSurveys >= surveyLimits.maxOpen)
         throw new NodeError('too_many_requests', 'this node is busy with other admin queries: retry later')
-      this.#asking++
-      const replies = await this.#ask(JSON.stringify({ kind, question }), earlier?.missing ?? []).finally(() => {
-        this.#asking--
+      this.#openSurveys++
+      const replies = await this.#collectReplies(
+        JSON.stringify({ kind, question: query }),
+        earlier?.missing ?? [],
+      ).finally(() => {
+        this.#openSurveys--
       })
 
-      const answers = replies.filter(({ value }) => value !== undefined).sort((a, b) => (a.name < b.name ? -1 : 1))
-      const missing = new Set(findMissing(replies, answers).map(({ name }) => name))
-      const values = answers.map(({ value }) => value as Value)
-      return { answered: answers.map(({ name }) => name), missing: [...missing].sort(), values }
+      const successful = replies.filter(({ value }) => value !== undefined).sort((a, b) => (a.name < b.name ? -1 : 1))
+      const missing = new Set(findMissing(replies, successful).map(({ name }) => name))
+      const values = successful.map(({ value }) => value as Value)
+      return { answered: successful.map(({ name }) => name), missing: [...missing].sort(), values }
     }
   }
 
@@ -120,19 +123,19 @@ export class Surveys {
    * Sends a query to all processes, and collects their replies. Resolves once every running process has replied, or
    * `waitMs` after this process's own reply. It does not wait for the processes named in `notAwaited`.
    */
-  #ask(text: string, notAwaited: readonly string[]): Promise<readonly Reply[]> {
+  #collectReplies(text: string, notAwaited: readonly string[]): Promise<readonly Reply[]> {
     return new Promise((resolve) => {
       const own = this.#describeSelf()
       const replies: Reply[] = []
-      this.#asked++
-      const question = { type: 'survey', asker: own.id, number: this.#asked, isReply: false, text } as const
+      this.#lastNumber++
+      const query = { type: 'survey', asker: own.id, number: this.#lastNumber, isReply: false, text } as const
       const finish = (): void => {
         clearTimeout(timer)
-        this.#routes.delete(keyOf(question))
+        this.#routes.delete(keyOf(query))
         resolve([own, ...replies])
       }
       let timer: NodeJS.Timeout | undefined
-      this.#spread(question, (reply) => {
+      this.#flood(query, (reply) => {
         const received: Reply = JSON.parse(reply.text)
         replies.push(received)
         if (received.id === own.id) timer = setTimeout(finish, surveyLimits.waitMs).unref()
@@ -152,9 +155,9 @@ export class Surveys {
     try {
       if (survey.isReply) route?.(survey)
       else if (!route && survey.asker !== this.ports.self.id)
-        this.#spread(survey, (reply) => this.ports.send(reply, from))
+        this.#flood(survey, (reply) => this.ports.send(reply, from))
     } catch (error) {
-      this.ports.failed(messageOf(error))
+      this.ports.onFailure(messageOf(error))
     }
   }
 
@@ -162,32 +165,32 @@ export class Surveys {
    * Forwards a query to all neighbours, and answers it. `route` receives this process's reply and all that arrive
    * later. If answering fails, the reply has no value.
    */
-  #spread(question: Survey, route: (reply: Survey) => void): void {
-    this.#routes.set(keyOf(question), route)
-    this.ports.send(question)
-    this.#answer(question.text)
-      .catch((error) => this.ports.failed(messageOf(error)))
-      .then((text) => route({ ...question, isReply: true, text: text ?? JSON.stringify(this.#describeSelf()) }))
-      .catch((error) => this.ports.failed(messageOf(error)))
+  #flood(query: Survey, route: (reply: Survey) => void): void {
+    this.#routes.set(keyOf(query), route)
+    this.ports.send(query)
+    this.#runHandler(query.text)
+      .catch((error) => this.ports.onFailure(messageOf(error)))
+      .then((text) => route({ ...query, isReply: true, text: text ?? JSON.stringify(this.#describeSelf()) }))
+      .catch((error) => this.ports.onFailure(messageOf(error)))
   }
 
   /**
    * Runs the handler of a query, and returns the reply as JSON. Rejects if too many queries are running, or if the
    * reply is too large.
    */
-  async #answer(text: string): Promise<string> {
-    const { kind, question } = JSON.parse(text)
+  async #runHandler(text: string): Promise<string> {
+    const { kind, question: query } = JSON.parse(text)
     const cost = this.#cheapKinds.has(kind) ? 0 : 1
-    this.#answering += cost
+    this.#runningHandlers += cost
     try {
-      if (cost > 0 && this.#answering > surveyLimits.maxOpen) throw new Error('too many concurrent admin queries')
-      const value = await this.#handlers.get(kind)?.(question as never)
+      if (cost > 0 && this.#runningHandlers > surveyLimits.maxOpen) throw new Error('too many concurrent admin queries')
+      const value = await this.#handlers.get(kind)?.(query as never)
       const reply = JSON.stringify({ ...this.#describeSelf(), value })
       if (Buffer.byteLength(reply) > surveyLimits.maxBytes)
         throw new Error('the response is too large: lower the limit')
       return reply
     } finally {
-      this.#answering -= cost
+      this.#runningHandlers -= cost
     }
   }
 

@@ -17,7 +17,7 @@ import type { Surveys } from './surveys.js'
 
 const sampleMs = 1000
 
-export interface TopQuestion extends Filter {
+export interface TopQuery extends Filter {
   readonly sort: (typeof topOrders)[number]
   /**
    * The channels, tenants or users for which a process must report statistics, even if they are not among that
@@ -41,14 +41,14 @@ class Ranking {
   readonly #wanted: Map<string, TopRow | undefined>
 
   constructor(
-    private readonly question: TopQuestion,
+    private readonly query: TopQuery,
     wanted: readonly TopRow[] = [],
   ) {
     this.#wanted = new Map(wanted.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
   }
 
   /** Returns the open row with this tenant and name, and creates it if necessary. */
-  row(tenant: string, name = ''): TopRow {
+  getOrCreateRow(tenant: string, name = ''): TopRow {
     const key = keyOf(tenant, name)
     const row = this.open.get(key) ?? { tenant, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
     this.open.set(key, row)
@@ -60,7 +60,7 @@ class Ranking {
    * are broken by bytes, and then by subscribers.
    */
   finish(row: TopRow): void {
-    const { sort, limit } = this.question
+    const { sort, limit } = this.query
     const key = keyOf(row.tenant, row.name)
     this.open.delete(key)
     if (this.#wanted.has(key)) this.#wanted.set(key, row)
@@ -84,39 +84,39 @@ class Ranking {
  * Collects one process's statistics for one `/top` query. The generator methods yield often, so that a long scan does
  * not block the event loop.
  */
-class Census {
+class TopCollector {
   readonly #rankings: Record<keyof TopRows, Ranking>
   readonly #glob: Glob
 
   constructor(
     private readonly stores: readonly Channels[],
-    private readonly question: TopQuestion,
+    private readonly query: TopQuery,
   ) {
-    this.#rankings = forEachKind((kind) => new Ranking(question, question.wanted?.[kind]))
-    this.#glob = new Glob(question.channel ?? '*')
+    this.#rankings = forEachKind((kind) => new Ranking(query, query.wanted?.[kind]))
+    this.#glob = new Glob(query.channel ?? '*')
   }
 
   /** True if this is an ordinary channel of a public tenant, and passes the query's filter. */
   #matches(tenant: string, name: string): boolean {
     if (kindOf(tenant) !== 'public' || isPatternName(name) || isMarkerName(name)) return false
-    return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
+    return (this.query.tenant ?? tenant) === tenant && this.#glob.matches(name)
   }
 
   /**
    * Returns the two rows of the `/top` statistics in which a user's activity is counted: the total of the user's
    * tenant, and the user's own total.
    */
-  #owners(tenant: string, user: string | undefined): readonly TopRow[] {
-    return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
+  #getUserRows(tenant: string, user: string | undefined): readonly TopRow[] {
+    return [this.#rankings.tenants.getOrCreateRow(tenant), this.#rankings.users.getOrCreateRow(tenant, user)]
   }
 
   /** Counts the messages that are committed during `sampleMs`, for each channel, tenant and user. */
   async sampleRates(): Promise<void> {
     const tap = ({ tenant, channel, publisher }: Entry): void => {
       const names = namesIn(channel).filter((name) => this.#matches(tenant, name))
-      for (const name of names) this.#rankings.channels.row(tenant, name).rate++
+      for (const name of names) this.#rankings.channels.getOrCreateRow(tenant, name).rate++
       if (names.length === 0) return
-      for (const row of this.#owners(tenant, publisher)) row.rate++
+      for (const row of this.#getUserRows(tenant, publisher)) row.rate++
     }
     for (const store of this.stores) store.taps.push(tap)
     await sleep(sampleMs)
@@ -132,10 +132,12 @@ class Census {
       for (const { tenant, name, ring } of store.all()) {
         yield
         if (ring.length === 0 || !this.#matches(tenant, name)) continue
-        const channelRow = this.#rankings.channels.row(tenant, name)
+        const channelRow = this.#rankings.channels.getOrCreateRow(tenant, name)
         for (let i = 0; i < ring.length; i++) {
           const { size, publisher, channelRef } = ring.at(i) as Entry
-          const rows = countedShared.has(channelRef) ? [channelRow] : [channelRow, ...this.#owners(tenant, publisher)]
+          const rows = countedShared.has(channelRef)
+            ? [channelRow]
+            : [channelRow, ...this.#getUserRows(tenant, publisher)]
           for (const row of rows) {
             row.messages++
             row.bytes += size
@@ -155,16 +157,16 @@ class Census {
     const { channels } = this.#rankings
     for (const store of this.stores)
       for (const channel of store.all()) {
-        const subscribers = subscribersOf(channel)
+        const subscribers = countChannelSubscribers(channel)
         if (subscribers > 0 && this.#matches(channel.tenant, channel.name)) {
-          const row = channels.row(channel.tenant, channel.name)
+          const row = channels.getOrCreateRow(channel.tenant, channel.name)
           row.subscribers = subscribers
           channels.finish(row)
         }
         yield
       }
-    yield* visitClients(server, this.question, ({ request }) => {
-      for (const row of this.#owners(request.tenant, request.identity.publisher)) row.subscribers++
+    yield* visitClients(server, this.query, ({ request }) => {
+      for (const row of this.#getUserRows(request.tenant, request.identity.publisher)) row.subscribers++
     })
     return yield* this.#finish()
   }
@@ -182,18 +184,18 @@ class Census {
 }
 
 /** Counts the subscribers of a channel, including those of the patterns that match it. */
-const subscribersOf = ({ subscribers, patterns }: Channel): number =>
+const countChannelSubscribers = ({ subscribers, patterns }: Channel): number =>
   patterns.reduce((sum, pattern) => sum + pattern.subscribers.length, subscribers.length)
 
 /**
  * Merges the rows of several processes. Subscriber counts are summed. For message statistics the maximum is used,
  * because the processes hold replicas of the same messages.
  */
-const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
+const combine = (query: TopQuery, parts: readonly TopRows[]): TopRows =>
   forEachKind((kind) => {
-    const ranking = new Ranking(question)
+    const ranking = new Ranking(query)
     for (const part of parts.flatMap((each) => each[kind])) {
-      const row = ranking.row(part.tenant, part.name)
+      const row = ranking.getOrCreateRow(part.tenant, part.name)
       row.subscribers += part.subscribers
       for (const figure of ['rate', 'messages', 'bytes'] as const) row[figure] = Math.max(row[figure], part[figure])
     }
@@ -209,28 +211,28 @@ export const defineTop = (
   surveys: Surveys,
   server: HttpServer,
   stores: () => readonly Channels[],
-): ((question: TopQuestion) => Promise<Top>) => {
+): ((query: TopQuery) => Promise<Top>) => {
   const { workQueue, node } = server.context
-  const askSubscribers = surveys.define('subscribers', (question: TopQuestion) =>
-    workQueue.complete(new Census(stores(), question).countSubscribers(server)),
+  const surveySubscribers = surveys.define('subscribers', (query: TopQuery) =>
+    workQueue.complete(new TopCollector(stores(), query).countSubscribers(server)),
   )
-  const askMessages = surveys.define('messages', async (question: TopQuestion & { readonly only: string }) => {
-    if (question.only !== '' && question.only !== surveys.ownName) return forEachKind(() => [])
-    const census = new Census(stores(), question)
+  const surveyMessages = surveys.define('messages', async (query: TopQuery & { readonly only: string }) => {
+    if (query.only !== '' && query.only !== surveys.ownName) return forEachKind(() => [])
+    const census = new TopCollector(stores(), query)
     await census.sampleRates()
     return workQueue.complete(census.countMessages())
   })
-  return async (question) => {
-    const first = await askSubscribers(question)
+  return async (query) => {
+    const first = await surveySubscribers(query)
     // Decide which nodes count messages. In a mesh cluster, each ready node has all messages, so this node counts
     // alone. On JetStream, a node has only the messages of the tenants that it has opened, so all nodes must count,
     // which an empty `only` stands for.
     const only = node.ready && node.status().log.kind === 'mesh' ? surveys.ownName : ''
-    const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
-    const wanted = combine(question, [...first.values, ...messages.values])
-    const last = await askSubscribers({ ...question, wanted }, first)
+    const messages = await surveyMessages({ ...query, only, wanted: combine(query, first.values) }, first)
+    const wanted = combine(query, [...first.values, ...messages.values])
+    const last = await surveySubscribers({ ...query, wanted }, first)
     const missing = [...new Set([...messages.missing, ...last.missing])]
     const answered = last.answered.filter((name) => !missing.includes(name))
-    return { answered, missing, ...combine(question, [...messages.values, ...last.values]) }
+    return { answered, missing, ...combine(query, [...messages.values, ...last.values]) }
   }
 }

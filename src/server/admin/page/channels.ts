@@ -1,7 +1,7 @@
 // The status page's rankings of the top channels, users and tenants.
 import type { Top, TopRow } from '../../../shared/inspection.js'
 import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
-import { visible } from './format.js'
+import { escapeInvisible } from './format.js'
 import { type Poller, unreachable } from './poller.js'
 import { describeMissing, figuresOf, figureTitles, topTable } from './tables.js'
 import type { Followed } from './tail.js'
@@ -22,7 +22,7 @@ const drawName = (name: string): Element => {
 /** The status page's table of channels. A click on a name shows the channel's live messages. */
 export class ChannelTable {
   readonly #field = elementById<HTMLInputElement>('filter')
-  readonly #news = elementById('channel-news')
+  readonly #notice = elementById('channel-news')
   readonly #sort = elementById<HTMLSelectElement>('sort')
   #requests = 0
   #typing: ReturnType<typeof setTimeout> | undefined
@@ -49,18 +49,18 @@ export class ChannelTable {
     const top = await this.poller.inspect<Top>('/top', { channel, sort: this.#sort.value })
     if (request !== this.#requests) return
     // Behind a proxy, some requests may go to a node that hangs.
-    if (top === unreachable) return setMessage(this.#news, 'No response. These lists may be out of date.', 'bad')
+    if (top === unreachable) return setMessage(this.#notice, 'No response. These lists may be out of date.', 'bad')
 
     const isFailure = typeof top === 'string'
     const { channels = [] } = isFailure ? {} : top
     const problem = isFailure ? top : describeMissing(top)
     const hint = channel === '*' ? 'No active channels yet.' : 'No matching channels. Use * as a wildcard.'
-    setMessage(this.#news, problem || (channels.length > 0 ? '' : hint), problem === '' ? '' : 'bad')
+    setMessage(this.#notice, problem || (channels.length > 0 ? '' : hint), problem === '' ? '' : 'bad')
     elementById('channel-table').hidden = channels.length === 0
     const rows = channels.map((row) => this.#drawRow(row))
     showChildren(elementById('channel-rows'), rows)
 
-    const scope = channel === '*' ? '' : ` on ${visible(channel)}`
+    const scope = channel === '*' ? '' : ` on ${escapeInvisible(channel)}`
     const draw = (kind: 'users' | 'tenants') => (isFailure ? '' : drawTable(`Top ${kind}${scope}`, topTable(top, kind)))
     elementById('top-tables').replaceChildren(draw('users'), draw('tenants'))
   }
@@ -68,9 +68,9 @@ export class ChannelTable {
   /** Draws the row of one channel. Its name is a button that shows the channel's live messages. */
   #drawRow(row: TopRow): Element {
     const { tenant, name: channel } = row
-    const name = visible(channel)
+    const name = escapeInvisible(channel)
     const button = el('button', { type: 'button', title: `Show the live messages of ${name}` }, drawName(name))
-    if (tenant !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(tenant))))
+    if (tenant !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, escapeInvisible(tenant))))
     button.addEventListener('click', () => this.follow({ tenant, name: channel, isPattern: false }))
     const cells = figuresOf(row).map((text, i) => el('td', { 'data-title': figureTitles[i] }, text))
     return el('tr', { 'data-key': JSON.stringify([tenant, channel]) }, el('th', { scope: 'row' }, button), ...cells)

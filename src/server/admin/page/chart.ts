@@ -16,7 +16,7 @@ export interface Dot {
  * Returns the top of the vertical axis: a round number that is at least the greatest value. The number is even, so that
  * the label at half height is an integer.
  */
-export const topOf = (greatest: number): number => {
+export const chooseAxisMax = (greatest: number): number => {
   const power = 10 ** Math.floor(Math.log10(Math.max(2, greatest)))
   return power * ([2, 4, 6].find((step) => step * power >= greatest) ?? 10)
 }

@@ -1,7 +1,7 @@
 // Draws the nodes of the cluster and the links between them on the status page.
 import { elementById, showChildren, svg } from './dom.js'
-import { type NodePhase, phases, sentence, shortened } from './format.js'
-import { between, layout, type Spot } from './layout.js'
+import { describeCluster, type NodePhase, phases, shorten } from './format.js'
+import { computeLineEnds, layout, type Position } from './layout.js'
 import type { LinkModel, Model, NodeModel } from './model.js'
 
 /**
@@ -20,7 +20,7 @@ const glyphs: { readonly [S in NodePhase]: string } = {
 }
 
 /** Draws one node as a disc with the symbol of its state. Its name and a note are added unless the disc is small. */
-const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number, height: number): Element => {
+const drawNode = (node: NodeModel, { x, y }: Position, radius: number, width: number, height: number): Element => {
   const { name, label, phase, isObserver } = node
   const { is, tone } = phases[phase]
   const classes = `node ${phase} ${tone}${isObserver ? ' observer' : ''}`
@@ -29,27 +29,27 @@ const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number
   const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
   const [state = ''] = is.split(':')
   const role = isObserver ? 'observer' : ''
-  const note = phase === 'ready' ? role : state
+  const caption = phase === 'ready' ? role : state
   // Links run through the middle of the picture, so a label goes on the side of its node that faces outwards.
   const isInUpperHalf = y < height / 2 - 1
   const nameY = isInUpperHalf ? -radius - 8 : radius + 17
-  const noteY = isInUpperHalf ? -radius - 23 : radius + 32
+  const captionY = isInUpperHalf ? -radius - 23 : radius + 32
   return svg(
     'g',
     { 'data-key': name, class: classes, transform: `translate(${x} ${y})` },
     svg('title', {}, `${name}: ${is}`),
     svg('circle', { class: 'disc', r: radius }),
     svg('path', { class: 'glyph', d: glyphs[phase], transform: `scale(${radius / 11})` }),
-    svg('text', { class: 'name', y: nameY }, isSmall ? '' : shortened(label, letters)),
-    svg('text', { class: 'note', y: noteY }, isSmall ? '' : note),
+    svg('text', { class: 'name', y: nameY }, isSmall ? '' : shorten(label, letters)),
+    svg('text', { class: 'note', y: captionY }, isSmall ? '' : caption),
   )
 }
 
-const drawLine = (classes: string, from: Spot, to: Spot): Element =>
+const drawLine = (classes: string, from: Position, to: Position): Element =>
   svg('line', { class: classes, x1: from.x, y1: from.y, x2: to.x, y2: to.y })
 
 /** Draws a link between two nodes: the wire, a flow in each direction, and a cross that marks a broken link. */
-const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readonly [Spot, Spot]): Element =>
+const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readonly [Position, Position]): Element =>
   svg(
     'g',
     { 'data-key': key, class: `link ${state}` },
@@ -71,11 +71,11 @@ export const showGraph = ({ nodes, links }: Model): void => {
   const height = Math.max(100, Math.round(box.height))
   picture.setAttribute('viewBox', `0 0 ${width} ${height}`)
   const { spots, radius } = layout(nodes.length, width, height)
-  const spotOf = (i: number): Spot => spots[i] ?? { x: 0, y: 0 }
+  const spotOf = (i: number): Position => spots[i] ?? { x: 0, y: 0 }
   const namesOf = ({ from, to }: LinkModel): string => JSON.stringify([nodes[from]?.name, nodes[to]?.name])
-  const endsOf = ({ from, to }: LinkModel) => between(spotOf(from), spotOf(to), radius + 6)
+  const endsOf = ({ from, to }: LinkModel) => computeLineEnds(spotOf(from), spotOf(to), radius + 6)
   const broken = links.filter(({ state }) => state === 'broken').length
-  const title = `${sentence(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table has the details.`
+  const title = `${describeCluster(nodes).text}${broken > 0 ? ` Broken links: ${broken}.` : ''} The table has the details.`
   showChildren(picture, [
     svg('title', { id: 'picture-title' }, title),
     // The links come before the nodes, so that nodes are drawn on top of links.

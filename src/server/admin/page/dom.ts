@@ -69,13 +69,13 @@ export const browserPorts = (token: () => string): PollerPorts => ({
 const keyOf = (node: Node): string => `${node.nodeName} ${node instanceof Element && node.getAttribute('data-key')}`
 
 /**
- * Updates the children of `parent` to match `wanted`. An existing child with the same tag and `data-key` as a wanted
+ * Updates the children of `parent` to match `target`. An existing child with the same tag and `data-key` as a wanted
  * child is modified rather than replaced, which preserves the focus, the user's selection, animations and event
  * listeners.
  */
-export const showChildren = (parent: Element, wanted: readonly Node[]): void => {
+export const showChildren = (parent: Element, target: readonly Node[]): void => {
   const unused = new Set(parent.childNodes)
-  const children = wanted.map((node) => {
+  const children = target.map((node) => {
     const old = [...unused].find((each) => keyOf(each) === keyOf(node))
     if (!old) return node
     unused.delete(old)
@@ -86,12 +86,12 @@ export const showChildren = (parent: Element, wanted: readonly Node[]): void => 
     if (parent.childNodes[i] !== child) parent.insertBefore(child, parent.childNodes[i] ?? null)
 }
 
-/** Changes the DOM node `old` in place, so that it has the attributes, children or text of `wanted`. Returns `old`. */
-const update = (old: Node, wanted: Node): Node => {
-  if (old instanceof Element && wanted instanceof Element) {
-    for (const name of old.getAttributeNames()) if (!wanted.hasAttribute(name)) old.removeAttribute(name)
-    for (const { name, value } of wanted.attributes) old.setAttribute(name, value)
-    showChildren(old, [...wanted.childNodes])
-  } else if (old.nodeValue !== wanted.nodeValue) old.nodeValue = wanted.nodeValue
+/** Changes the DOM node `old` in place, so that it has the attributes, children or text of `target`. Returns `old`. */
+const update = (old: Node, target: Node): Node => {
+  if (old instanceof Element && target instanceof Element) {
+    for (const name of old.getAttributeNames()) if (!target.hasAttribute(name)) old.removeAttribute(name)
+    for (const { name, value } of target.attributes) old.setAttribute(name, value)
+    showChildren(old, [...target.childNodes])
+  } else if (old.nodeValue !== target.nodeValue) old.nodeValue = target.nodeValue
   return old
 }

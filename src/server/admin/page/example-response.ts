@@ -3,16 +3,16 @@
 import { type Client, type ConnectionStatus, connect } from '../../../sdk/client/browser.js'
 import { readStream } from '../../../sdk/streams/read.js'
 import { elementById, setMessage, setText } from './dom.js'
-import { askTrial, home, type StopButton, type StopButtons } from './example-trial.js'
+import { home, type StopButton, type StopButtons, sendTrialRequest } from './example-trial.js'
 import type { Poller } from './poller.js'
-import { storedToken } from './token.js'
+import { readStoredToken } from './token.js'
 
 const fragmentPrefix = '#response-'
 
 export class ResponseDemo {
   readonly #text = elementById('response')
   readonly #state = elementById('response-state')
-  readonly #ask = elementById<HTMLButtonElement>('ask')
+  readonly #askButton = elementById<HTMLButtonElement>('ask')
   readonly #reload = elementById<HTMLButtonElement>('reload')
   readonly #stop: StopButton
   readonly #client: Client
@@ -27,14 +27,14 @@ export class ResponseDemo {
     private readonly poller: Poller,
     stopButtons: StopButtons,
   ) {
-    const token = storedToken()
+    const token = readStoredToken()
     this.#client = connect({ servers: [server], ...(token && { token }) })
     this.#client.onStatus((status) => this.#showStatus(status))
     this.#stop = stopButtons.create((problem) => setMessage(this.#state, problem, 'bad'))
     elementById('response-buttons').append(this.#stop.root)
 
-    this.#ask.disabled = false
-    this.#ask.addEventListener('click', () => void this.#request())
+    this.#askButton.disabled = false
+    this.#askButton.addEventListener('click', () => void this.#request())
     this.#reload.addEventListener('click', () => this.#reloadPage())
   }
 
@@ -48,12 +48,12 @@ export class ResponseDemo {
 
   async #request(): Promise<void> {
     const id = Math.random().toString(36).slice(2)
-    this.#ask.disabled = true
+    this.#askButton.disabled = true
     try {
-      await askTrial('respond', { id })
+      await sendTrialRequest('respond', { id })
     } catch (error) {
       setMessage(this.#state, (error as Error).message, 'bad')
-      this.#ask.disabled = false
+      this.#askButton.disabled = false
       return
     }
     history.replaceState(null, '', `${fragmentPrefix}${id}`)
@@ -81,7 +81,7 @@ export class ResponseDemo {
   #showReading(isReading: boolean): void {
     this.#text.hidden = !isReading && this.#text.textContent === ''
     this.#text.classList.toggle('growing', isReading)
-    this.#ask.disabled = isReading
+    this.#askButton.disabled = isReading
     this.#reload.disabled = !isReading
     if (!isReading) this.#stop.root.hidden = true
   }
@@ -99,7 +99,7 @@ export class ResponseDemo {
     this.#node = name
     const verb = this.#survived.size > 0 ? 'Resumed' : 'Streaming'
     setMessage(this.#state, `${verb} from ${name}`, 'good')
-    this.#stop.aimAt(name)
+    this.#stop.setTarget(name)
   }
 
   /** Loads the page again. If the node that served it is stopped, another node serves it. */

@@ -8,7 +8,7 @@ export const home = new URL('.', location.href).href.replace(/\/+$/, '')
 export const isTrial = document.querySelector('main.trial') !== null
 
 /** Sends a request to the trial cluster, which accepts it only from its own pages. Throws an error for the user. */
-export const askTrial = async (action: 'stop' | 'respond', query: Record<string, string>): Promise<void> => {
+export const sendTrialRequest = async (action: 'stop' | 'respond', query: Record<string, string>): Promise<void> => {
   const url = `${home}/example/${action}?${new URLSearchParams(query)}`
   const response = await fetch(url, { method: 'POST' }).catch(() => undefined)
   if (!response) throw new Error('The node that served this page is restarting. Try again in a moment.')
@@ -21,7 +21,7 @@ const noticeMs = 3000
 export interface StopButton {
   readonly root: HTMLButtonElement
   /** Shows the button, and makes it stop this node. */
-  aimAt(node: string): void
+  setTarget(node: string): void
 }
 
 /** All buttons that stop a node. They are disabled while a node is down, because the cluster needs its quorum. */
@@ -35,16 +35,16 @@ export class StopButtons {
     root.addEventListener('click', () => {
       this.#clickedMs = performance.now()
       this.#disable(true)
-      askTrial('stop', { node: root.value }).catch((error) => report(error.message))
+      sendTrialRequest('stop', { node: root.value }).catch((error) => report(error.message))
     })
     this.#buttons.push(root)
 
-    const aimAt = (node: string): void => {
+    const setTarget = (node: string): void => {
       root.value = node
       root.hidden = !isTrial
       setText(root, `Stop ${node}`)
     }
-    return { root, aimAt }
+    return { root, setTarget }
   }
 
   update(nodes: readonly NodeModel[]): void {

@@ -9,13 +9,13 @@ import { home, isTrial, StopButtons } from './example-trial.js'
 import { describeTally, duration, phases } from './format.js'
 import { createModel, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
-import { storedToken } from './token.js'
+import { readStoredToken } from './token.js'
 
 const query = new URLSearchParams(location.search)
 const tenant = query.get('tenant') ?? 'main'
 /** The default is a name that an application on the same cluster is unlikely to use. */
 const channel = query.get('channel') ?? 'demo'
-const token = storedToken()
+const token = readStoredToken()
 
 const maxLines = 200
 
@@ -29,7 +29,7 @@ const typingMs = 4000
  * The line under one person's chat that shows who is online and who is typing. The line stays empty if the cluster
  * denies access to the presence and typing channels.
  */
-class Company {
+class PresenceLine {
   readonly root = el('p', { class: 'company hint' })
   /** For each person who is typing, the timer that ends the indication. */
   readonly #typing = new Map<string, ReturnType<typeof setTimeout>>()
@@ -93,9 +93,9 @@ class Person {
   readonly #name: string
   readonly #client: Client
   readonly #state = el('p', { class: 'hint', role: 'status' }, 'Connecting…')
-  readonly #stop = stopButtons.create((problem) => this.#note(problem))
+  readonly #stop = stopButtons.create((problem) => this.#addNotice(problem))
   readonly #messages: HTMLElement
-  readonly #company: Company
+  readonly #presenceLine: PresenceLine
   #lostAtMs: number | undefined
   #server: string | undefined
 
@@ -121,9 +121,9 @@ class Person {
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop.root)
 
     this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
-    this.#company = new Company(this.#client, name)
-    text.addEventListener('input', () => this.#company.signal())
-    const parts = [head, this.#messages, this.#company.root, form]
+    this.#presenceLine = new PresenceLine(this.#client, name)
+    text.addEventListener('input', () => this.#presenceLine.signal())
+    const parts = [head, this.#messages, this.#presenceLine.root, form]
     this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
 
     const onStatus = (status: SubscriptionStatus): void => this.#showStatus(status)
@@ -138,18 +138,18 @@ class Person {
       this.sent.push(id)
       showTally()
     } catch (error) {
-      this.#note(`Not sent: ${error instanceof Error ? error.message : error}`)
+      this.#addNotice(`Not sent: ${error instanceof Error ? error.message : error}`)
     }
   }
 
   /** Adds a received message, or a note about a gap, to this person's chat. */
   #receive(event: BusEvent): void {
     if (event.type === 'gap') {
-      this.#note(`Gap: messages were missed (${event.reason})`)
+      this.#addNotice(`Gap: messages were missed (${event.reason})`)
       return
     }
     const { name, text } = event.message as { readonly name?: unknown; readonly text?: unknown }
-    this.#company.stoppedTyping(String(name))
+    this.#presenceLine.stoppedTyping(String(name))
     const isOwn = name === this.#name
     const words = String(text ?? JSON.stringify(event.message))
     const author = isOwn ? [] : [el('small', {}, String(name ?? ''))]
@@ -173,16 +173,16 @@ class Person {
       setMessage(this.#state, `Connected to ${name}`, 'good')
     else this.#showMove(poller.nameOf(previousServer), name)
     this.#lostAtMs = undefined
-    this.#stop.aimAt(name)
+    this.#stop.setTarget(name)
   }
 
   #showMove(from: string, to: string): void {
     const ms = this.#lostAtMs === undefined ? 0 : performance.now() - this.#lostAtMs
     setMessage(this.#state, `Reconnected to ${to}${ms > 0 ? ` in ${duration(ms)}` : ''}`, 'good')
-    this.#note(`Switched from ${from} to ${to}`)
+    this.#addNotice(`Switched from ${from} to ${to}`)
   }
 
-  #note(text: string): void {
+  #addNotice(text: string): void {
     this.#add(el('li', { class: 'note' }, text))
   }
 
@@ -271,10 +271,10 @@ auto.addEventListener('click', () => {
 })
 
 /** Escapes text so that it can stand in a string literal inside a page's `<script>` element. */
-const escaped = (text: string): string =>
+const escapeForScript = (text: string): string =>
   JSON.stringify(text).slice(1, -1).replaceAll("'", "\\'").replaceAll('<', '\\u003c')
 
-const inTenant = tenant === 'main' ? '' : `, tenant: '${escaped(tenant)}'`
+const inTenant = tenant === 'main' ? '' : `, tenant: '${escapeForScript(tenant)}'`
 const source = `<!doctype html>
 <title>Chat</title>
 <ol></ol>
@@ -285,13 +285,13 @@ const source = `<!doctype html>
   const bus = connect({ servers: ['${home}']${inTenant} })
   const [list, form, input] = document.querySelectorAll('ol, form, input')
 
-  bus.subscribe('${escaped(channel)}', (event) => {
+  bus.subscribe('${escapeForScript(channel)}', (event) => {
     if (event.type !== 'message') return
     list.append(Object.assign(document.createElement('li'), { textContent: event.message.text }))
   }, { from: 'earliest' })
   form.onsubmit = (event) => {
     event.preventDefault()
-    bus.publish('${escaped(channel)}', { name: 'My page', text: input.value }).catch(alert)
+    bus.publish('${escapeForScript(channel)}', { name: 'My page', text: input.value }).catch(alert)
     input.value = ''
   }
 </script>

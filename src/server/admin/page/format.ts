@@ -35,18 +35,18 @@ export const bytes = (size: number): string => {
 }
 
 /** Shortens a text by cutting out its middle, because addresses usually differ at the start or the end. */
-export const shortened = (text: string, most: number): string => {
+export const shorten = (text: string, maxLength: number): string => {
   const letters = [...text]
-  if (letters.length <= most) return text
-  const tail = Math.floor((most - 1) / 2)
-  return `${letters.slice(0, most - 1 - tail).join('')}…${letters.slice(letters.length - tail).join('')}`
+  if (letters.length <= maxLength) return text
+  const tail = Math.floor((maxLength - 1) / 2)
+  return `${letters.slice(0, maxLength - 1 - tail).join('')}…${letters.slice(letters.length - tail).join('')}`
 }
 
 /**
  * Escapes invisible characters as `\uXXXX`, because some of them reverse the surrounding text or control a terminal.
  * The zero-width joiner and non-joiner are not escaped, because some writing systems need them.
  */
-export const visible = (text: string): string =>
+export const escapeInvisible = (text: string): string =>
   text.replace(/(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
     mark === '\u200c' || mark === '\u200d' ? mark : mark.split('').map(escapeCodeUnit).join(''),
   )
@@ -87,7 +87,7 @@ export const phases: { readonly [S in NodePhase]: { readonly is: string; readonl
 }
 
 /** Describes the state of JetStream in one sentence. Returns '' for a mesh cluster, which does not use JetStream. */
-export const jetstreamState = ({ log }: Pick<Status, 'log'>): string => {
+export const describeJetStream = ({ log }: Pick<Status, 'log'>): string => {
   if (log.kind === 'mesh') return ''
   if (log.state === 'away') return 'JetStream is disconnected'
   const lag = log.streams.reduce((sum, stream) => sum + stream.lag, 0)
@@ -106,7 +106,7 @@ export interface Sentence {
 }
 
 /** Describes the state of the cluster in one sentence. */
-export const sentence = (all: readonly NodeSummary[]): Sentence => {
+export const describeCluster = (all: readonly NodeSummary[]): Sentence => {
   // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
   const nodes = all.filter(({ phase }) => phase !== 'left')
   // The list of nodes is empty if the status page is opened through a proxy without an admin token. All that is known

@@ -1,7 +1,7 @@
 // Computes where the nodes and links go in the status page's picture of the cluster.
 import { missing } from '../../../shared/missing.js'
 
-export interface Spot {
+export interface Position {
   readonly x: number
   readonly y: number
 }
@@ -15,9 +15,9 @@ const labelHeight = 38
  */
 const stretch = (values: readonly number[], from: number, to: number): readonly number[] => {
   const least = Math.min(...values)
-  const most = Math.max(...values)
-  if (most - least < 0.01) return values.map(() => (from + to) / 2)
-  return values.map((value) => Math.round(from + ((value - least) / (most - least)) * (to - from)))
+  const max = Math.max(...values)
+  if (max - least < 0.01) return values.map(() => (from + to) / 2)
+  return values.map((value) => Math.round(from + ((value - least) / (max - least)) * (to - from)))
 }
 
 /** Returns the radius of a node in pixels. The more nodes there are, the smaller each is drawn. */
@@ -28,7 +28,11 @@ const chooseRadius = (count: number, isNarrow: boolean): number => {
 }
 
 /** Places the nodes on an ellipse that fills the picture, starting at the top. Returns their positions and radius. */
-export const layout = (count: number, width: number, height: number): { spots: readonly Spot[]; radius: number } => {
+export const layout = (
+  count: number,
+  width: number,
+  height: number,
+): { spots: readonly Position[]; radius: number } => {
   const isNarrow = width < 480
   const radius = chooseRadius(count, isNarrow)
   // The first node is normally drawn at the top of the picture. With exactly two nodes it is drawn at the left, so that
@@ -42,10 +46,10 @@ export const layout = (count: number, width: number, height: number): { spots: r
 }
 
 /** Returns the two end points of the line between two nodes. The line stops at the edge of each node's circle. */
-export const between = (a: Spot, b: Spot, radius: number): readonly [Spot, Spot] => {
+export const computeLineEnds = (a: Position, b: Position, radius: number): readonly [Position, Position] => {
   const length = Math.hypot(b.x - a.x, b.y - a.y) || 1
   const dx = ((b.x - a.x) / length) * radius
   const dy = ((b.y - a.y) / length) * radius
-  const at = (x: number, y: number): Spot => ({ x: Math.round(x * 10) / 10, y: Math.round(y * 10) / 10 })
+  const at = (x: number, y: number): Position => ({ x: Math.round(x * 10) / 10, y: Math.round(y * 10) / 10 })
   return [at(a.x + dx, a.y + dy), at(b.x - dx, b.y - dy)]
 }

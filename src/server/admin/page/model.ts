@@ -14,9 +14,9 @@ const splitWords = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[
 const countCommonWords = (all: readonly (readonly string[])[]): number => {
   const [first = []] = all
   // When removing the common prefix and suffix from node names, keep at least one word of each name.
-  const most = Math.min(...all.map((words) => words.length)) - 1
-  for (let i = 0; i < most; i++) if (all.some((words) => words[i] !== first[i])) return i
-  return Math.max(0, most)
+  const maxWords = Math.min(...all.map((words) => words.length)) - 1
+  for (let i = 0; i < maxWords; i++) if (all.some((words) => words[i] !== first[i])) return i
+  return Math.max(0, maxWords)
 }
 
 /**
@@ -50,7 +50,7 @@ export interface NodeModel {
   /** True if the browser cannot reach this node, although the other nodes may be able to. */
   readonly isHidden: boolean
   readonly subscribers: number | undefined
-  readonly heardMs: number
+  readonly lastSeenMs: number
   /** The status that the node itself has reported, if the page can reach the node. */
   readonly own: NodeReport['status'] | undefined
   readonly point: Point | undefined
@@ -123,7 +123,7 @@ export const createModel = (poller: Poller): Model => {
   const all = [...members, ...observers]
   const labels = shortenLabels(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
-    const { name, url, subscribers, heard_ms: heardMs } = node
+    const { name, url, subscribers, heard_ms: lastSeenMs } = node
     const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
     const isSilent = poller.sources.some((source) => source.url === url && source.silence)
     return {
@@ -134,7 +134,7 @@ export const createModel = (poller: Poller): Model => {
       isObserver: i >= members.length,
       isHidden: !own && (poller.isProxied || isSilent),
       subscribers: hasEnded(node) ? undefined : subscribers,
-      heardMs,
+      lastSeenMs,
       own,
       point,
     }

@@ -5,9 +5,9 @@ import { el, elementById, showChildren } from './dom.js'
 import { bytes, duration, perSecond, phases, whole } from './format.js'
 import type { NodeModel } from './model.js'
 
-const describeState = ({ phase, heardMs, isObserver }: NodeModel): string => {
+const describeState = ({ phase, lastSeenMs, isObserver }: NodeModel): string => {
   const is = `${phases[phase].is}${isObserver ? ' (observer)' : ''}`
-  return phase === 'down' ? `${is} for ${duration(heardMs)}` : is
+  return phase === 'down' ? `${is} for ${duration(lastSeenMs)}` : is
 }
 
 /** Returns the number of a node's workers, as in `4`, or `3 of 4` if some are not ready. */

@@ -1,9 +1,9 @@
 // The entry point of the status page: connects the poller to the tables, the charts and the picture of the cluster.
 import { ChannelTable } from './channels.js'
-import { type Dot, drawPaths, topOf } from './chart.js'
+import { chooseAxisMax, type Dot, drawPaths } from './chart.js'
 import { showGraph } from './cluster-graph.js'
 import { browserPorts, el, elementById, setMessage, setText, svg } from './dom.js'
-import { duration, jetstreamState, type Sentence, sentence, short } from './format.js'
+import { describeCluster, describeJetStream, duration, type Sentence, short } from './format.js'
 import { createModel, type Model, sumTotals, type Totals } from './model.js'
 import { showNodes } from './nodes.js'
 import { Poller } from './poller.js'
@@ -27,7 +27,7 @@ const token = new TokenBox(() => {
 const poller = new Poller(
   browserPorts(() => token.value),
   home,
-  () => changed(),
+  () => onChange(),
 )
 const tail = new Tail(poller, token)
 const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
@@ -36,7 +36,7 @@ const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
  * Returns the sentence at the top of the page: a problem with access or the connection if there is one, or else the
  * state of the cluster.
  */
-const headlineFor = ({ nodes }: Model): Sentence => {
+const chooseHeadline = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
   if (refused) return { text: 'Enter a token to see the status of this node.', tone: 'warn' }
   if (poller.isDisconnected) {
@@ -45,7 +45,7 @@ const headlineFor = ({ nodes }: Model): Sentence => {
   }
   const { unready, warnings: [warning] = [], skew } = report?.status ?? {}
   if (unready) return { text: `This node is not ready: ${unready}.`, tone: 'bad' }
-  const state = sentence(nodes.map((node) => ({ ...node, name: node.label })))
+  const state = describeCluster(nodes.map((node) => ({ ...node, name: node.label })))
   const remark = skew ?? (warning && `Warning: ${warning}.`)
   return remark && state.tone === 'good' ? { text: `${state.text} ${remark}`, tone: 'warn' } : state
 }
@@ -54,7 +54,7 @@ const headlineFor = ({ nodes }: Model): Sentence => {
 const showHeadline = (model: Model): void => {
   const { nodes } = model
   const { report, refused } = poller.listening
-  const { text, tone } = headlineFor(model)
+  const { text, tone } = chooseHeadline(model)
   setMessage(elementById('sentence'), text, tone)
   document.body.classList.toggle('lost', poller.isDisconnected)
   document.body.classList.toggle('refused', refused !== undefined)
@@ -71,12 +71,12 @@ const showSources = ({ nodes }: Model): void => {
   const { name, log } = report.status
   const isAway = log.kind === 'jetstream' && log.state === 'away'
   setText(elementById('seen-from'), `as seen by ${name}`)
-  setMessage(elementById('jetstream'), jetstreamState(report.status), isAway ? 'bad' : '')
+  setMessage(elementById('jetstream'), describeJetStream(report.status), isAway ? 'bad' : '')
   const ready = nodes.filter(({ phase }) => phase === 'ready')
   const reached = ready.filter(({ own }) => own).length
-  const note = `Rates and latency cover ${reached} of ${ready.length} nodes. The others have not reported.`
+  const coverage = `Rates and latency cover ${reached} of ${ready.length} nodes. The others have not reported.`
   const isIncomplete = reached > 0 && ready.some(({ isHidden }) => isHidden)
-  setText(elementById('coverage'), isIncomplete ? note : '')
+  setText(elementById('coverage'), isIncomplete ? coverage : '')
 }
 
 const render = (): void => {
@@ -90,12 +90,12 @@ const render = (): void => {
 /** The pending animation frame, so that several changes cause only one redraw. */
 let frame = 0
 /** Called after each poll. Asks for a token if the node has refused access, and schedules a redraw. */
-const changed = (): void => {
+const onChange = (): void => {
   const { refused } = poller.listening
   if (refused) {
     // A visitor who has not entered a token yet has done nothing wrong, and gets no error.
     const lacksToken = refused.status === 401 && token.value === ''
-    token.ask(lacksToken ? '' : `Access denied: ${refused.message}`)
+    token.prompt(lacksToken ? '' : `Access denied: ${refused.message}`)
   }
   cancelAnimationFrame(frame)
   frame = requestAnimationFrame(render)
@@ -113,7 +113,7 @@ const drawAxis = (name: string, labels: readonly string[]): Element =>
 
 /** Draws a card with the latest value in large type, and below it a line chart of the last `seconds`. */
 const drawChart = ({ title, format }: (typeof charts)[number], dots: readonly Dot[], seconds: number): Element => {
-  const top = topOf(dots.reduce((most, dot) => Math.max(most, dot.value ?? 0), 0))
+  const top = chooseAxisMax(dots.reduce((max, dot) => Math.max(max, dot.value ?? 0), 0))
   const { line, area } = drawPaths(dots, top)
   const drawing = svg(
     'svg',
@@ -149,8 +149,8 @@ const sample = (): void => {
 const refreshChannels = async (previousMs = 0): Promise<void> => {
   const startMs = performance.now()
   if (!document.hidden) await channels.refresh()
-  const tookMs = performance.now() - startMs
-  setTimeout(() => refreshChannels(tookMs), Math.max(channelsMs, 2 * Math.min(tookMs, previousMs)))
+  const elapsedMs = performance.now() - startMs
+  setTimeout(() => refreshChannels(elapsedMs), Math.max(channelsMs, 2 * Math.min(elapsedMs, previousMs)))
 }
 
 document.addEventListener('visibilitychange', () => {

@@ -55,7 +55,7 @@ export interface PollerPorts {
 /** The interval between polls of a node that responds. */
 const everyMs = 1000
 /** The interval between polls of a node that does not respond. */
-const awayMs = 3000
+const unresponsiveMs = 3000
 /** The interval between polls of any node while the browser tab is hidden. */
 const hiddenMs = 15_000
 const timeoutMs = 2000
@@ -151,14 +151,14 @@ export class Poller {
    * Sends an admin query to the node from which the status page currently gets its data. Resolves with the response, or
    * with an error message.
    */
-  async inspect<Answer extends object>(
+  async inspect<Result extends object>(
     path: string,
     query: Record<string, string>,
     limitMs = inspectMs,
-  ): Promise<Answer | string> {
+  ): Promise<Result | string> {
     try {
       const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, limitMs)
-      const body = (await response.json()) as Answer & { readonly error: AccessRefusal }
+      const body = (await response.json()) as Result & { readonly error: AccessRefusal }
       return response.ok ? body : `${response.status} ${body.error.code}: ${body.error.message}`
     } catch {
       return unreachable
@@ -179,7 +179,7 @@ export class Poller {
   /** Polls a node until it leaves the cluster. */
   async #follow(source: PolledNode): Promise<void> {
     while (this.#sources.get(source.url) === source) {
-      await this.#ask(source)
+      await this.#poll(source)
       await this.#pause(this.#chooseInterval(source))
     }
   }
@@ -191,7 +191,7 @@ export class Poller {
   #chooseInterval(source: PolledNode): number {
     if (this.ports.isHidden()) return hiddenMs
     const isResponding = source.silence === undefined
-    return isResponding || source === this.listening ? everyMs : awayMs
+    return isResponding || source === this.listening ? everyMs : unresponsiveMs
   }
 
   /** Resolves after `ms`, or earlier if `wake` is called. */
@@ -206,22 +206,22 @@ export class Poller {
   }
 
   /** Polls `/cluster` on one node, and records its report, its refusal or its silence. Then drops stale reports. */
-  async #ask(source: PolledNode): Promise<void> {
+  async #poll(source: PolledNode): Promise<void> {
     const token = this.ports.token()
     try {
-      const answer = await this.request(`${source.url}/cluster`, timeoutMs)
-      const response = (await answer.json()) as (Status | NodeDirectory) & {
+      const result = await this.request(`${source.url}/cluster`, timeoutMs)
+      const response = (await result.json()) as (Status | NodeDirectory) & {
         readonly error: Omit<AccessRefusal, 'status'>
       }
       // If the user entered a new token during the request, repeat the request, so that a refusal of the old token is
       // not shown.
-      if (token !== this.ports.token()) return await this.#ask(source)
-      if (answer.ok) this.#received(source, response)
-      else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
-      else this.#noteSilence(source, response.error.message)
+      if (token !== this.ports.token()) return await this.#poll(source)
+      if (result.ok) this.#onReport(source, response)
+      else if (result.status < 500) this.#onRefusal(source, { status: result.status, ...response.error })
+      else this.#recordSilence(source, response.error.message)
     } catch (error) {
       const isLate = error instanceof Error && error.name === 'TimeoutError'
-      this.#noteSilence(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
+      this.#recordSilence(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
     }
     for (const [name, report] of this.#reports) if (!this.#isFresh(report)) this.#reports.delete(name)
     this.changed()
@@ -231,10 +231,10 @@ export class Poller {
    * Records a node's report. If the page shows this node's view of the cluster, or has no fresh view, the report also
    * decides which nodes are polled.
    */
-  #received(source: PolledNode, response: Status | NodeDirectory): void {
+  #onReport(source: PolledNode, response: Status | NodeDirectory): void {
     const isPartial = !('counters' in response)
     source.report = {
-      status: withoutObserver(isPartial ? ofDirectory(response, source.url) : response),
+      status: withoutObserver(isPartial ? directoryToStatus(response, source.url) : response),
       isPartial,
       atMs: this.ports.now(),
     }
@@ -257,10 +257,10 @@ export class Poller {
     if (this.#isSurveying) return
     this.#isSurveying = true
     // The timeout is short, because delayed counters would give wrong rates.
-    const answer = await this.inspect<{ readonly nodes: readonly Status[] }>('/cluster/nodes', {}, timeoutMs)
+    const result = await this.inspect<{ readonly nodes: readonly Status[] }>('/cluster/nodes', {}, timeoutMs)
     this.#isSurveying = false
-    if (typeof answer === 'string') return
-    for (const status of answer.nodes) this.#storeReport({ status, isPartial: false, atMs: this.ports.now() })
+    if (typeof result === 'string') return
+    for (const status of result.nodes) this.#storeReport({ status, isPartial: false, atMs: this.ports.now() })
     this.changed()
   }
 
@@ -271,7 +271,7 @@ export class Poller {
     this.#reports.set(report.status.name, { ...report, point: last && computePoint(last, report) })
   }
 
-  #refused(source: PolledNode, refused: AccessRefusal): void {
+  #onRefusal(source: PolledNode, refused: AccessRefusal): void {
     delete source.report
     source.refused = refused
     source.silence = undefined
@@ -281,7 +281,7 @@ export class Poller {
    * Records that a node has not responded. If the page was showing that node's view, it switches to a node that
    * responds, or else polls all nodes immediately.
    */
-  #noteSilence(source: PolledNode, why: string): void {
+  #recordSilence(source: PolledNode, why: string): void {
     source.silence = why
     if (source !== this.listening) return
     const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
@@ -301,9 +301,9 @@ export class Poller {
     const others = nodes.filter(({ name }) => name !== report?.status.name).map(({ url }) => url)
     const [homeUrl = ''] = this.#sources.keys()
     this.isProxied = others.length > 0 && !nodes.some(({ url }) => addressOf(url) === addressOf(homeUrl))
-    const wantedUrls = new Set([own, ...others.slice(0, this.isProxied ? 0 : maxOthers)])
-    for (const url of this.#sources.keys()) if (!wantedUrls.has(url) && url !== homeUrl) this.#sources.delete(url)
-    for (const url of wantedUrls) if (!this.#sources.has(url)) this.#add(url)
+    const targetUrls = new Set([own, ...others.slice(0, this.isProxied ? 0 : maxOthers)])
+    for (const url of this.#sources.keys()) if (!targetUrls.has(url) && url !== homeUrl) this.#sources.delete(url)
+    for (const url of targetUrls) if (!this.#sources.has(url)) this.#add(url)
   }
 }
 
@@ -315,7 +315,7 @@ const addressOf = (url: string): string => hostOf(url).replace(/^(localhost|\[::
  * Converts the short node list that `/cluster` returns without the admin permission to a `Status`. The list contains no
  * node names, so host names are used instead.
  */
-const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
+const directoryToStatus = ({ ready, members, observers = [] }: NodeDirectory, url: string): Status => {
   const host = hostOf(url)
   const named = members.map((member) => ({
     ...member,

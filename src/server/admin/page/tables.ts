@@ -1,7 +1,7 @@
 // Formats the responses to admin queries about users and channels as tables, for both the status page and the command
 // line.
 import type { ClientList, Coverage, TopRow, TopRows } from '../../../shared/inspection.js'
-import { bytes, formatCount, visible, whole } from './format.js'
+import { bytes, escapeInvisible, formatCount, whole } from './format.js'
 
 export interface PageTable {
   readonly head: readonly string[]
@@ -11,7 +11,7 @@ export interface PageTable {
 /** Creates a table and escapes every cell, because the cells contain names that clients have chosen. */
 const createTable = (head: PageTable['head'], rows: PageTable['rows']): PageTable => ({
   head,
-  rows: rows.map((row) => row.map((cell) => visible(cell).replace(/[\t\n]/g, ' '))),
+  rows: rows.map((row) => row.map((cell) => escapeInvisible(cell).replace(/[\t\n]/g, ' '))),
 })
 
 /** Formats an ISO time in the reader's time zone, such as "5 Jan 2030, 14:03:09". */

@@ -2,7 +2,7 @@
 import { type Client, connect, RefusedError } from '../../../sdk/client/browser.js'
 import type { BusEvent, SubscriptionStatus } from '../../../sdk/client/public.js'
 import { el, elementById, setMessage } from './dom.js'
-import { bytes, visible } from './format.js'
+import { bytes, escapeInvisible } from './format.js'
 import type { Poller } from './poller.js'
 import type { TokenBox } from './token.js'
 
@@ -19,7 +19,7 @@ export interface Followed {
   readonly isPattern: boolean
 }
 
-const cut = (text: string): string =>
+const truncate = (text: string): string =>
   text.length <= maxLetters ? text : `${text.slice(0, maxLetters)} … (${bytes(text.length)} in total)`
 
 /**
@@ -36,7 +36,7 @@ const formatContent = (text: string, id: string): string =>
 const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Gap: messages were missed (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
-  const text = visible(cut(`${names}${formatContent(event.text ?? '', event.id)}`))
+  const text = escapeInvisible(truncate(`${names}${formatContent(event.text ?? '', event.id)}`))
   const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
   return el('li', {}, time, el('bdi', { dir: 'ltr' }, event.late ? `${text} (late)` : text))
 }
@@ -47,7 +47,7 @@ export class Tail {
   readonly #tenant = elementById<HTMLInputElement>('tenant')
   readonly #stop = elementById('stop')
   readonly #list = elementById('tail')
-  readonly #news = elementById('follow-news')
+  readonly #notice = elementById('follow-news')
   #client: Client | undefined
   #waiting: BusEvent[] = []
 
@@ -68,12 +68,12 @@ export class Tail {
    */
   follow({ tenant, name, isPattern }: Followed): void {
     this.stop()
-    this.#name.value = visible(name)
+    this.#name.value = escapeInvisible(name)
     this.#tenant.value = tenant
     this.#list.hidden = false
     this.#stop.hidden = false
     this.#list.scrollIntoView({ block: 'nearest' })
-    setMessage(this.#news, 'Connecting…')
+    setMessage(this.#notice, 'Connecting…')
     const token = this.token.value
     try {
       this.#client = connect({ servers: this.poller.responding, tenant, pingIntervalMs: 5000, ...(token && { token }) })
@@ -96,7 +96,7 @@ export class Tail {
     this.#list.replaceChildren()
     this.#list.hidden = true
     this.#stop.hidden = true
-    setMessage(this.#news, '')
+    setMessage(this.#notice, '')
   }
 
   /** Queues an event for the next redraw, which happens at most every `showMs`. */
@@ -114,16 +114,17 @@ export class Tail {
   }
 
   #showStatus(status: SubscriptionStatus): void {
-    if (status.type === 'connected') setMessage(this.#news, `Connected to ${this.poller.nameOf(status.server)}`, 'good')
-    else if (status.type === 'waiting') setMessage(this.#news, `${status.reason}; trying another node`, 'warn')
+    if (status.type === 'connected')
+      setMessage(this.#notice, `Connected to ${this.poller.nameOf(status.server)}`, 'good')
+    else if (status.type === 'waiting') setMessage(this.#notice, `${status.reason}; trying another node`, 'warn')
   }
 
   /** Shows why the subscription has ended, and asks for a token if access was refused. */
   #fail(error: unknown): void {
     const why = this.#describeError(error)
-    setMessage(this.#news, `Stopped: ${why}`, 'bad')
+    setMessage(this.#notice, `Stopped: ${why}`, 'bad')
     const needsToken = error instanceof RefusedError && (error.status === 401 || error.status === 403)
-    if (needsToken) this.token.ask(why)
+    if (needsToken) this.token.prompt(why)
   }
 
   /** Returns the text that the page shows for an error of the subscription. */

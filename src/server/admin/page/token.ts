@@ -4,7 +4,7 @@ import { elementById, setText } from './dom.js'
 const key = 'carillon-token'
 
 /** Returns the admin token that the user entered in this tab, or '' if there is none or the browser forbids storage. */
-export const storedToken = (): string => {
+export const readStoredToken = (): string => {
   try {
     return sessionStorage.getItem(key) ?? ''
   } catch {
@@ -23,8 +23,8 @@ const save = (token: string): void => {
 }
 
 export class TokenBox {
-  #token = storedToken()
-  #asked: string | undefined
+  #token = readStoredToken()
+  #shownReason: string | undefined
   readonly #form = elementById<HTMLFormElement>('token-form')
   readonly #field = elementById<HTMLInputElement>('token')
   readonly #button = elementById<HTMLButtonElement>('token-button')
@@ -33,9 +33,9 @@ export class TokenBox {
     this.#button.addEventListener('click', () => this.#open(this.#form.hidden !== false))
     this.#form.addEventListener('submit', (event) => {
       event.preventDefault()
-      this.#take(this.#field.value.trim(), changed)
+      this.#submit(this.#field.value.trim(), changed)
     })
-    elementById('forget').addEventListener('click', () => this.#take('', changed))
+    elementById('forget').addEventListener('click', () => this.#submit('', changed))
     this.#updateButtons()
   }
 
@@ -44,19 +44,19 @@ export class TokenBox {
   }
 
   /** Opens the token form and shows why the node refused the request, without moving the keyboard focus. */
-  ask(why: string): void {
+  prompt(why: string): void {
     // Do not open the token form again for a refusal that it has already shown. Otherwise the form would keep reopening
     // after the user has closed it.
-    if (why === this.#asked) return
-    this.#asked = why
+    if (why === this.#shownReason) return
+    this.#shownReason = why
     setText(elementById('token-news'), why)
     this.#open(true, false)
   }
 
   /** Saves a new token, closes the form, and calls `changed`. An empty token forgets the old one. */
-  #take(token: string, changed: () => void): void {
+  #submit(token: string, changed: () => void): void {
     this.#token = token
-    this.#asked = undefined
+    this.#shownReason = undefined
     this.#field.value = ''
     save(token)
     setText(elementById('token-news'), '')

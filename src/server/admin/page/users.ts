@@ -5,21 +5,21 @@ import type { Poller } from './poller.js'
 import { clientTable, describeMissing, describeTotal, eventTable } from './tables.js'
 
 export const enableUserSearch = (poller: Poller): void => {
-  const news = elementById('user-news')
+  const notice = elementById('user-news')
   const tables = elementById('user-tables')
   let requests = 0
   elementById('user-form').addEventListener('submit', async (event) => {
     event.preventDefault()
     requests++
     const request = requests
-    setMessage(news, 'Searching…')
+    setMessage(notice, 'Searching…')
     tables.replaceChildren()
     const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
     if (request !== requests) return
-    if (typeof list === 'string') return setMessage(news, list, 'bad')
+    if (typeof list === 'string') return setMessage(notice, list, 'bad')
 
     const summary = `${describeTotal(list)} ${describeMissing(list)}`.trim()
-    setMessage(news, summary, list.missing.length > 0 ? 'bad' : '')
+    setMessage(notice, summary, list.missing.length > 0 ? 'bad' : '')
     tables.append(drawTable('Connections', clientTable(list)), drawTable('Recent events', eventTable(list)))
   })
 }

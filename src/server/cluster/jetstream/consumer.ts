@@ -4,7 +4,7 @@ import type { Msg, Subscription } from '@nats-io/transport-node'
 import type { Delivery, JetStreamStart, LogRequest } from '../../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
-import { askLeader, formatStreamName, streamFrom, type TenantResult } from './streams.js'
+import { fetchInfoFromLeader, formatStreamName, type TenantResult, toDescription } from './streams.js'
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
@@ -17,15 +17,15 @@ export interface Delivered extends Omit<Delivery, 'batch'> {
  * `$JS.ACK.<stream>.<consumer>.<times>.<seq>.<delivery>.<nanoseconds>.<pending>`. Newer NATS servers add tokens at both
  * ends.
  */
-const minWords = 9
-const wordsOfNewServers = 12
+const minTokens = 9
+const tokensOfNewServers = 12
 
 /** Extracts a message's metadata from its reply subject. Returns undefined if JetStream did not write the subject. */
 export const parseReplySubject = (reply: string | undefined): Delivered | undefined => {
   const words = reply?.split('.') ?? []
-  if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < minWords) return undefined
+  if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < minTokens) return undefined
   // The four numbers are the last tokens, except that newer servers append one more token.
-  const end = words.length >= wordsOfNewServers ? words.length - 1 : words.length
+  const end = words.length >= tokensOfNewServers ? words.length - 1 : words.length
   const [seq = 0, delivery = 0, time = 0, pending = 0] = words.slice(end - 4, end).map(Number)
   const storedMs = Math.floor(time / nanosPerMs)
   return Number.isSafeInteger(seq) && Number.isSafeInteger(delivery) ? { seq, delivery, storedMs, pending } : undefined
@@ -101,11 +101,11 @@ export class JetStreamConsumer {
     if (this.#closed) this.#delete()
     // Look up the JetStream stream's id again, because the stream may have been deleted and recreated since it was
     // opened.
-    const info = await askLeader(this.#options, this.#stream)
+    const info = await fetchInfoFromLeader(this.#options, this.#stream)
     if (!info) throw new Error('stream not found')
-    const { id: stream } = streamFrom(info)
+    const { id: stream } = toDescription(info)
     this.server = consumer.cluster?.leader
-    setImmediate(() => this.#release())
+    setImmediate(() => this.#flush())
     return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
   }
 
@@ -113,7 +113,7 @@ export class JetStreamConsumer {
    * Passes the messages that were buffered while the NATS consumer was starting to the core. Later messages are passed
    * on as they arrive.
    */
-  #release(): void {
+  #flush(): void {
     const { epoch, report } = this.#options
     const messages = this.#collected.splice(0)
     this.#isReleased = true
@@ -128,11 +128,11 @@ export class JetStreamConsumer {
    */
   async probe(): Promise<boolean> {
     const { nats, connection, epoch, report } = this.#options
-    const isGone = await connection.request(`$JS.API.CONSUMER.MSG.NEXT.${this.#stream}.${this.#name}`).then(
+    const isDeleted = await connection.request(`$JS.API.CONSUMER.MSG.NEXT.${this.#stream}.${this.#name}`).then(
       () => false,
       (error) => error instanceof nats.transport.RequestError && error.isNoResponders(),
     )
-    if (!isGone) return false
+    if (!isDeleted) return false
     this.server = undefined
     if (!this.#closed) report({ type: 'gone', epoch })
     return true
@@ -160,18 +160,18 @@ export class JetStreamConsumer {
     if (this.#closed) return
     const { headers } = message
     if (headers?.code) {
-      this.#control(message, headers.code)
+      this.#handleStatus(message, headers.code)
       return
     }
     const delivered = parseReplySubject(message.reply)
     if (!delivered) return
     this.#collected.push({ ...delivered, batch: decodeBatch(message.data, this.#options.tenant) })
     // Collect the messages of one socket read, so that the core receives them in one step.
-    if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#release())
+    if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#flush())
   }
 
   /** Handles a status message of NATS. The status 100 is a heartbeat or a flow control request, and others are errors. */
-  #control(message: Msg, code: number): void {
+  #handleStatus(message: Msg, code: number): void {
     const { connection, epoch, report } = this.#options
     const { headers, reply } = message
     if (code !== 100) {

@@ -16,12 +16,12 @@ import type { LogRequest } from '../../../core/jetstream-messages.js'
 import { decodeBatch, decodeValue } from './codec.js'
 import type { NatsAccess } from './nats.js'
 import {
-  askLeader,
+  fetchInfoFromLeader,
   formatStreamName,
   formatSubject,
   formatSubjectFilter,
-  streamFrom,
   type TenantResult,
+  toDescription,
 } from './streams.js'
 
 type Erase = Extract<LogRequest, { type: 'erase' }>
@@ -43,7 +43,7 @@ export const erase = async (access: NatsAccess, prefix: string, request: Erase):
 const eraseSavedValues = async (access: NatsAccess, prefix: string, { tenant, stream, markers }: Erase) => {
   const valueTenant = valueTenantOf(tenant)
   const name = formatStreamName(prefix, valueTenant)
-  const exists = await askLeader(access, name)
+  const exists = await fetchInfoFromLeader(access, name)
   if (!exists) return
 
   const readChannel = ({ data }: StoredMsg) => decodeValue(data, tenant)?.message.channel
@@ -63,7 +63,7 @@ const eraseMessages = async (access: NatsAccess, prefix: string, { tenant, strea
   const readChannel = ({ data }: StoredMsg) => decodeBatch(data, tenant)?.messages[0]?.channel
   for await (const { filter, seq } of findSubjects(access, prefix, { tenant, markers }, readChannel)) {
     // The sequence numbers of the markers mean nothing in a JetStream stream that has been created again.
-    const { id } = streamFrom(await streams.info(name))
+    const { id } = toDescription(await streams.info(name))
     if (id !== stream) return
 
     const findFrom = (start: number) => {

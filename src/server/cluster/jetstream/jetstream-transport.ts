@@ -16,7 +16,7 @@ import type { Effect } from '../../../core/step.js'
 import { clock, random } from '../../runtime/clock.js'
 import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
-import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../transport.js'
+import type { ClusterTransport, ClusterTransportOptions, CreateClusterTransport, NatsLogin } from '../transport.js'
 import { decode, encode } from '../wire/codec.js'
 import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { JetStreamConsumer } from './consumer.js'
@@ -24,7 +24,7 @@ import { erase } from './erase.js'
 import {
   checkVersion,
   connectionOptions,
-  isLasting,
+  isPermanent,
   type JetStreamOptions,
   loadNats,
   type Nats,
@@ -50,20 +50,20 @@ const deniedMs = 60_000
 const probeMs = 200
 
 /** A request from the core to NATS for which the core expects a result. */
-type Question = Exclude<LogRequest, { type: 'announce' | 'close' }>
+type RequestWithResult = Exclude<LogRequest, { type: 'announce' | 'close' }>
 
-interface JetStreamDependencies extends BackendOptions {
+interface JetStreamDependencies extends ClusterTransportOptions {
   readonly nats: Nats
   readonly options: JetStreamOptions
 }
 
 /**
- * The backend for NATS JetStream. It sends the core's requests to NATS and reports the results back. All decisions are
+ * The transport for NATS JetStream. It sends the core's requests to NATS and reports the results back. All decisions are
  * left to the core.
  */
-class JetStreamBackend implements Backend {
+class JetStreamTransport implements ClusterTransport {
   readonly counters: CounterValues = {}
-  readonly founds = true
+  readonly isFounder = true
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, JetStreamConsumer>()
   readonly #denied = new LRUCache<string, true>({ max: 100, ttl: deniedMs })
@@ -96,11 +96,11 @@ class JetStreamBackend implements Backend {
     this.#secrets = { tls, natsLogin }
   }
 
-  engine(options: CoreOptions): Engine {
+  createEngine(options: CoreOptions): Engine {
     return new Engine({ options, random, now: clock.now(), Log: JetStreamLog })
   }
 
-  begin(): void {
+  start(): void {
     void this.#connect()
     this.#probeTimer = setInterval(() => this.#probe(), probeMs)
   }
@@ -114,8 +114,8 @@ class JetStreamBackend implements Backend {
     const samples = new Map(consumers.map((each) => [each.server, each]))
     for (const [server, sample] of samples) {
       if (!server) continue
-      void sample.probe().then((isGone) => {
-        if (!isGone) return
+      void sample.probe().then((isDeleted) => {
+        if (!isDeleted) return
         const others = consumers.filter((each) => each.server === server)
         for (const each of others) void each.probe()
       })
@@ -123,7 +123,7 @@ class JetStreamBackend implements Backend {
   }
 
   /** Carries out a request that the core has for NATS. Effects of other types are ignored. */
-  carryOut(effect: Effect): void {
+  execute(effect: Effect): void {
     if (effect.type !== 'log') return
     const { request } = effect
     if (request.type === 'announce')
@@ -136,7 +136,7 @@ class JetStreamBackend implements Backend {
    * Publishes a survey reply, or a survey query that this node has started. Queries from other nodes are not forwarded,
    * because NATS has already delivered them to every node.
    */
-  survey(survey: Survey, to?: NodeId): void {
+  sendSurvey(survey: Survey, to?: NodeId): void {
     if (to || survey.asker === this.#dependencies.self.id)
       this.#publish(formatSurveySubject(this.#prefix, to), encode(survey))
   }
@@ -147,7 +147,7 @@ class JetStreamBackend implements Backend {
     if (this.#access && !this.#access.connection.isClosed()) this.#access.connection.publish(subject, bytes)
   }
 
-  #tellCore(event: LogEvent): void {
+  #notifyCore(event: LogEvent): void {
     this.#dependencies.step({ type: 'log', event })
   }
 
@@ -157,7 +157,7 @@ class JetStreamBackend implements Backend {
     try {
       const connection = await nats.transport.connect(connectionOptions(options, nats, () => this.#secrets))
       if (this.#closed) await connection.close()
-      else await this.#start(connection)
+      else await this.#setUpConnection(connection)
     } catch (error) {
       this.#connectLater(messageOf(error))
     }
@@ -165,14 +165,14 @@ class JetStreamBackend implements Backend {
 
   #connectLater(reason: string): void {
     if (this.#closed) return
-    this.#disconnected(reason)
+    this.#onDisconnect(reason)
     this.#timer = setTimeout(() => void this.#connect(), retryMs)
   }
 
   /**
    * Sets up a new NATS connection: subscribes to announcements and surveys, and tells the core that NATS is reachable.
    */
-  async #start(connection: NatsConnection): Promise<void> {
+  async #setUpConnection(connection: NatsConnection): Promise<void> {
     const { nats } = this.#dependencies
     this.#connection = connection
     const manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
@@ -180,7 +180,7 @@ class JetStreamBackend implements Backend {
     connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
-        if (announcement) this.#tellCore({ type: 'heard', announcement })
+        if (announcement) this.#notifyCore({ type: 'heard', announcement })
       },
     })
 
@@ -191,37 +191,37 @@ class JetStreamBackend implements Backend {
           if (error) return
           const survey = decode(message.data)
           if (survey instanceof Error || survey.type !== 'survey') return
-          this.#dependencies.surveyed?.(survey.asker, survey)
+          this.#dependencies.onSurvey?.(survey.asker, survey)
         },
       })
     }
 
     const access = { nats, connection, manager, denied: this.#denied }
     void this.#watchConnection(access)
-    this.#connected(access)
+    this.#onConnect(access)
   }
 
   /** Reports disconnects, reconnects and permission errors. Connects anew if the NATS client closes the connection. */
   async #watchConnection(access: NatsAccess): Promise<void> {
     for await (const status of access.connection.status()) {
       if (this.#closed) return
-      if (status.type === 'disconnect') this.#disconnected(`the connection to ${status.server} is lost`)
-      if (status.type === 'reconnect') this.#connected(access)
+      if (status.type === 'disconnect') this.#onDisconnect(`the connection to ${status.server} is lost`)
+      if (status.type === 'reconnect') this.#onConnect(access)
       if (status.type === 'error' && status.error instanceof access.nats.transport.PermissionViolationError)
-        this.#noteDenied(status.error.subject.replace(/\.[^.]+$/, '.*'))
+        this.#reportDenied(status.error.subject.replace(/\.[^.]+$/, '.*'))
     }
     this.#connectLater('the connection is closed')
   }
 
   /** Logs that the NATS user lacks the permission for a subject, unless that was logged recently. */
-  #noteDenied(subject: string): void {
+  #reportDenied(subject: string): void {
     if (this.#denied.has(subject)) return
     this.#denied.set(subject, true)
     this.#dependencies.report({ event: 'jetstream_denied', detail: { subject } })
   }
 
   /** Logs that NATS has refused a request for the tenant `name`, unless a refusal for it was logged recently. */
-  #noteRefused(name: string, reason: string): void {
+  #reportRefused(name: string, reason: string): void {
     if (this.#refused.has(name)) return
     const tenant = describeTenant(name)
     this.#refused.set(name, `JetStream refuses a request for ${tenant} (${reason})`)
@@ -229,22 +229,22 @@ class JetStreamBackend implements Backend {
   }
 
   /** Logs that the connection to NATS is up, and tells the core that it may send requests. */
-  #connected(access: NatsAccess): void {
+  #onConnect(access: NatsAccess): void {
     this.#access = access
     const server = access.connection.info?.server_name ?? ''
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
-    this.#tellCore({ type: 'connected' })
+    this.#notifyCore({ type: 'connected' })
   }
 
   /** Logs the loss of the connection, closes all consumers, and tells the core that NATS is unreachable. */
-  #disconnected(reason: string): void {
+  #onDisconnect(reason: string): void {
     if (this.#access || !this.#connection)
       this.#dependencies.report({ event: 'jetstream_disconnected', detail: { reason } })
     this.#access = undefined
     for (const tenant of this.#consumers.keys()) this.#closeConsumer(tenant)
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
     // NATS servers.
-    this.#tellCore({
+    this.#notifyCore({
       type: 'away',
       reason: 'there is no connection; see jetstream_disconnected in the log of the node',
     })
@@ -267,24 +267,24 @@ class JetStreamBackend implements Backend {
   }
 
   /** Runs a request and reports its result or failure to the core. */
-  async #runAndReport(request: Question): Promise<void> {
+  async #runAndReport(request: RequestWithResult): Promise<void> {
     const report = (result: TenantResult): void => {
-      if (!this.#closed) this.#tellCore({ tenant: request.tenant, ...result })
+      if (!this.#closed) this.#notifyCore({ tenant: request.tenant, ...result })
     }
     let result: TenantResult
     try {
       if (!this.#access) throw new Error('there is no connection to NATS')
       result = await this.#run(this.#access, request, report)
     } catch (error) {
-      if (isLasting(error)) this.#noteRefused(request.tenant, error.message)
+      if (isPermanent(error)) this.#reportRefused(request.tenant, error.message)
       result = createFailure(request, messageOf(error))
     }
 
     if (result.type === 'saved' && result.refused) {
-      for (const reason of result.refused.values()) this.#noteRefused(request.tenant, reason)
+      for (const reason of result.refused.values()) this.#reportRefused(request.tenant, reason)
     }
     if (result.type === 'store_failed' && result.code === 'quota_exceeded')
-      this.#noteRefused(request.tenant, result.reason)
+      this.#reportRefused(request.tenant, result.reason)
     report(result)
   }
 
@@ -292,7 +292,11 @@ class JetStreamBackend implements Backend {
    * Runs a request against NATS and resolves with its result. A `read` request continues afterwards, and passes its
    * later events to `report`.
    */
-  async #run(access: NatsAccess, request: Question, report: (event: TenantResult) => void): Promise<TenantResult> {
+  async #run(
+    access: NatsAccess,
+    request: RequestWithResult,
+    report: (event: TenantResult) => void,
+  ): Promise<TenantResult> {
     const { options } = this.#dependencies
     const prefix = this.#prefix
     switch (request.type) {
@@ -326,7 +330,7 @@ class JetStreamBackend implements Backend {
 }
 
 /** Returns the event that tells the core that this request has failed. */
-const createFailure = (request: Question, reason: string): TenantResult => {
+const createFailure = (request: RequestWithResult, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
   if (request.type === 'read' || request.type === 'restore') return { type: 'broken', epoch: request.epoch, reason }
   if (request.type === 'save') return { type: 'saved', ticket: request.ticket, failure: reason }
@@ -337,8 +341,8 @@ const createFailure = (request: Question, reason: string): TenantResult => {
   return { type: 'store_failed', ticket: request.ticket, reason, sure: true }
 }
 
-/** Loads the optional NATS packages, and returns the factory of the JetStream backend. */
-export const loadJetStream = async (options: JetStreamOptions): Promise<CreateBackend> => {
+/** Loads the optional NATS packages, and returns the factory of the JetStream transport. */
+export const loadJetStream = async (options: JetStreamOptions): Promise<CreateClusterTransport> => {
   const nats = await loadNats()
-  return (dependencies) => new JetStreamBackend({ ...dependencies, nats, options })
+  return (dependencies) => new JetStreamTransport({ ...dependencies, nats, options })
 }

@@ -3,7 +3,7 @@ import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
 import { NodeError } from '../../../shared/errors.js'
-import type { BackendOptions } from '../transport.js'
+import type { ClusterTransportOptions } from '../transport.js'
 
 /** The NATS packages. They are optional and loaded only with `--jetstream`. */
 export interface Nats {
@@ -43,16 +43,17 @@ export const checkVersion = (
 /**
  * The JetStream error codes for a JetStream stream or a message that exceeds a limit of the account or of the servers.
  */
-const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047]
+const limitErrorCodes: readonly unknown[] = [10002, 10023, 10027, 10028, 10047]
 
 /**
  * True if a limit of NATS causes this error. A full JetStream stream and full servers have no error codes of their own.
  */
 export const isFull = ({ code, message }: Error & { readonly code?: unknown }): boolean =>
-  noRoom.includes(code) || /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
+  limitErrorCodes.includes(code) ||
+  /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
 
 /** True if repeating the request cannot help until an operator has changed NATS. */
-export const isLasting = (error: unknown): error is Error =>
+export const isPermanent = (error: unknown): error is Error =>
   error instanceof Error && (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1/.test(error.message))
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
@@ -101,7 +102,7 @@ const parseUrls = (log: string): readonly URL[] =>
   log.split(',').map((each) => new URL(each.includes('://') ? each : `nats://${each}`))
 
 /** The certificates and credentials for NATS, which a reload may replace. */
-export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
+export type NatsSecrets = Pick<ClusterTransportOptions, 'tls' | 'natsLogin'>
 
 /**
  * Returns the credentials for one connection attempt: a user and password from the server URLs, a token, or a

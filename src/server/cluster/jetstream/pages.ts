@@ -16,7 +16,7 @@ import {
 import { decodeBatch } from './codec.js'
 import { createConsumerConfig, type Delivered, parseReplySubject } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
-import { formatStreamName, formatSubject, formatSubjectFilter, streamFrom } from './streams.js'
+import { formatStreamName, formatSubject, formatSubjectFilter, toDescription } from './streams.js'
 
 export const pageLimits = {
   /** The maximum number of JetStream messages in one scanned page. */
@@ -76,7 +76,7 @@ const lookUp = async (
   const { manager, prefix, tenant, until, purgedBefore = 0 } = options
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
-  const streamBefore = streamFrom(before)
+  const streamBefore = toDescription(before)
   // Read the JetStream stream sequentially instead of looking up messages by subject, if messages were deleted manually
   // or a new stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream
   // with a purge, holes are expected.
@@ -122,7 +122,7 @@ const lookUp = async (
   }
 
   const after = await manager.streams.info(name)
-  const stream = streamFrom(after)
+  const stream = toDescription(after)
   if (after.cluster?.leader !== before.cluster?.leader) return undefined
   // Report the fetched range as starting no earlier than the JetStream stream's current first message. NATS may have
   // discarded old messages while this node was looking up messages one by one.
@@ -150,7 +150,7 @@ const scan = async (options: PageOptions): Promise<JetStreamPage> => {
 
   const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: maxBytes })
   const info = await manager.streams.info(name)
-  const stream = streamFrom(info)
+  const stream = toDescription(info)
   const start = page[0]?.seq ?? stream.last + 1
 
   // If the page starts later than requested, ask the leader whether it still has the message just before the page.
@@ -171,8 +171,8 @@ const scan = async (options: PageOptions): Promise<JetStreamPage> => {
 
   // If a purge may explain why the page starts late, the page begins where it was requested, with a hole.
   const mayStartWithHole = fromSeq > 0 && start <= (options.purgedBefore ?? 0)
-  const wanted = mayStartWithHole ? Math.max(fromSeq, stream.first) : start
-  const first = Math.min(wanted, start)
+  const expectedSeq = mayStartWithHole ? Math.max(fromSeq, stream.first) : start
+  const first = Math.min(expectedSeq, start)
   const completeCount = await countComplete(options, page, first)
   const messages = page
     .slice(0, completeCount)

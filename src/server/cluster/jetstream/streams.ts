@@ -29,7 +29,7 @@ import { encodeBatch } from './codec.js'
 import {
   checkVersion,
   isFull,
-  isLasting,
+  isPermanent,
   type JetStreamOptions,
   type NatsAccess,
   nanosPerMs,
@@ -121,7 +121,7 @@ export const openStream = async (
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
   const markers = formatSubject(options.jetstreamPrefix, tenant, markerName(''))
-  const found = await askLeader(access, name, markers)
+  const found = await fetchInfoFromLeader(access, name, markers)
   const unsafe = checkVersion(access.connection, found?.config.num_replicas ?? options.jetstreamReplicas)
   if (unsafe) throw new Error(unsafe)
 
@@ -143,7 +143,7 @@ export const openStream = async (
     if (info.state.last_seq === 0) await updated
   }
 
-  const stream = streamFrom(info)
+  const stream = toDescription(info)
   // Find out whether the newest message was deleted, so that a node that loads the tenant does not wait for it.
   let lacksLast = false
   if (hasHoles(stream) && kindOf(tenant) !== 'values') {
@@ -157,7 +157,7 @@ export const openStream = async (
   // retries a failure.
   if (hasMarkers && mayUpdate) {
     const values = formatStreamName(options.jetstreamPrefix, valueTenantOf(tenant))
-    const raised = streamFrom({ ...info, config: { ...info.config, max_age } })
+    const raised = toDescription({ ...info, config: { ...info.config, max_age } })
     raiseAge(access, values, markerAgeMsOf(raised)).catch(() => {})
   }
   return { ...stream, lacksLast, hasMarkers }
@@ -176,18 +176,18 @@ const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
   if (kindOf(tenant) === 'values') return longestValueLifetimeMs(channelRetention)
   if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
-  const keptMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
-  if (kindOf(tenant) === 'revocations') return keptMs
+  const retentionMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
+  if (kindOf(tenant) === 'revocations') return retentionMs
   // Add one retention period as a margin, because a Centrifugo client's position can already be half a period old when
   // the client disconnects. Nodes deliver nothing from the margin, but read it to see that the client missed nothing.
-  return Math.max(keptMs, longestAgeMs(channelRetention)) + Math.ceil(retentionSeconds * 1000)
+  return Math.max(retentionMs, longestAgeMs(channelRetention)) + Math.ceil(retentionSeconds * 1000)
 }
 
 /**
  * Returns a JetStream stream's info as reported by its leader, or undefined if the stream does not exist. The request
  * is repeated, because NATS drops requests while it elects a leader. The info counts the messages of `subject`.
  */
-export const askLeader = async (
+export const fetchInfoFromLeader = async (
   { nats, manager }: NatsAccess,
   name: string,
   subject?: string,
@@ -197,7 +197,7 @@ export const askLeader = async (
   let timer: NodeJS.Timeout | undefined
   try {
     return await new Promise<StreamInfo>((resolve, reject) => {
-      const ask = (): void => {
+      const sendRequest = (): void => {
         if (performance.now() > deadlineMs) {
           reject(new Error('the stream has no leader that responds'))
           return
@@ -207,8 +207,8 @@ export const askLeader = async (
           if (hasLeader(info)) resolve(info)
         }, reject)
       }
-      timer = setInterval(ask, repeatMs)
-      ask()
+      timer = setInterval(sendRequest, repeatMs)
+      sendRequest()
     })
   } catch (error) {
     if (error instanceof JetStreamApiError && error.code === JetStreamApiCodes.StreamNotFound) return undefined
@@ -261,7 +261,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
   } catch (error) {
     failure = error
   }
-  const info = await askLeader(access, name)
+  const info = await fetchInfoFromLeader(access, name)
   if (!info) throw failure
   return info
 }
@@ -274,7 +274,7 @@ const mayBeFull = ({ config, state }: Pick<StreamInfo, 'config' | 'state'>): boo
   config.max_bytes > 0 && state.first_seq > 1 && 2 * state.bytes > config.max_bytes
 
 /** Converts the info that NATS reports for a JetStream stream into the description that the core uses. */
-export const streamFrom = ({ config, created, state }: StreamInfo): JetStreamDescription => ({
+export const toDescription = ({ config, created, state }: StreamInfo): JetStreamDescription => ({
   id: createStreamId(config.name, createdOf({ config, created, state })),
   name: config.name,
   // NATS reports 0 as the first sequence number of a JetStream stream that never had a message, but its first message
@@ -337,7 +337,7 @@ export const store = async (
     return { type: 'stored', ticket, seq: readConfirmation(reply) }
   } catch (error) {
     if (error instanceof Error && 'code' in error && error.code === tooLargeCode) return refused(error.message)
-    if (isLasting(error))
+    if (isPermanent(error))
       return {
         ...failed(`NATS refuses the message: ${error.message}`),
         code: isFull(error) ? 'quota_exceeded' : 'not_ready',

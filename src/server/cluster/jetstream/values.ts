@@ -3,7 +3,7 @@
 import { isMarkerName, valueTenantOf } from '../../../core/channels/names.js'
 import { type LogRequest, replaces, type SavedValue } from '../../../core/jetstream-messages.js'
 import { decodeValue, encodeValue } from './codec.js'
-import { isFull, isLasting, type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
+import { isFull, isPermanent, type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { pageLimits, scanRaw } from './pages.js'
 import { formatStreamName, formatSubject, openStream, readConfirmation, type TenantResult } from './streams.js'
 
@@ -76,16 +76,16 @@ export const saveValues = async (
   const raised = markers.length > 0 ? raiseAge() : undefined
 
   const refused = new Map<string, string>()
-  const saveOrNoteRefusal = async (value: SavedValue): Promise<void> => {
+  const saveOrRecordRefusal = async (value: SavedValue): Promise<void> => {
     try {
       await (markers.includes(value) ? raised : opened)
       await save(value, performance.now() + requestMs)
     } catch (error) {
-      if (!isLasting(error)) throw error
+      if (!isPermanent(error)) throw error
       refused.set(value.message.channel, `NATS refuses to save it in the stream ${name}: ${error.message}`)
     }
   }
-  await Promise.all(values.map(saveOrNoteRefusal))
+  await Promise.all(values.map(saveOrRecordRefusal))
   return { type: 'saved', ticket, refused }
 }
 

@@ -9,13 +9,15 @@ import { connect } from 'node:tls'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
 import { formatDay, peerDial } from '../../runtime/tls.js'
-import type { BackendOptions } from '../transport.js'
-import { isAnswer, PeerError, tooSlow } from '../wire/peer-error.js'
-import { agree, announce, type Protocols, protocolHeader } from '../wire/versions.js'
+import type { ClusterTransportOptions } from '../transport.js'
+import { isResponse, PeerError, tooSlow } from '../wire/peer-error.js'
+import { formatRange, negotiateVersion, type Protocols, protocolHeader } from '../wire/versions.js'
 import { type HandshakeEvents, HandshakeExchange, type PeerHandshake } from './handshake.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
-interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'>, Pick<HandshakeEvents, 'met' | 'greeted'> {
+interface DialDependencies
+  extends Pick<ClusterTransportOptions, 'self' | 'tls'>,
+    Pick<HandshakeEvents, 'onHello' | 'onAuthenticated'> {
   readonly protocols: Protocols
   readonly options: PeerOptions
   readonly signal: AbortSignal
@@ -58,7 +60,7 @@ const fixedLookup =
 /** One attempt to open a link to a peer address. It connects, runs the handshake, and reports exactly one result. */
 class Dial {
   readonly #socket: WebSocket
-  #greeting: HandshakeExchange | undefined
+  #exchange: HandshakeExchange | undefined
   /** Why the attempt has failed. Only the first failure is kept, because later ones are its consequences. */
   #failure: DialFailure | undefined
   /**
@@ -80,7 +82,7 @@ class Dial {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
       ...(dependencies.ip && { lookup: fixedLookup(dependencies.ip) }),
-      headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: announce(protocols) },
+      headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: formatRange(protocols) },
       finishRequest: (request) => {
         request.on('socket', (raw) => {
           raw.once('connect', () => {
@@ -113,11 +115,11 @@ class Dial {
       signal.addEventListener('abort', abort)
       socket.on('upgrade', (response) => {
         this.#awaitsUpgrade = false
-        socket.once('open', () => this.#greet(response, settle))
+        socket.once('open', () => this.#startHandshake(response, settle))
       })
       socket.on('error', (error) => {
         const code = codeOf(error)
-        const isResetAfterTls = this.#isSecure && !isAnswer(code)
+        const isResetAfterTls = this.#isSecure && !isResponse(code)
         this.#failure ??= { code: isResetAfterTls ? 'CERTIFICATE_REFUSED' : code }
       })
       socket.on('close', (code) => settle(this.#failure ?? { code }))
@@ -127,41 +129,41 @@ class Dial {
   /**
    * True if the address accepted a plain connection and then closed it without a response, as a server with TLS would.
    */
-  get isCutOff(): boolean {
+  get closedWithoutResponse(): boolean {
     return this.#awaitsUpgrade && !this.dependencies.tls && !this.dependencies.signal.aborted
   }
 
   /** Ends an attempt that has run out of time, during the handshake or before it. */
   #expire(): void {
     this.#awaitsUpgrade = false
-    this.#failure ??= this.#greeting ? tooSlow : { code: 'ETIMEDOUT' }
-    if (this.#greeting) this.#greeting.refuse(tooSlow)
+    this.#failure ??= this.#exchange ? tooSlow : { code: 'ETIMEDOUT' }
+    if (this.#exchange) this.#exchange.refuse(tooSlow)
     else this.#socket.terminate()
   }
 
   /**
    * Agrees on a protocol version from the upgrade response, and starts the handshake. Calls `done` if that succeeds.
    */
-  #greet({ socket: raw, headers }: IncomingMessage, done: () => void): void {
-    const { protocols, handshake, options, met, greeted } = this.dependencies
-    const protocol = agree(protocols, headers[protocolHeader.toLowerCase()])
+  #startHandshake({ socket: raw, headers }: IncomingMessage, done: () => void): void {
+    const { protocols, handshake, options, onHello, onAuthenticated } = this.dependencies
+    const protocol = negotiateVersion(protocols, headers[protocolHeader.toLowerCase()])
     if (protocol instanceof PeerError) {
       this.#failure ??= protocol
       this.#socket.close(protocol.code)
       return
     }
-    this.#greeting = new HandshakeExchange({
+    this.#exchange = new HandshakeExchange({
       socket: this.#socket,
       raw: raw.setNoDelay(true),
       handshake: handshake(protocol),
       options,
       on: {
-        met,
-        greeted: (connection) => {
-          greeted(connection)
+        onHello,
+        onAuthenticated: (connection) => {
+          onAuthenticated(connection)
           done()
         },
-        refused: (refusal) => {
+        onRefused: (refusal) => {
           this.#failure ??= refusal
         },
       },
@@ -179,7 +181,7 @@ interface TlsServer {
 
 /**
  * Tests whether the server at this address speaks TLS, and returns undefined if it does not. This helps to diagnose a
- * plain connection that was closed without a response, which either a TLS server or a proxy without a backend may do.
+ * plain connection that was closed without a response, which either a TLS server or a proxy without an upstream may do.
  */
 const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
@@ -205,7 +207,7 @@ const detectTls = async ({ address, ip, options, signal }: DialDependencies): Pr
  * Returns an explanation for the error `CERT_HAS_EXPIRED`, which means that either the peer's certificate or its CA has
  * expired. `endMs`, the expiry time of the peer's certificate, distinguishes the two cases.
  */
-const expired = (endMs = Number.POSITIVE_INFINITY): string =>
+const explainExpiry = (endMs = Number.POSITIVE_INFINITY): string =>
   endMs < Date.now()
     ? `its certificate expired on ${formatDay(endMs)}: renew it`
     : 'the CA of its certificate has expired'
@@ -217,11 +219,11 @@ export const dial = async (dependencies: DialDependencies): Promise<DialFailure 
   if (!failure) return undefined
 
   const hasExpired = failure.code === 'CERT_HAS_EXPIRED'
-  const mayLackTls = !isAnswer(failure.code) && attempt.isCutOff
+  const mayLackTls = !isResponse(failure.code) && attempt.closedWithoutResponse
   if (!hasExpired && !mayLackTls) return failure
 
   // These two failures are ambiguous. A second connection, which only starts TLS, finds their cause.
   const server = await detectTls(dependencies)
-  if (hasExpired) return { ...failure, reason: expired(server?.certificateEndMs) }
+  if (hasExpired) return { ...failure, reason: explainExpiry(server?.certificateEndMs) }
   return server ? { code: 'TLS_MISSING' } : failure
 }

@@ -9,7 +9,7 @@ import { isIP } from 'node:net'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { DialRefusal } from '../../../core/step.js'
 import { parseAddress } from '../../runtime/address.js'
-import type { BackendOptions } from '../transport.js'
+import type { ClusterTransportOptions } from '../transport.js'
 import type { PeerOptions } from './limits.js'
 
 /** Resolves a host name to all its IP addresses. */
@@ -52,10 +52,10 @@ interface DialTarget {
 
 const observerOnly = 'it is an observer: --join needs the address of a member'
 
-export interface DialerDependencies extends Pick<BackendOptions, 'step' | 'self'> {
+export interface DialerDependencies extends Pick<ClusterTransportOptions, 'step' | 'self'> {
   readonly options: PeerOptions
   readonly random: () => number
-  linked(peer: NodeId): boolean
+  isLinked(peer: NodeId): boolean
   /**
    * True if this node cannot join the cluster through this peer, because the peer is only an observer and this node is
    * configured as a full member.
@@ -109,8 +109,8 @@ export class Dialer {
    * Adds the addresses of `--join` or `--observe`. Host names are looked up at regular intervals, because one name may
    * stand for all nodes of a cluster.
    */
-  seeds(addresses: readonly string[]): void {
-    const names = addresses.filter(isNamed)
+  addSeeds(addresses: readonly string[]): void {
+    const names = addresses.filter(hasHostName)
     const explore = (): void => {
       for (const name of names) void this.#lookUp(name)
       this.#dialShared()
@@ -118,7 +118,7 @@ export class Dialer {
     for (const name of names) this.#unresolved.add(name)
     if (addresses.length > 0) this.#resolveTimer ??= setInterval(explore, this.dependencies.options.resolveMs)
     explore()
-    for (const address of addresses) if (!isNamed(address)) this.#add(address, true)
+    for (const address of addresses) if (!hasHostName(address)) this.#add(address, true)
     this.#report()
   }
 
@@ -128,11 +128,11 @@ export class Dialer {
    * and remain separate clusters.
    */
   #dialShared(): void {
-    const { self, connect, linked } = this.dependencies
+    const { self, connect, isLinked } = this.dependencies
     if (self.observes) return
     for (const { seed, own, peer, address, ip } of this.#targets.values()) {
       const mayBeLoadBalancer = seed && !own
-      if (mayBeLoadBalancer && peer && linked(peer)) void connect(address, ip)
+      if (mayBeLoadBalancer && peer && isLinked(peer)) void connect(address, ip)
     }
   }
 
@@ -152,8 +152,8 @@ export class Dialer {
       this.#failing.delete(address)
       for (const target of this.#targets.values()) {
         if (target.address !== address || !target.ip) continue
-        const isGoneFromDns = !ips.includes(target.ip)
-        if (isGoneFromDns && !target.peer) this.#remove(target)
+        const isRemovedFromDns = !ips.includes(target.ip)
+        if (isRemovedFromDns && !target.peer) this.#remove(target)
       }
       for (const ip of ips) this.#add(address, true, ip)
     } else {
@@ -167,7 +167,7 @@ export class Dialer {
    * Records the address that a peer advertises, and dials it. If two peers advertise the same address, it is assumed to
    * belong to the peer that started later.
    */
-  learn(peer: NodeId, address: string): void {
+  addAdvertised(peer: NodeId, address: string): void {
     const target = this.#targets.get(address) ?? this.#add(address, false)
     if (!target) return
     const belongsToLaterPeer = target.peer !== undefined && target.peer > peer
@@ -188,7 +188,7 @@ export class Dialer {
   }
 
   /** Records that a peer has a link, so its addresses are not dialled any more, and their back-off is reset. */
-  linked(peer: NodeId): void {
+  onLinked(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) {
       target.attempts = 0
       target.isTried = true
@@ -215,20 +215,20 @@ export class Dialer {
   }
 
   /** Schedules new attempts at the addresses of a peer whose link was lost. */
-  unlinked(peer: NodeId): void {
+  onUnlinked(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
 
   /** Dials a replacement link to a peer whose current link is silent or must be authenticated again. */
-  again(peer: NodeId): void {
-    for (const target of this.#targetsOf(peer)) if (!target.dialling) void this.#dialBeside(target, peer)
+  redial(peer: NodeId): void {
+    for (const target of this.#targetsOf(peer)) if (!target.dialling) void this.#dialReplacement(target, peer)
   }
 
   /**
    * Makes one attempt to replace an existing link to a peer with a new connection. If the TCP connection is refused,
    * the core is told that the peer's process has ended.
    */
-  async #dialBeside({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
+  async #dialReplacement({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
     const outcome = await this.dependencies.connect(address, ip)
     const hasPeerEnded = outcome.type === 'nobody' && own
     if (hasPeerEnded && !this.#closed) this.dependencies.step({ type: 'refused', peer })
@@ -325,7 +325,7 @@ export class Dialer {
   }
 
   #retry(target: DialTarget): void {
-    this.#schedule(target, delayMs(target.attempts, this.dependencies.options, this.dependencies.random()))
+    this.#schedule(target, computeBackoffMs(target.attempts, this.dependencies.options, this.dependencies.random()))
   }
 
   /**
@@ -334,7 +334,7 @@ export class Dialer {
    */
   async #dial(target: DialTarget): Promise<void> {
     const { peer } = target
-    if (peer !== undefined && this.dependencies.linked(peer)) return
+    if (peer !== undefined && this.dependencies.isLinked(peer)) return
     const blockedMs = peer === undefined ? 0 : this.dependencies.blockedMs(peer)
     if (blockedMs > 0) {
       this.#schedule(target, blockedMs)
@@ -346,8 +346,8 @@ export class Dialer {
     const outcome = await this.dependencies.connect(target.address, target.ip)
     target.dialling = false
 
-    const isStillWanted = this.#targets.get(keyOf(target.address, target.ip)) === target
-    if (isStillWanted) this.#handleOutcome(target, outcome)
+    const isStillTarget = this.#targets.get(keyOf(target.address, target.ip)) === target
+    if (isStillTarget) this.#handleOutcome(target, outcome)
   }
 
   /**
@@ -369,7 +369,7 @@ export class Dialer {
     this.#report()
 
     const { peer } = target
-    if (peer !== undefined && this.dependencies.linked(peer)) {
+    if (peer !== undefined && this.dependencies.isLinked(peer)) {
       target.attempts = 0
       return
     }
@@ -391,7 +391,7 @@ const canDial = (address: string): boolean => parseAddress(address) !== undefine
  * Returns the delay before the next connection attempt, with exponential back-off. `random`, from 0 to 1, adds jitter,
  * so that nodes do not all dial at the same moment.
  */
-export const delayMs = (attempts: number, options: PeerOptions, random: number): number => {
+export const computeBackoffMs = (attempts: number, options: PeerOptions, random: number): number => {
   if (attempts === 0) return options.redialMs * random
   if (attempts === 1) return options.redialAgainMs * (0.75 + random / 2)
   const full = Math.min(options.maxDialMs, options.minDialMs * 2 ** Math.min(attempts - 2, 30))
@@ -407,4 +407,4 @@ export const resolveHost: Resolve = async (host) => {
 }
 
 /** True if the host of this address is a DNS name, which may stand for several nodes. */
-export const isNamed = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0
+export const hasHostName = (address: string): boolean => isIP(parseAddress(address)?.host ?? '') === 0

@@ -81,9 +81,9 @@ export class PeerHandshake {
    * Returns the frame that proves that this node knows the cluster's secret. If the peer has already authenticated
    * itself, the proof uses the peer's secret, and otherwise this node's first secret.
    */
-  proof(): Uint8Array {
+  createProof(): Uint8Array {
     const secret = this.#provenSecret ?? this.#secrets[0]
-    const mac = secret ? this.#mac(secret, this.role) : new Uint8Array()
+    const mac = secret ? this.#computeMac(secret, this.role) : new Uint8Array()
     return packValue(proof.pack({ mac }))
   }
 
@@ -95,7 +95,7 @@ export class PeerHandshake {
     const theirs = attempt(() => proof.parse(unpack(frame)))
     if (theirs instanceof PeerError) return theirs
     const role = otherRole(this.role)
-    const matching = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
+    const matching = this.#secrets.filter((secret) => isSame(theirs.mac, this.#computeMac(secret, role)))
     this.#provenSecret = matching[0]
 
     const neitherHasSecret = this.#secrets.length === 0 && theirs.mac.length === 0
@@ -106,7 +106,7 @@ export class PeerHandshake {
   /**
    * Computes the proof of the node with this role: an HMAC of the role and of both hellos, the dialling node's first.
    */
-  #mac(secret: Uint8Array, role: Role): Uint8Array {
+  #computeMac(secret: Uint8Array, role: Role): Uint8Array {
     const dialler = this.role === 'dial' ? this.hello : this.#theirHello
     const accepter = this.role === 'dial' ? this.#theirHello : this.hello
     const mac = createHmac('sha256', secret).update(role)
@@ -122,16 +122,16 @@ const tooManyBytes = (): PeerError => badFrame('too many bytes before authentica
 
 export interface HandshakeEvents {
   /** Called when the peer has sent its hello, which is not verified yet. Returning an error ends the handshake. */
-  met(hello: Hello): PeerError | undefined
+  onHello(hello: Hello): PeerError | undefined
   /**
    * Called on the accepting side once the peer is verified. The listener calls `decide`, perhaps later, to accept or
    * refuse the link.
    */
   admit?(hello: Hello, decide: (refusal: PeerError | undefined) => void): void
   /** Called when both nodes are authenticated. From now on, the socket carries cluster messages. */
-  greeted(connection: PeerConnection): void
+  onAuthenticated(connection: PeerConnection): void
   /** Called when this node has refused the peer and closed the socket. */
-  refused(refusal: PeerError): void
+  onRefused(refusal: PeerError): void
 }
 
 interface HandshakeExchangeOptions {
@@ -170,7 +170,7 @@ export class HandshakeExchange {
     this.#isOver = true
     this.dependencies.socket.off('message', this.#onFrame)
     this.dependencies.socket.close(refusal.code)
-    this.dependencies.on.refused(refusal)
+    this.dependencies.on.onRefused(refusal)
   }
 
   /** Counts received bytes, and refuses a peer that sends more than `maxPreauthBytes` before it is authenticated. */
@@ -206,8 +206,8 @@ export class HandshakeExchange {
     // Send our hello before deciding whether to refuse the peer. The dialling node must learn which node it has
     // reached, for example to notice that it has dialled itself.
     if (handshake.role === 'accept') socket.send(handshake.hello)
-    const refusal = on.met(hello)
-    if (!refusal && handshake.role === 'dial') socket.send(handshake.proof())
+    const refusal = on.onHello(hello)
+    if (!refusal && handshake.role === 'dial') socket.send(handshake.createProof())
     return refusal
   }
 
@@ -230,7 +230,7 @@ export class HandshakeExchange {
         this.refuse(objection)
         return
       }
-      socket.send(handshake.proof())
+      socket.send(handshake.createProof())
       this.#finish(hello)
     })
     return undefined
@@ -244,7 +244,7 @@ export class HandshakeExchange {
     this.#isVerified = true
     socket.off('message', this.#onFrame)
     raw.off('data', this.#onData)
-    on.greeted({ socket, raw, peer })
+    on.onAuthenticated({ socket, raw, peer })
   }
 }
 

@@ -22,14 +22,14 @@ export interface PeerConnection {
 }
 
 export interface LinkEvents {
-  message(link: Link, message: LinkMessage): void
+  onMessage(link: Link, message: LinkMessage): void
   /** Called when bytes have arrived on the link since the last periodic check, but no complete frame has. */
-  receiving(link: Link): void
+  onPartialFrame(link: Link): void
   /** Called when the peer has sent an invalid message. The link is still open at that point. */
-  broken(link: Link, refusal: PeerError): void
+  onProtocolError(link: Link, refusal: PeerError): void
   /** Called when the link's send queue has overflowed, and the link is being closed. */
-  full(link: Link): void
-  closed(link: Link, code: number): void
+  onOverflow(link: Link): void
+  onClose(link: Link, code: number): void
 }
 
 /**
@@ -128,7 +128,7 @@ export class Link {
       this.#socket.on(event, () => {
         this.#hadFrame = true
       })
-    this.#socket.on('close', (code) => this.#on.closed(this, code))
+    this.#socket.on('close', (code) => this.#on.onClose(this, code))
     this.closed = new Promise((resolve) => socket.on('close', () => resolve()))
   }
 
@@ -150,7 +150,7 @@ export class Link {
    * True if the node should now try to open a replacement for this link, because the link is silent or must be
    * authenticated again.
    */
-  get wantsAnother(): boolean {
+  get needsReplacement(): boolean {
     if (this.isOutdated) return this.open
     const isDue = this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0
     return this.isQuiet && this.open && isDue
@@ -172,7 +172,7 @@ export class Link {
       return bytes.length + headerBytes(bytes.length, this.peer.dialled)
     }
     this.close(closeCodes.tryLater, 'queue full')
-    this.#on.full(this)
+    this.#on.onOverflow(this)
     return 0
   }
 
@@ -193,13 +193,13 @@ export class Link {
   }
 
   /**
-   * Pings the peer, and calls `answer` exactly once, with true if the pong has arrived in time. Otherwise the link is
+   * Pings the peer, and calls `onResult` exactly once, with true if the pong has arrived in time. Otherwise the link is
    * destroyed.
    */
-  probe(answer: (alive: boolean) => void): void {
+  probe(onResult: (alive: boolean) => void): void {
     const socket = this.#socket
     if (!this.open) {
-      answer(false)
+      onResult(false)
       return
     }
     const finish = (alive: boolean) => (): void => {
@@ -207,7 +207,7 @@ export class Link {
       socket.off('pong', live)
       socket.off('close', dead)
       if (!alive) socket.terminate()
-      answer(alive)
+      onResult(alive)
     }
     const live = finish(true)
     const dead = finish(false)
@@ -222,7 +222,7 @@ export class Link {
    * instead of reading a clock, so that a pause of this process does not make all links look silent.
    */
   check(): void {
-    if (this.#silentChecks === 0 && !this.#hadFrame) this.#on.receiving(this)
+    if (this.#silentChecks === 0 && !this.#hadFrame) this.#on.onPartialFrame(this)
     this.#hadFrame = false
     this.#silentChecks++
     if (this.#silentChecks > checksUntilSilent) this.#socket.terminate()
@@ -233,7 +233,7 @@ export class Link {
   #receive(frame: Uint8Array | PeerError): void {
     if (this.#ignoresMessages) return
     const message = frame instanceof PeerError ? frame : decode(frame)
-    if (message instanceof PeerError) this.#on.broken(this, message)
-    else this.#on.message(this, message)
+    if (message instanceof PeerError) this.#on.onProtocolError(this, message)
+    else this.#on.onMessage(this, message)
   }
 }

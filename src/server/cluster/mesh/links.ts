@@ -11,17 +11,19 @@ import type { CounterValues } from '../../../core/metric-names.js'
 import type { LinkMessage } from '../../../core/peer-messages.js'
 import type { Report } from '../../../shared/report.js'
 import type { Tls } from '../../runtime/tls.js'
-import type { BackendOptions } from '../transport.js'
+import type { ClusterTransportOptions } from '../transport.js'
 import { encode } from '../wire/codec.js'
-import { closeCodes, describeCloseCode, isAnswer, PeerError } from '../wire/peer-error.js'
-import { agree, type Protocols } from '../wire/versions.js'
+import { closeCodes, describeCloseCode, isResponse, PeerError } from '../wire/peer-error.js'
+import { negotiateVersion, type Protocols } from '../wire/versions.js'
 import { type DialFailure, dial } from './dial.js'
 import { Dialer, type DialerDependencies, type DialOutcome } from './dialer.js'
 import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import { checksUntilSilent, Link, type LinkEvents, type PeerConnection } from './link.js'
 import { PeerListener, type UnauthenticatedPeer } from './listener.js'
 
-export interface LinksOptions extends BackendOptions, Pick<DialerDependencies, 'options' | 'random' | 'resolve'> {
+export interface LinksOptions
+  extends ClusterTransportOptions,
+    Pick<DialerDependencies, 'options' | 'random' | 'resolve'> {
   readonly cluster: string
   readonly protocols: Protocols
 }
@@ -77,26 +79,26 @@ export class Links {
     this.#refusals = new RefusalLog(options.reportMs, report)
 
     this.#listener = new PeerListener(dependencies, {
-      accepted: (peer) => this.#accept(peer),
-      refused: (from, reason, code) => this.#refusals.add(from, reason, code),
+      onAccepted: (peer) => this.#accept(peer),
+      onRefused: (from, reason, code) => this.#refusals.add(from, reason, code),
     })
     this.#dialer = new Dialer({
       ...dependencies,
-      linked: (peer) => this.#links.has(peer),
+      isLinked: (peer) => this.#links.has(peer),
       cannotJoin: (peer) => !dependencies.self.observes && this.#links.get(peer)?.peer.observes === true,
       blockedMs: (peer) => this.#blockedMs(peer),
       connect: (address, ip) => this.#connect(address, ip),
     })
 
     this.#events = {
-      message: ({ peer }, message) => {
-        if (message.type === 'survey') dependencies.surveyed?.(peer.id, message)
+      onMessage: ({ peer }, message) => {
+        if (message.type === 'survey') dependencies.onSurvey?.(peer.id, message)
         else step({ type: 'received', from: peer.id, message })
       },
-      receiving: ({ peer }) => step({ type: 'receiving', from: peer.id }),
-      broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
-      full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
-      closed: (link, code) => this.#closed(link, code),
+      onPartialFrame: ({ peer }) => step({ type: 'receiving', from: peer.id }),
+      onProtocolError: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
+      onOverflow: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
+      onClose: (link, code) => this.#onClose(link, code),
     }
   }
 
@@ -141,14 +143,14 @@ export class Links {
   }
 
   /** Adds the addresses of `--join` or `--observe`, which are dialled for as long as the node runs. */
-  seeds(addresses: readonly string[]): void {
-    this.#dialer.seeds(addresses)
+  addSeeds(addresses: readonly string[]): void {
+    this.#dialer.addSeeds(addresses)
   }
 
   /** Dials this peer, and redials whenever its link is lost, until `forget` is called. */
   dial(peer: NodeId, address: string): void {
     if (peer !== this.dependencies.self.id && address !== this.dependencies.self.address)
-      this.#dialer.learn(peer, address)
+      this.#dialer.addAdvertised(peer, address)
   }
 
   /** Stops dialling this peer. An open link stays until the peer closes it. */
@@ -167,7 +169,7 @@ export class Links {
     if (links.length === 0) return
     const bytes = encode(message)
     if (bytes.length <= this.dependencies.options.maxPeerFrameBytes) {
-      for (const link of links) this.#count(link.send(bytes))
+      for (const link of links) this.#countFrame(link.send(bytes))
     } else {
       // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
       // again after each retransmission.
@@ -219,29 +221,29 @@ export class Links {
    */
   #accept({ socket, raw, from, announced, sinceMs, release }: UnauthenticatedPeer): (refusal: PeerError) => void {
     const { options, protocols } = this.dependencies
-    const agreed = agree(protocols, announced)
+    const agreed = negotiateVersion(protocols, announced)
     const handshake = this.#createHandshake('accept', agreed instanceof PeerError ? protocols.max : agreed)
 
-    const greeting = new HandshakeExchange({
+    const exchange = new HandshakeExchange({
       socket,
       raw,
       handshake,
       options,
       on: {
-        met: (hello) => this.#reasonToRefuse(hello.id),
+        onHello: (hello) => this.#reasonToRefuse(hello.id),
         admit: (hello, decide) => this.#admit(hello.id, decide),
-        greeted: (connection) => {
+        onAuthenticated: (connection) => {
           release()
           this.#addLink(connection, sinceMs)
         },
-        refused: ({ code, reason }) => {
+        onRefused: ({ code, reason }) => {
           if (!unreported.has(code)) this.#refusals.add(from, reason, code)
         },
       },
     })
 
-    if (agreed instanceof PeerError) greeting.refuse(agreed)
-    return (refusal) => greeting.refuse(refusal)
+    if (agreed instanceof PeerError) exchange.refuse(agreed)
+    return (refusal) => exchange.refuse(refusal)
   }
 
   /**
@@ -260,7 +262,7 @@ export class Links {
       tls: this.#tls,
       signal: this.#abort.signal,
       handshake: (protocol) => this.#createHandshake('dial', protocol),
-      met: (hello) => {
+      onHello: (hello) => {
         reached = hello
         const old = this.#links.get(hello.id)
         const hasWorkingLink = old !== undefined && !old.isQuiet && !old.isOutdated
@@ -276,11 +278,11 @@ export class Links {
         if (old?.isOutdated) old.abort(closeCodes.doubled)
         return undefined
       },
-      greeted: (connection) => this.#dialled(connection, sinceMs),
+      onAuthenticated: (connection) => this.#onDialled(connection, sinceMs),
     })
 
     if (isInProgress && reached) this.#inProgress.delete(reached.id)
-    return this.#outcome(address, reached, failure)
+    return this.#classifyAttempt(address, reached, failure)
   }
 
   #createHandshake(role: Role, protocol: number): PeerHandshake {
@@ -321,7 +323,7 @@ export class Links {
    * Decides whether to keep a link that this node has dialled. If both nodes have dialled each other simultaneously,
    * the link dialled by the node with the lower id is kept.
    */
-  #dialled(connection: PeerConnection, sinceMs: number): void {
+  #onDialled(connection: PeerConnection, sinceMs: number): void {
     const { socket, peer } = connection
     const old = this.#links.get(peer.id)
     const oldLinkWins = old?.open && !old.isQuiet && peer.id < this.dependencies.self.id
@@ -333,7 +335,7 @@ export class Links {
    * Classifies a connection attempt for the dialer, and logs unusual failures. `reached` is the peer's hello, if it has
    * sent one.
    */
-  #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
+  #classifyAttempt(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
     if (reached?.id === this.dependencies.self.id) return { type: 'self' }
     const isLinked = !failure || failure.code === closeCodes.doubled
     if (reached && isLinked) return { type: 'found', peer: reached.id, own: reached.address === address }
@@ -343,11 +345,11 @@ export class Links {
 
     const reason = failure.reason ?? describeCloseCode(failure.code)
     this.#refusals.add(address, reason, failure.code)
-    return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
+    return isResponse(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
   }
 
   /** Counts a sent frame of this size. A size of 0 means that nothing was sent. */
-  #count(bytes: number): void {
+  #countFrame(bytes: number): void {
     if (bytes > 0) this.counters.peer_frames_sent++
     this.counters.peer_bytes_sent += bytes
   }
@@ -388,16 +390,16 @@ export class Links {
 
     const isAmongMembers = !observes && !this.dependencies.self.observes
     if (isAmongMembers) this.dial(id, address)
-    this.#dialer.linked(id)
+    this.#dialer.onLinked(id)
     this.dependencies.report({ event: 'linked', detail: { peer: name, id, address, dialled, protocol } })
-    if (isAmongMembers || this.#isToFollow(link)) this.dependencies.step({ type: 'linked', peer: id })
+    if (isAmongMembers || this.#mayFollow(link)) this.dependencies.step({ type: 'linked', peer: id })
   }
 
   /**
    * True if this node is an observer and may copy messages from the peer of this link. It copies only from nodes that
    * it reaches through `--observe`.
    */
-  #isToFollow({ peer: { id, address, dialled } }: Link): boolean {
+  #mayFollow({ peer: { id, address, dialled } }: Link): boolean {
     return this.dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
   }
 
@@ -413,14 +415,14 @@ export class Links {
    * Handles a link whose socket has closed. If the peer has no other link, it is dialled again. The periodic check
    * stops with the last link.
    */
-  #closed(link: Link, code: number): void {
+  #onClose(link: Link, code: number): void {
     const { id } = link.peer
     this.#open.delete(link)
 
     if (this.#links.get(id) === link && code === closeCodes.badFrame)
       this.#dialer.markIncompatible(id, 'it cannot read a frame of this node')
     if (this.#links.get(id) === link) this.#unlink(link, code)
-    if (!this.#links.has(id)) this.#dialer.unlinked(id)
+    if (!this.#links.has(id)) this.#dialer.onUnlinked(id)
 
     if (this.#open.size > 0) return
     clearInterval(this.#checkTimer)
@@ -440,7 +442,7 @@ export class Links {
     const nowMs = performance.now()
     for (const link of this.#open) if (link.endMs <= nowMs) link.abort(closeCodes.tryLater)
     for (const [peer, link] of this.#links) {
-      if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
+      if (link.needsReplacement && this.#blockedMs(peer) === 0) this.#dialer.redial(peer)
     }
   }
 }
@@ -472,7 +474,7 @@ export class RefusalLog {
     if (this.#reported.size >= maxEntries) this.#reported.clear()
     this.#reported.set(key, now)
     // Silence is no warning, because each rollout in Kubernetes leaves addresses behind at which nothing responds.
-    const event = isAnswer(code) ? 'peer_rejected' : 'peer_unreachable'
+    const event = isResponse(code) ? 'peer_rejected' : 'peer_unreachable'
     this.report({ event, detail: { address, reason, code } })
   }
 }

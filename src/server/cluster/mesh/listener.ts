@@ -9,10 +9,10 @@ import { createServer as createSecureServer, Server as SecureServer } from 'node
 import type { AddressInfo, Server as NetServer, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { listenToo, ownPort } from '../../runtime/listening.js'
+import { listenOnOtherAddresses, ownPort } from '../../runtime/listening.js'
 import { describeEndpoints, peerPort, type Tls } from '../../runtime/tls.js'
 import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
-import { announce, type Protocols, protocolHeader } from '../wire/versions.js'
+import { formatRange, type Protocols, protocolHeader } from '../wire/versions.js'
 import { type PeerOptions, socketOptions } from './limits.js'
 
 /** An incoming WebSocket whose peer has not yet proven that it knows the cluster's secret. */
@@ -39,8 +39,8 @@ export interface PeerListenerEvents {
    * Starts the handshake with a new peer. Returns a function with which the listener aborts the handshake if it takes
    * too long.
    */
-  accepted(peer: UnauthenticatedPeer): (refusal: PeerError) => void
-  refused(from: string, reason: string, code: number | string): void
+  onAccepted(peer: UnauthenticatedPeer): (refusal: PeerError) => void
+  onRefused(from: string, reason: string, code: number | string): void
 }
 
 interface Handshaking extends Pick<UnauthenticatedPeer, 'raw' | 'from' | 'sinceMs'> {
@@ -89,7 +89,7 @@ export class PeerListener {
     this.#options = options
     this.#on = on
     this.#sockets = new WebSocketServer({ noServer: true, clientTracking: false, ...socketOptions(options) })
-    this.#sockets.on('headers', (headers) => headers.push(`${protocolHeader}: ${announce(protocols)}`))
+    this.#sockets.on('headers', (headers) => headers.push(`${protocolHeader}: ${formatRange(protocols)}`))
 
     const httpOptions = { maxHeaderSize: options.maxPreauthBytes }
     const refuse = (_request: IncomingMessage, response: ServerResponse): void => {
@@ -105,11 +105,15 @@ export class PeerListener {
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) => {
       // A stopping node ends its attempts to connect in the middle of a handshake. That is no sign of wrong credentials.
       const hasHungUp = error.code === 'ECONNRESET' && !raw.authorizationError
-      on.refused(raw.remoteAddress ?? '', tlsFailure(error, raw), hasHungUp ? 'ECONNRESET' : closeCodes.wrongSecret)
+      on.onRefused(
+        raw.remoteAddress ?? '',
+        explainTlsFailure(error, raw),
+        hasHungUp ? 'ECONNRESET' : closeCodes.wrongSecret,
+      )
     })
     this.#server.on(tls ? 'secureConnection' : 'connection', (raw) => this.#accept(raw))
     this.#server.on('upgrade', (request, raw, head) => this.#upgrade(request, raw as Socket, head))
-    this.#server.on('clientError', (error: ParseError, raw) => this.#answerError(raw as Socket, error))
+    this.#server.on('clientError', (error: ParseError, raw) => this.#respondToParseError(raw as Socket, error))
   }
 
   applyConfig(tls: Tls): void {
@@ -128,7 +132,7 @@ export class PeerListener {
     const [first = '', ...others] = addresses
     await once(this.#server.listen({ ...ownPort, port, host: first }), 'listening')
     const bound = { port: (this.#server.address() as AddressInfo).port }
-    this.#others = await listenToo(this.#server, others, bound)
+    this.#others = await listenOnOtherAddresses(this.#server, others, bound)
     return bound
   }
 
@@ -162,7 +166,7 @@ export class PeerListener {
     const sinceMs = this.#beforeTls.get(describeEndpoints(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(describeEndpoints(raw))
     raw.setNoDelay(true)
-    if (this.#unauthenticated.size >= this.#options.maxUnauthenticated) this.#makeSpace()
+    if (this.#unauthenticated.size >= this.#options.maxUnauthenticated) this.#evictOldest()
 
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)
     const from = raw.remoteAddress ?? ''
@@ -180,7 +184,7 @@ export class PeerListener {
    * Finds the remote address with the most unauthenticated connections, and closes its oldest connection. Real nodes
    * authenticate within milliseconds, so idle connections cannot keep them out.
    */
-  #makeSpace(): void {
+  #evictOldest(): void {
     const oldest = oldestOfBusiest(this.#unauthenticated.values())
     if (!oldest) return
     this.#release(oldest.raw)
@@ -197,7 +201,7 @@ export class PeerListener {
    * from any address assumes that there is no cluster, and starts its own.
    */
   #refuse(raw: Socket, reason: string, code: number, status = code): void {
-    this.#on.refused(raw.remoteAddress ?? '', reason, code)
+    this.#on.onRefused(raw.remoteAddress ?? '', reason, code)
     raw.on('error', () => {})
     raw.end(emptyResponse(status), () => raw.destroy())
   }
@@ -217,10 +221,10 @@ export class PeerListener {
     // Ignore socket errors here: each is followed by the event `close`, which is handled.
     raw.on('error', () => {})
     this.#sockets.handleUpgrade(request, raw, head, (socket) => {
-      socket.on('error', () => this.#on.refused(from, 'broken frames', closeCodes.badFrame))
+      socket.on('error', () => this.#on.onRefused(from, 'broken frames', closeCodes.badFrame))
       const announced = request.headers[protocolHeader.toLowerCase()]
       const { sinceMs } = waiting
-      waiting.refuse = this.#on.accepted({ socket, raw, from, announced, sinceMs, release: () => this.#release(raw) })
+      waiting.refuse = this.#on.onAccepted({ socket, raw, from, announced, sinceMs, release: () => this.#release(raw) })
     })
   }
 
@@ -228,7 +232,7 @@ export class PeerListener {
    * Responds to input that is not HTTP, or whose headers are too large. node:http leaves that response to us, because
    * we listen for `clientError`.
    */
-  #answerError(raw: Socket, { code, rawPacket }: ParseError): void {
+  #respondToParseError(raw: Socket, { code, rawPacket }: ParseError): void {
     if (!raw.writable) {
       raw.destroy()
       return
@@ -240,7 +244,7 @@ export class PeerListener {
 }
 
 /** Returns an explanation for the operator of why the TLS handshake of an incoming peer has failed. */
-const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
+const explainTlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationError }: TLSSocket): string => {
   // Despite its declared type, Node.js sets `authorizationError` to an error code and not to an Error.
   const refused = authorizationError ? String(authorizationError) : undefined
   if (refused === 'CERT_HAS_EXPIRED') return 'its certificate has expired: renew it'

@@ -1,4 +1,4 @@
-// The backend of a cluster whose nodes replicate directly to each other. It carries out the core's network requests by
+// The transport of a cluster whose nodes replicate directly to each other. It carries out the core's network requests by
 // calling `Links`.
 import { Engine } from '../../../core/engine.js'
 import type { NodeId } from '../../../core/log/node-id.js'
@@ -11,9 +11,9 @@ import { type Address, parseAddress } from '../../runtime/address.js'
 import { clock, random } from '../../runtime/clock.js'
 import { resolveAddresses } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
-import type { Backend, BackendOptions } from '../transport.js'
+import type { ClusterTransport, ClusterTransportOptions } from '../transport.js'
 import { protocols } from '../wire/versions.js'
-import { isNamed, isTemporary, resolveHost } from './dialer.js'
+import { hasHostName, isTemporary, resolveHost } from './dialer.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
 
@@ -31,15 +31,15 @@ export interface MeshOptions {
   readonly limits: PeerOptions
 }
 
-/** The backend for a cluster that replicates between its own nodes. */
-export class Mesh implements Backend {
-  readonly #dependencies: BackendOptions
+/** The transport for a cluster that replicates between its own nodes. */
+export class Mesh implements ClusterTransport {
+  readonly #dependencies: ClusterTransportOptions
   readonly #options: MeshOptions
   readonly #links: Links
   /** The host names of `--join` or `--observe` whose last DNS lookup failed, each with its error. */
   readonly #unknownNames = new Map<string, unknown>()
 
-  constructor(options: MeshOptions, dependencies: BackendOptions) {
+  constructor(options: MeshOptions, dependencies: ClusterTransportOptions) {
     this.#options = options
     this.#dependencies = dependencies
     this.#links = new Links({
@@ -61,7 +61,7 @@ export class Mesh implements Backend {
     return [...this.#unknownNames.keys()].map((name) => this.#warningFor(name))
   }
 
-  get founds(): boolean {
+  get isFounder(): boolean {
     return this.#joinAddresses.length === 0 && !this.#observes
   }
 
@@ -78,7 +78,7 @@ export class Mesh implements Backend {
   get #joinAddresses(): readonly string[] {
     const { join, observe, listen } = this.#options
     const ownAddress = listen && this.#dependencies.self.address
-    return [...join, ...observe].filter((other) => other !== ownAddress || isNamed(other))
+    return [...join, ...observe].filter((other) => other !== ownAddress || hasHostName(other))
   }
 
   async listen(): Promise<Address | undefined> {
@@ -88,7 +88,7 @@ export class Mesh implements Backend {
     return { ...peer, port: bound.port }
   }
 
-  engine(options: CoreOptions): Engine {
+  createEngine(options: CoreOptions): Engine {
     return new Engine({ options, random, now: clock.now(), Log: this.#observes ? ObserverLog : MeshLog })
   }
 
@@ -96,12 +96,12 @@ export class Mesh implements Backend {
     this.#links.applyConfig(tls)
   }
 
-  begin(): void {
-    this.#links.seeds(this.#joinAddresses)
+  start(): void {
+    this.#links.addSeeds(this.#joinAddresses)
   }
 
   /** Carries out a network request of the core. Other effects are ignored. */
-  carryOut(effect: Effect): void {
+  execute(effect: Effect): void {
     switch (effect.type) {
       case 'send':
         this.#links.send(effect.to, effect.message)
@@ -122,7 +122,7 @@ export class Mesh implements Backend {
     }
   }
 
-  survey(survey: Survey, to?: NodeId): void {
+  sendSurvey(survey: Survey, to?: NodeId): void {
     this.#links.send(to ? [to] : this.#links.peers, survey)
   }
 

@@ -11,11 +11,11 @@ export interface Field<T> {
 
 const notValid = (what: string): PeerError => badFrame(`expected ${what}`)
 
-/** Returns a field whose value is sent unchanged. Parsing checks it with `holds`, and `what` names it in the error. */
-const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => ({
+/** Returns a field whose value is sent unchanged. Parsing checks it with `isValid`, and `what` names it in the error. */
+const asIs = <T>(what: string, isValid: (raw: unknown) => raw is T): Field<T> => ({
   pack: (value) => value,
   parse: (raw) => {
-    if (!holds(raw)) throw notValid(what)
+    if (!isValid(raw)) throw notValid(what)
     return raw
   },
 })
@@ -105,14 +105,14 @@ export const struct = <T extends object>(fields: FieldCodecs<T>): Field<T> => {
 }
 
 /**
- * Wraps the codec of a field with an extra validation: parsing fails if `holds` returns false for the value. `what`
+ * Wraps the codec of a field with an extra validation: parsing fails if `isValid` returns false for the value. `what`
  * describes the expected value in the error message.
  */
-export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boolean): Field<T> => ({
+export const where = <T>(field: Field<T>, what: string, isValid: (value: T) => boolean): Field<T> => ({
   pack: (value) => field.pack(value),
   parse: (raw) => {
     const value = field.parse(raw)
-    if (!holds(value)) throw notValid(what)
+    if (!isValid(value)) throw notValid(what)
     return value
   },
 })

@@ -49,7 +49,7 @@ const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang 
 const abnormalClosure = 1006
 
 /** True if this close code or error proves that some server has responded at the dialled address. */
-export const isAnswer = (code: number | string): boolean => {
+export const isResponse = (code: number | string): boolean => {
   if (typeof code === 'string') return !silence.test(code)
   return code !== closeCodes.goingAway && code !== abnormalClosure
 }
@@ -60,7 +60,7 @@ const otherTls = 'only one of the two nodes uses TLS, or no node is at that addr
 export const describeCloseCode = (code: number | string): string => {
   const meaning = meanings.get(code)
   if (meaning) return meaning
-  if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`
+  if (typeof code === 'number' || !isResponse(code)) return `no link (${code})`
   // An unexpected HTTP status means that the address belongs to a web server rather than a peer port. Status 400 is the
   // exception, because a node with TLS sends it in response to a plain connection.
   if (/^Unexpected server response: (?!400)/.test(code))

@@ -19,7 +19,7 @@ export const protocols: Protocols = { min: 5, max: 5 }
  */
 export const protocolHeader = 'Carillon-Protocol'
 
-export const announce = ({ min, max }: Protocols): string => `${min}-${max}`
+export const formatRange = ({ min, max }: Protocols): string => `${min}-${max}`
 
 /** Parses a header of the form `MIN-MAX`. Returns undefined if it is invalid. */
 const parseRange = (header: unknown): Protocols | undefined => {
@@ -30,13 +30,17 @@ const parseRange = (header: unknown): Protocols | undefined => {
   return min <= max ? { min, max } : undefined
 }
 
-const inWords = ({ min, max }: Protocols): string => (min === max ? `protocol ${min}` : `protocols ${min} to ${max}`)
+const describeRange = ({ min, max }: Protocols): string =>
+  min === max ? `protocol ${min}` : `protocols ${min} to ${max}`
 
 /** Returns the highest protocol version that both sides support, or an error that names both ranges. */
-export const agree = (own: Protocols, header: unknown): number | PeerError => {
+export const negotiateVersion = (own: Protocols, header: unknown): number | PeerError => {
   const theirs = parseRange(header)
   if (!theirs) return badFrame('no range of protocols')
   const highest = Math.min(own.max, theirs.max)
   if (highest >= Math.max(own.min, theirs.min)) return highest
-  return new PeerError(closeCodes.wrongVersion, `it speaks ${inWords(theirs)}, and this node ${inWords(own)}`)
+  return new PeerError(
+    closeCodes.wrongVersion,
+    `it speaks ${describeRange(theirs)}, and this node ${describeRange(own)}`,
+  )
 }

@@ -34,9 +34,9 @@ export interface Identity {
    * Takes the channels that the client requests, and returns the channels to subscribe it to. Throws NodeError if the
    * client may not read one of them.
    */
-  reads(channels: readonly string[]): readonly string[]
+  authorizeChannels(channels: readonly string[]): readonly string[]
   /**
-   * True if the client may subscribe to wildcard patterns of channel names. The permission check `reads` is then given
+   * True if the client may subscribe to wildcard patterns of channel names. The permission check `authorizeChannels` is then given
    * one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
    */
   readonly readsPatterns?: boolean
@@ -124,7 +124,7 @@ export interface Authenticator {
    * Issues a ticket, a short-lived credential for use in URLs, to a client that has a token. Rejects with a NodeError
    * if it cannot.
    */
-  ticketFor?(identity: Identity): Promise<Ticket>
+  issueTicket?(identity: Identity): Promise<Ticket>
   /**
    * Returns the latest issue time (`iat`) of any token, in milliseconds since 1970. It considers the tokens that this
    * process has accepted, and the issue times that other processes have `reported`. A reported time is ignored if this
@@ -137,4 +137,8 @@ export interface Authenticator {
   counters?(): CounterValues
 }
 
-export const anonymous: Identity = { reads: (channels) => channels, readsPatterns: true, isSelfContained: true }
+export const anonymous: Identity = {
+  authorizeChannels: (channels) => channels,
+  readsPatterns: true,
+  isSelfContained: true,
+}

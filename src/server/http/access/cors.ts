@@ -91,8 +91,8 @@ const headerName = /^[\w!#$%&'*+.^`|~-]+$/
  * Returns the headers that a page may send: the common ones, and any other that its preflight asks for. That is safe,
  * because the node ignores unknown headers.
  */
-const allowedHeaders = (wanted = ''): string => {
-  const names = wanted.split(',').map((name) => name.trim())
+const allowedHeaders = (requested = ''): string => {
+  const names = requested.split(',').map((name) => name.trim())
   const others = names.filter((name) => headerName.test(name) && !commonHeaderNames.has(name.toLowerCase()))
   return [...commonHeaders, ...others].join(', ')
 }

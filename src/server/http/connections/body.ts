@@ -15,7 +15,7 @@ interface Sender {
  * Counts the bytes of all request bodies and WebSocket messages that are still arriving, so that many incomplete ones
  * cannot fill the memory.
  */
-export class Inbound {
+export class InboundQuota {
   readonly #quota: Quota<(error: NodeError) => void>
 
   constructor(private readonly options: HttpOptions) {
@@ -37,15 +37,15 @@ export class Inbound {
     // leading NUL character keeps an address from colliding with a tenant's name.
     const group = identity.user === undefined ? `\0${principal}` : tenant
     const quota = this.#quota
-    let heldBytes = 0
+    let chargedBytes = 0
     return (bytes) => {
-      if (bytes > heldBytes && !this.#admits(group, bytes - heldBytes, principal))
+      if (bytes > chargedBytes && !this.#admits(group, bytes - chargedBytes, principal))
         throw new NodeError('overloaded', `too many request bodies are being received; ${shareHint}`, {
           limit: 'inbound_bytes',
         })
 
-      quota.add(group, bytes - heldBytes, principal)
-      heldBytes = bytes
+      quota.add(group, bytes - chargedBytes, principal)
+      chargedBytes = bytes
       if (bytes > 0) quota.usageByPrincipal.track(principal, stop)
       else quota.usageByPrincipal.untrack(principal, stop)
 
@@ -59,9 +59,9 @@ export class Inbound {
     const { maxBatchBytes, maxHeaderBytes } = this.options
     // Always let a sender buffer one request of the largest allowed size, even if that exceeds its fair share of the
     // memory.
-    const fitsTotal = quota.used + bytes <= quota.max
+    const isWithinTotal = quota.used + bytes <= quota.max
     const isWithinOneRequest = quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes
-    if (fitsTotal && isWithinOneRequest) return true
+    if (isWithinTotal && isWithinOneRequest) return true
     return quota.admits(group, bytes, principal)
   }
 }
@@ -77,12 +77,12 @@ export class RequestBody {
   #size = 0
 
   /**
-   * `hold` is called with the buffer's size, and charges it to the sender's memory quota. `Inbound.openAccount` creates
+   * `charge` is called with the buffer's size, and charges it to the sender's memory quota. `InboundQuota.openAccount` creates
    * that function. Without it, the body is not charged.
    */
   constructor(
     private readonly maxBytes: number,
-    private readonly hold?: (bytes: number) => void,
+    private readonly charge?: (bytes: number) => void,
   ) {}
 
   get bytes(): Buffer {
@@ -98,7 +98,7 @@ export class RequestBody {
     if (size > this.maxBytes) throw new NodeError('too_large', `the body is larger than ${this.maxBytes} bytes`)
     if (size > this.#bytes.length) {
       const capacity = Math.min(this.maxBytes, 2 * size)
-      this.hold?.(capacity)
+      this.charge?.(capacity)
       const bytes = Buffer.allocUnsafe(capacity)
       bytes.set(this.bytes)
       this.#bytes = bytes
@@ -108,6 +108,6 @@ export class RequestBody {
   }
 
   release(): void {
-    this.hold?.(0)
+    this.charge?.(0)
   }
 }

@@ -107,7 +107,7 @@ export class Charges {
    * The CPU time that the current request was charged while it was anonymous. It moves to the user's account once the
    * user is known.
    */
-  #owedMs = 0
+  #anonymousMs = 0
   /** What `isFree` has decided about the latest input. Each read starts as not free. */
   #isFree = false
   /** When the current read began. Undefined once its time has been passed to the work queue. */
@@ -157,11 +157,11 @@ export class Charges {
 
     // When a token turns out to be valid, refund the address, and charge the user for what the request has cost so far.
     const hasAuthenticated = this.isAnonymous && !isAnonymous
-    const refundMs = this.#owedMs + this.#creditMs
+    const refundMs = this.#anonymousMs + this.#creditMs
     if (hasAuthenticated && refundMs > 0) {
       const { ledger } = this.shared.workQueue
       ledger.charge(this.account, -refundMs)
-      ledger.charge(principal, this.#owedMs)
+      ledger.charge(principal, this.#anonymousMs)
       this.#creditMs = 0
     }
 
@@ -171,7 +171,7 @@ export class Charges {
     this.isAnonymous = isAnonymous
     this.account = isAnonymous ? anonymousAccount(this.shared.accountPrefix + principal) : principal
     this.#book(1)
-    this.#owedMs = 0
+    this.#anonymousMs = 0
   }
 
   /** Adds the connection and its memory to the usage of its account if `sign` is 1, or removes them if it is -1. */
@@ -186,7 +186,7 @@ export class Charges {
 
   /** Called before the first input of each request. A proxy may send each request for a different client. */
   beginRequest(): void {
-    this.#owedMs = 0
+    this.#anonymousMs = 0
     if (this.isOfProxy) this.assign(this.#unknown, false)
   }
 
@@ -206,7 +206,7 @@ export class Charges {
 
     const ms = Math.min(performance.now() - startMs, maxReadMs) + unmeasuredMs.read
     this.shared.workQueue.charge(this.account, ms)
-    if (this.isAnonymous) this.#owedMs += ms
+    if (this.isAnonymous) this.#anonymousMs += ms
   }
 
   /**
@@ -229,7 +229,7 @@ export class Charges {
    * Sets how much memory the connection's input takes. Returns false, and changes nothing, if that exceeds the client's
    * share. Otherwise a heavier client may lose connections to make room.
    */
-  hold(bytes: number): boolean {
+  tryResize(bytes: number): boolean {
     const { requestMemory } = this.shared
     const addedBytes = bytes - this.#bytes
     if (addedBytes === 0 || this.#isClosed) return true

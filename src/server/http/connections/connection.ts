@@ -7,11 +7,11 @@ import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import type { Limit } from '../../../shared/errors.js'
 import { Quota, SharedLimit } from '../../../shared/quota.js'
-import { type Output, plain } from '../../runtime/rope.js'
+import { type Output, toWritable } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
-import { type Concerned, readsTooSlowly } from '../client-events.js'
+import { type ClientLogContext, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
 import { connectionMemoryFull, createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
@@ -39,27 +39,27 @@ export interface ConnectionHandler {
    * Called when the client has closed its sending side, and again after each later `Connection.proceed`. All input has
    * been passed to the handler by then, unless the handler is busy.
    */
-  inputEnded(): void
+  onInputEnd(): void
   /** Called when a socket whose send buffer was full has sent everything. */
-  drained?(): void
+  onDrain?(): void
   expire?(): void
   /** The request in progress on this connection, so that the node can say which client a problem concerns. */
-  readonly request?: Readonly<{ concerned: Concerned; answered: boolean; missingBytes: number }> | undefined
+  readonly request?: Readonly<{ logContext: ClientLogContext; hasResponded: boolean; missingBytes: number }> | undefined
   /** Called when the connection has ended. Nothing more is read or written after it. */
-  closed(): void
+  onClose(): void
 }
 
 /**
  * While its handler is busy, a connection keeps reading until it has buffered this many bytes. Without reading, the
  * node would not notice that the client has disconnected.
  */
-const maxHeld = 4096
+const maxBufferedBytes = 4096
 
 /**
  * How long a connection stays open after the last event of an SSE response, so that a proxy has time to forward that
  * event.
  */
-const passOnMs = 500
+const proxyForwardMs = 500
 
 /**
  * One client connection, which passes its input to its handler one request or frame at a time.
@@ -86,7 +86,7 @@ export class Connection implements Sheddable {
   /** The connection's memory. Undefined for a client in the same process. */
   allocation: Allocation | undefined
   /** The input that has been received, but not yet passed to the handler. */
-  #held: Buffer | undefined
+  #buffered: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
   #isScheduled = false
@@ -111,7 +111,7 @@ export class Connection implements Sheddable {
 
   /** True if received input is waiting to be handled. */
   get hasInput(): boolean {
-    return this.#held !== undefined
+    return this.#buffered !== undefined
   }
 
   /**
@@ -129,17 +129,17 @@ export class Connection implements Sheddable {
 
   /**
    * Takes the first `size` bytes of a buffer as input. They go to the handler immediately, unless earlier input is
-   * still waiting (`#held`). The caller reuses the buffer, so input that must wait is copied.
+   * still waiting (`#buffered`). The caller reuses the buffer, so input that must wait is copied.
    */
-  received(bytes: Buffer, size: number): void {
-    const held = this.#held
+  onData(bytes: Buffer, size: number): void {
+    const buffered = this.#buffered
     this.#meter(size, () => {
-      if (held) this.#held = Buffer.concat([held, bytes.subarray(0, size)])
+      if (buffered) this.#buffered = Buffer.concat([buffered, bytes.subarray(0, size)])
       else this.#read(bytes, size, true)
     })
     // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
-    const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
-    if (this.#heldBytes >= maxHeld || keepsSendingWhileThrottled) this.#pauseSocket()
+    const keepsSendingWhileThrottled = buffered !== undefined && this.#isThrottled
+    if (this.#bufferedBytes >= maxBufferedBytes || keepsSendingWhileThrottled) this.#pauseSocket()
     this.#countInput()
   }
 
@@ -162,7 +162,7 @@ export class Connection implements Sheddable {
   #countInput(): void {
     const { allocation, socket } = this
     if (!allocation) return
-    let bytes = this.#heldBytes + (this.protocol.parserBytes ?? 0)
+    let bytes = this.#bufferedBytes + (this.protocol.parserBytes ?? 0)
     // A user's request head is charged with its subscription, so only what exceeds the largest head counts here.
     const headBytes = allocation.user === undefined ? 0 : this.all.options.maxHeaderBytes
     bytes += Math.max(0, this.#heapBytes - headBytes)
@@ -192,7 +192,7 @@ export class Connection implements Sheddable {
    */
   #meter(size: number, work: () => void): void {
     this.charges.meter(work, size)
-    if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
+    if (!this.tryChargeHeap(this.#heapBytes)) this.shed(requestMemoryFull)
   }
 
   /** Passes input to the handler until it must wait. `isShared` is true if the caller will reuse the buffer. */
@@ -203,7 +203,7 @@ export class Connection implements Sheddable {
       const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
       if (isBlocked || this.#mustYield(at)) {
         const rest = bytes.subarray(at, size)
-        this.#held = isShared ? Buffer.from(rest) : rest
+        this.#buffered = isShared ? Buffer.from(rest) : rest
         if (!isBlocked) this.proceed()
         return
       }
@@ -231,7 +231,7 @@ export class Connection implements Sheddable {
     // wait behind this body. If the request has no valid token, it may get its response at any moment, and its head has
     // already waited.
     const isAnonymousBody = charges.isAnonymous && request.missingBytes > 0
-    return !request.answered && !isAnonymousBody
+    return !request.hasResponded && !isAnonymousBody
   }
 
   /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */
@@ -244,7 +244,7 @@ export class Connection implements Sheddable {
     const { isAnonymous, account, principal } = this.charges
     const read = (): void => {
       this.#isScheduled = false
-      this.#readHeld()
+      this.#readBuffered()
     }
     if (this.#isThrottled) workQueue.deferThrottled(read, account, isAnonymous ? this : undefined)
     else workQueue.defer(read, principal)
@@ -254,22 +254,22 @@ export class Connection implements Sheddable {
    * Passes the waiting input to the handler, and resumes the socket if little input remains. If the client has closed
    * its sending side, tells the handler once it has taken all input or is busy.
    */
-  #readHeld(): void {
-    const held = this.#held
-    this.#held = undefined
-    if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
+  #readBuffered(): void {
+    const buffered = this.#buffered
+    this.#buffered = undefined
+    if (buffered) this.#meter(buffered.length, () => this.#read(buffered, buffered.length, false))
     if (this.ended) return
-    if (this.#heldBytes < maxHeld) this.socket.resume()
+    if (this.#bufferedBytes < maxBufferedBytes) this.socket.resume()
     this.#countInput()
     if (!this.#isInputEnded) return
-    if (!this.hasInput || this.protocol.isBusy) this.protocol.inputEnded()
+    if (!this.hasInput || this.protocol.isBusy) this.protocol.onInputEnd()
   }
 
   /** Closes the connection under overload, without the cost of reading its request and responding. */
   shed(refusal = shedding): void {
     if (this.ended) return
-    const concerned = this.protocol.request?.concerned ?? { address: this.address, tenant: '' }
-    this.all.counters.refuse(this.charges.toCounted(refusal), concerned)
+    const logContext = this.protocol.request?.logContext ?? { address: this.address, tenant: '' }
+    this.all.counters.recordRefusal(this.charges.toCounted(refusal), logContext)
     this.destroy()
   }
 
@@ -286,8 +286,8 @@ export class Connection implements Sheddable {
     return isNew && this.all.memory.userCapacity <= 0 ? 'connection_memory' : this.exceededLimit
   }
 
-  get #heldBytes(): number {
-    return this.#held?.length ?? 0
+  get #bufferedBytes(): number {
+    return this.#buffered?.length ?? 0
   }
 
   /** Stops passing input to the handler until `resume` is called. Calls may be nested. */
@@ -306,20 +306,20 @@ export class Connection implements Sheddable {
    */
   resumeNow(): void {
     this.#pauses--
-    this.#readHeld()
+    this.#readBuffered()
   }
 
   /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
-  inputEnded(): void {
+  onInputEnd(): void {
     this.#isInputEnded = true
-    if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.abandoned()
+    if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.recordAbandoned()
     this.proceed()
   }
 
   /** Called when the socket has sent all buffered output. Continues with the input that had to wait for that. */
-  drained(): void {
-    if (this.#held) this.#readHeld()
-    if (!this.ended) this.protocol.drained?.()
+  onDrain(): void {
+    if (this.#buffered) this.#readBuffered()
+    if (!this.ended) this.protocol.onDrain?.()
   }
 
   /**
@@ -330,7 +330,7 @@ export class Connection implements Sheddable {
     const { options } = this.all
     this.countUnsent(bytes)
     if (this.all.isBacklogged(this.charges.principal)) {
-      this.#cut()
+      this.#disconnectSlowClient()
       return
     }
     this.#readByMs = performance.now() + options.writeTimeoutMs + readingMs(this.socket.writableLength, options)
@@ -358,14 +358,14 @@ export class Connection implements Sheddable {
 
   /**
    * Charges the client for `bytes` of heap memory, which a large request head or an incomplete WebSocket message takes.
-   * An anonymous client is also charged for its buffered input beyond `maxHeld`. Returns false if the total would
+   * An anonymous client is also charged for its buffered input beyond `maxBufferedBytes`. Returns false if the total would
    * exceed the client's quota.
    */
-  holdHeap(bytes: number): boolean {
-    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - maxHeld) : 0
-    const fits = this.charges.hold(bytes + bufferedBytes)
-    if (fits) this.#heapBytes = bytes
-    return fits
+  tryChargeHeap(bytes: number): boolean {
+    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#bufferedBytes - maxBufferedBytes) : 0
+    const isCharged = this.charges.tryResize(bytes + bufferedBytes)
+    if (isCharged) this.#heapBytes = bytes
+    return isCharged
   }
 
   /** True if a deadline has passed: that for reading a pending response, or else that of the handler. */
@@ -382,7 +382,7 @@ export class Connection implements Sheddable {
   expire(): void {
     if (!this.isLate(performance.now())) return
     if (this.#readByMs === undefined) this.protocol.expire?.()
-    else this.#cut()
+    else this.#disconnectSlowClient()
   }
 
   /**
@@ -399,15 +399,15 @@ export class Connection implements Sheddable {
    * Sends the last bytes of an open-ended response, such as SSE, and closes the connection after a short delay. If it
    * closed immediately, a proxy would discard the bytes that it has not forwarded yet.
    */
-  breakOff(last: Output): void {
+  endAfterDelay(last: Output): void {
     if (this.ended) return
     this.abandon()
     const { socket } = this
-    const timer = setTimeout(() => this.all.linger(socket, ''), passOnMs).unref()
+    const timer = setTimeout(() => this.all.linger(socket, ''), proxyForwardMs).unref()
     socket.once('end', () => socket.destroySoon())
     socket.once('close', () => clearTimeout(timer))
     socket.resume()
-    socket.write(plain(last), 'latin1')
+    socket.write(toWritable(last), 'latin1')
   }
 
   /**
@@ -430,10 +430,10 @@ export class Connection implements Sheddable {
   }
 
   /** Disconnects a client that reads its responses too slowly. */
-  #cut(): void {
-    this.all.counters.cutOff('slow_subscriber', this.address)
+  #disconnectSlowClient(): void {
+    this.all.counters.recordDisconnect('slow_subscriber', this.address)
     if (this.protocol.request)
-      this.all.counters.events.add('disconnect', readsTooSlowly, this.protocol.request.concerned)
+      this.all.counters.events.add('disconnect', readsTooSlowly, this.protocol.request.logContext)
     this.destroy()
   }
 
@@ -441,8 +441,8 @@ export class Connection implements Sheddable {
   abandon(): void {
     if (this.ended) return
     this.ended = true
-    this.#held = undefined
-    this.protocol.closed()
+    this.#buffered = undefined
+    this.protocol.onClose()
     this.countUnsent(0)
     this.charges.close()
   }
@@ -502,17 +502,17 @@ export class Connections {
     this.requestMemory = new Quota(options.maxRequestMemoryBytes, { maxTenantShare: 100 * maxClientShare })
     this.unsent = new SharedLimit(options.maxOutboundTotalBytes, maxClientShare)
     const all = this.#all
-    const closed = (socket: Socket): void => this.#closed(socket)
+    const closed = (socket: Socket): void => this.#onClose(socket)
     this.#listeners = {
       // Destroy the socket explicitly, because a TLS socket stays open after an error.
       error() {
         this.destroy()
       },
       end() {
-        all.get(this)?.inputEnded()
+        all.get(this)?.onInputEnd()
       },
       drain() {
-        all.get(this)?.drained()
+        all.get(this)?.onDrain()
       },
       close() {
         closed(this)
@@ -561,7 +561,10 @@ export class Connections {
     const [oldest = socket] = excess
     oldest.destroy()
     excess.delete(oldest)
-    this.counters.refuse(createErrorResponse('overloaded', 'too many connections', { limit }), { address, tenant: '' })
+    this.counters.recordRefusal(createErrorResponse('overloaded', 'too many connections', { limit }), {
+      address,
+      tenant: '',
+    })
   }
 
   release(address: string): void {
@@ -592,7 +595,7 @@ export class Connections {
       this.#lingering.delete(socket)
     })
     socket.resume()
-    socket.end(plain(last), 'latin1')
+    socket.end(toWritable(last), 'latin1')
     if (this.#lingering.size < this.options.maxLinger) this.#lingering.add(socket)
     else socket.destroySoon()
   }
@@ -629,7 +632,7 @@ export class Connections {
   }
 
   /** Forgets a socket that has closed, and releases its place in the connection limits. */
-  #closed(socket: Socket): void {
+  #onClose(socket: Socket): void {
     const connection = this.#all.get(socket)
     if (!connection) return
     this.#all.delete(socket)

@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { missing } from '../../../shared/missing.js'
-import { Rotation } from '../../runtime/round-robin-queue.js'
+import { RoundRobinQueue } from '../../runtime/round-robin-queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'
@@ -12,15 +12,15 @@ import { type Allocation, type ConnectionMemory, connectionCosts } from './memor
 import { splitLargeWrites } from './tls-writes.js'
 
 /**
- * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
+ * An accepted connection that has not finished its TLS handshake. Either `onSecure` or `onAbandoned` is called later, but
  * never both.
  */
 export interface TlsHandshake {
   readonly socket: Socket
   readonly address: string
-  secured(socket: Socket): void
+  onSecure(socket: Socket): void
   /** Called if the connection closes before its handshake is complete. */
-  abandoned(): void
+  onAbandoned(): void
 }
 
 type Pending = TlsHandshake & { readonly allocation: Allocation }
@@ -47,7 +47,7 @@ export class Handshakes {
   readonly #server: Server
   readonly #open = new Map<string, Pending>()
   /** The waiting handshakes, by client address. */
-  readonly #waiting = new Rotation<Waiting>()
+  readonly #waiting = new RoundRobinQueue<Waiting>()
   /**
    * The connections that were shed through no fault of their client, so that its address is not charged. See `isFree`.
    */
@@ -64,9 +64,9 @@ export class Handshakes {
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
-    this.#server.on('secureConnection', (socket) => this.#secured(socket))
+    this.#server.on('secureConnection', (socket) => this.#onSecure(socket))
     this.#server.on('tlsClientError', (_, socket) => {
-      context.counters.cutOff('tls', socket.remoteAddress ?? '')
+      context.counters.recordDisconnect('tls', socket.remoteAddress ?? '')
       socket.destroy()
     })
   }
@@ -80,20 +80,20 @@ export class Handshakes {
     const { counters, options, workQueue } = this.context
     const endpoints = describeEndpoints(socket)
     const timer = setTimeout(() => {
-      counters.cutOff('tls', address)
+      counters.recordDisconnect('tls', address)
       socket.destroy()
     }, options.headerTimeoutMs).unref()
 
     const account = anonymousAccount(addressKey(address))
     const evict = (): void => {
-      counters.refuse(connectionMemoryFull, { address, tenant: '' })
+      counters.recordRefusal(connectionMemoryFull, { address, tenant: '' })
       socket.destroy()
     }
     const allocation = this.memory.allocate({ account, evict }, connectionCosts.plain)
     const handshake = { ...given, allocation }
 
     // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
-    this.#open.get(endpoints)?.abandoned()
+    this.#open.get(endpoints)?.onAbandoned()
     this.#open.set(endpoints, handshake)
 
     // Allow the client to close only its sending side (TCP half-open) once the TLS handshake is complete, and no
@@ -105,7 +105,7 @@ export class Handshakes {
       this.memory.free(allocation)
       if (this.#open.get(endpoints) !== handshake) return
       this.#open.delete(endpoints)
-      handshake.abandoned()
+      handshake.onAbandoned()
       if (!this.#free.has(socket)) workQueue.charge(account, unmeasuredMs.tlsConnection)
     })
 
@@ -135,7 +135,7 @@ export class Handshakes {
    * Called with the TLS socket of a completed handshake. Finds the pending connection by its addresses and ports, and
    * hands the socket to it.
    */
-  #secured(socket: Socket): void {
+  #onSecure(socket: Socket): void {
     const endpoints = describeEndpoints(socket)
     const handshake = this.#open.get(endpoints)
     this.#open.delete(endpoints)
@@ -147,24 +147,24 @@ export class Handshakes {
     splitLargeWrites(socket)
     // From here on, the `Connection` counts the socket's memory.
     this.memory.free(handshake.allocation)
-    handshake.secured(socket)
+    handshake.onSecure(socket)
   }
 
   #enqueue(waiting: Waiting): void {
     if (this.#waiting.length === 0) this.#schedule()
-    this.#waiting.add(waiting, addressKey(waiting.address))
+    this.#waiting.enqueue(waiting, addressKey(waiting.address))
   }
 
   #schedule(): void {
     this.#scheduledMs = performance.now()
-    setImmediate(this.#next)
+    setImmediate(this.#startBatch)
   }
 
   /**
    * Starts as many waiting TLS handshakes as are allowed in one event-loop iteration. If one IP address has a backlog
    * of handshakes, its newest connection goes first (adaptive LIFO), as in `WorkQueue`.
    */
-  readonly #next = (): void => {
+  readonly #startBatch = (): void => {
     const nowMs = performance.now()
     const { options, workQueue } = this.context
     const { targetMs, maxDelayMs } = options.shedding
@@ -180,7 +180,7 @@ export class Handshakes {
       const waitedMs = nowMs - queuedMs
       const isLifo = waitedMs >= targetMs && waitedMs < maxDelayMs
       const isThrottled = workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))
-      const waiting = this.#waiting.take(isLifo) ?? missing()
+      const waiting = this.#waiting.dequeue(isLifo) ?? missing()
       if (this.#start(waiting, isThrottled)) {
         started++
       } else if (isThrottled) {
@@ -190,7 +190,7 @@ export class Handshakes {
       }
     }
 
-    if (this.#waiting.length > 0) setImmediate(this.#next)
+    if (this.#waiting.length > 0) setImmediate(this.#startBatch)
     // Measure the cost in the next tick, because node:tls does the work of a handshake only then.
     process.nextTick(() => {
       this.#scheduledMs = performance.now()
@@ -207,7 +207,7 @@ export class Handshakes {
       return this.#server.emit('connection', socket)
     }
 
-    this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
+    this.context.counters.recordRefusal(isThrottled ? throttling : shedding, { address, tenant: '' })
     if (isFree('shed', { isAnonymous: true, isThrottled })) this.#free.add(socket)
     socket.destroy()
     return false

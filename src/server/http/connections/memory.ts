@@ -37,7 +37,7 @@ export const trustedUser = '\0trusted'
 /** The memory of one connection. `ConnectionMemory` maintains the fields. */
 export interface Allocation {
   /** The connection, or its TLS handshake. `account` names its client while that client is anonymous. */
-  readonly holder: { readonly account: string; evict(): void }
+  readonly owner: { readonly account: string; evict(): void }
   /** The user who has last authenticated on the connection. */
   user: string | undefined
   /** The memory of the socket itself: one of `connectionCosts`. */
@@ -91,8 +91,8 @@ export class ConnectionMemory {
   }
 
   /** Counts a new, anonymous connection until `free` is called. */
-  allocate(holder: Allocation['holder'], socketBytes = this.costs.anonymous): Allocation {
-    const allocation = { holder, user: undefined, socketBytes: 0, inputBytes: 0 }
+  allocate(owner: Allocation['owner'], socketBytes = this.costs.anonymous): Allocation {
+    const allocation = { owner, user: undefined, socketBytes: 0, inputBytes: 0 }
     this.#allocations.add(allocation)
     this.resize(allocation, socketBytes, 0)
     return allocation
@@ -161,7 +161,7 @@ export class ConnectionMemory {
       if (!next) return
       if (isAnonymousTurn) anonymousBytes -= next.bytes
       this.free(next.allocation)
-      next.allocation.holder.evict()
+      next.allocation.owner.evict()
     }
   }
 
@@ -170,8 +170,8 @@ export class ConnectionMemory {
     const clients = new Map<string, { count: number; bytes: number }>()
     const candidates: Candidate[] = []
     for (const allocation of [...this.#allocations].reverse()) {
-      const { holder, user, socketBytes, inputBytes } = allocation
-      const name = user ?? holder.account
+      const { owner, user, socketBytes, inputBytes } = allocation
+      const name = user ?? owner.account
       const client = clients.get(name) ?? { count: 0, bytes: 0 }
       clients.set(name, client)
       client.count++

@@ -4,7 +4,7 @@
 import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
 import type { From } from '../../../core/step.js'
-import { type Output, plain } from '../../runtime/rope.js'
+import { type Output, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
 import { readsTooSlowly } from '../client-events.js'
@@ -162,18 +162,21 @@ export class PushConnection {
   }
 
   /** Called by a subscription that makes the client a member of a presence room. */
-  joinedRoom(): void {
+  onRoomJoined(): void {
     this.hasMember = true
     this.probedMs ??= this.#registry.nowMs
   }
 
   /** Starts to send pings and the list of nodes in the transport's frames, if the client has asked for them. */
-  watchNodes(directory: Directory, frames: { one(type: string, none: undefined, object: string): Output }): void {
+  watchNodes(
+    directory: Directory,
+    frames: { encodeFrame(type: string, none: undefined, object: string): Output },
+  ): void {
     this.watch = directory.watch(this.request, (type, object) => {
       // Restore the time of the last write after sending a ping or a list of nodes. Otherwise these frames would keep
       // postponing the heartbeat, which is when the node checks that the client is still connected.
       const writtenMs = this.#writtenMs
-      this.write(frames.one(type, undefined, object))
+      this.write(frames.encodeFrame(type, undefined, object))
       this.#writtenMs = writtenMs
     })
   }
@@ -183,16 +186,16 @@ export class PushConnection {
     const { socket } = this
     if (this.isClosed) return
     this.#writtenMs = this.#registry.nowMs
-    if (body.length > 0) socket.write(plain(body), 'latin1')
+    if (body.length > 0) socket.write(toWritable(body), 'latin1')
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
   }
 
   /** Called when the socket has sent all buffered data, so that the subscriptions can continue. */
-  drained(): void {
+  onDrain(): void {
     this.unsentSinceMs = Number.POSITIVE_INFINITY
     this.request.connection.countUnsent(0)
-    this.primary?.drained()
-    for (const subscription of this.addedSubscriptions) subscription.drained()
+    this.primary?.onDrain()
+    for (const subscription of this.addedSubscriptions) subscription.onDrain()
   }
 
   /**
@@ -215,7 +218,7 @@ export class PushConnection {
     if (this.isClosed) return
     this.isClosed = true
     const { request } = this
-    request.context.counters.events.add('disconnect', this.#endReason, request.concerned)
+    request.context.counters.events.add('disconnect', this.#endReason, request.logContext)
 
     for (const subscription of this.addedSubscriptions) subscription.close()
     this.#registry.remove(this)

@@ -251,7 +251,7 @@ export class PushRegistry {
     for (const connection of this.#connections) {
       if (this.#isQueued(connection)) continue
       if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
-      else if (this.#needsAttention(connection, isNodeUnready)) due.add(connection)
+      else if (this.#isDue(connection, isNodeUnready)) due.add(connection)
       else if (connection.watch?.isDue(this.nowMs, this.#leadMs)) dueSoon.push(connection)
     }
     for (const [subscription, connection] of this.#subscriptions) {
@@ -268,7 +268,7 @@ export class PushRegistry {
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
     const unqueued = all.filter((checked) => !this.#isQueued(checked))
     const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked))
-    for (const { items, principal } of slices) this.#defer(items, () => this.#attend(items), principal)
+    for (const { items, principal } of slices) this.#defer(items, () => this.#runChecks(items), principal)
 
     for (const subscription of this.#postponed) this.resumeSoon(subscription)
     this.#postponed.clear()
@@ -318,7 +318,7 @@ export class PushRegistry {
   }
 
   /** True if a connection is due for a ping, a heartbeat or a check of its credentials, or if it must be ended. */
-  #needsAttention(connection: PushConnection, isNodeUnready: boolean): boolean {
+  #isDue(connection: PushConnection, isNodeUnready: boolean): boolean {
     if (connection.watch?.check(this.nowMs)) return true
     if (isNodeUnready && this.#isStranded(connection)) return true
     return this.#mayHaveLostAccess(connection) || this.#isIdle(connection)
@@ -328,7 +328,7 @@ export class PushRegistry {
    * Sends pings and heartbeats to these connections and subscriptions, or ends them. The state of each is tested again,
    * because it may have changed while this work was queued.
    */
-  #attend(slice: readonly Checked[]): void {
+  #runChecks(slice: readonly Checked[]): void {
     // Send a heartbeat early if the connection is about to send a ping or another heartbeat, so that both take one
     // system call. System calls are the main cost of an idle connection. Pings are spread evenly over time, so this
     // also keeps heartbeats from all falling due together after a broadcast.
@@ -340,14 +340,14 @@ export class PushRegistry {
     for (const checked of slice) {
       if (checked.isClosed) continue
       const isConnection = checked instanceof PushConnection
-      if (isConnection) this.#attendConnection(checked)
+      if (isConnection) this.#checkConnection(checked)
       else if (this.#hasExpired(checked.grant)) this.#endExpired(checked)
 
       if (checked.isClosed || !idle.has(checked)) continue
       if (isConnection) this.#probe(checked)
       const subscription = isConnection ? checked.primary : checked
       if (subscription?.isCurrent) caughtUp.push(subscription)
-      else subscription?.heartbeat()
+      else subscription?.sendHeartbeat()
     }
 
     // A subscription that has received all messages gets its heartbeat from the engine, with a fresh cursor.
@@ -356,8 +356,8 @@ export class PushRegistry {
   }
 
   /** Sends a ping or the list of nodes if that is due, and checks whether the client may stay connected. */
-  #attendConnection(connection: PushConnection): void {
-    connection.watch?.attend(this.nowMs, this.#leadMs)
+  #checkConnection(connection: PushConnection): void {
+    connection.watch?.sendIfDue(this.nowMs, this.#leadMs)
     if (this.#hasExpired(connection.identity)) this.#endExpired(connection)
     else if (this.#isStranded(connection)) connection.end(notReady)
     else if (this.#isStale(connection)) void this.#authenticateAgain(connection)
@@ -394,7 +394,7 @@ export class PushRegistry {
     this.#defer([checked], () => {
       if (checked.isClosed) return
       this.#slow++
-      this.context.counters.cutOff('slow_subscriber', checked.request.clientAddress)
+      this.context.counters.recordDisconnect('slow_subscriber', checked.request.clientAddress)
       checked.end('slow')
     })
   }

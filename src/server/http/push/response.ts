@@ -1,5 +1,5 @@
 // A push connection that sends its messages in the body of an HTTP response, as server-sent events do.
-import { framed, type Output } from '../../runtime/rope.js'
+import { type Output, wrapOutput } from '../../runtime/rope.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import { createErrorResponse, type ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
@@ -17,14 +17,14 @@ export interface ResponseFormat extends Format {
    */
   readonly headers: readonly string[]
   /** Returns the first event of the response, which gives the client its starting cursor. */
-  started(cursor: string, options: HttpOptions): Output
-  caughtUp(cursor: string): Output
+  encodeStart(cursor: string, options: HttpOptions): Output
+  encodeCaughtUp(cursor: string): Output
   /** Returns the last event of the response, which tells the client why it ends. */
-  end(why: ErrorResponse, options: HttpOptions): Output
+  encodeEnd(why: ErrorResponse, options: HttpOptions): Output
 }
 
 export const formatOpenEndedHead = ({ context, headers }: HttpRequest, format: ResponseFormat): string =>
-  context.responses.openEndedHead([...format.headers, ...context.cors.headers(headers)])
+  context.responses.formatOpenEndedHead([...format.headers, ...context.cors.headers(headers)])
 
 /**
  * A push connection that is sent as the response to a request. The response begins once the starting cursor is known,
@@ -54,7 +54,7 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
   }
 
   /**
-   * Sends the response's status line and headers, followed by the text `first`. This normally happens in the `started`
+   * Sends the response's status line and headers, followed by the text `first`. This normally happens in the `encodeStart`
    * callback, once the starting cursor is known. For a connection without a primary subscription, the route calls this
    * method.
    */
@@ -62,16 +62,16 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
     this.#hasBegun = true
     this.request.connection.protocol = this
     this.request.connection.proceed()
-    this.pushConnection.write(framed(formatOpenEndedHead(this.request, this.format), first))
+    this.pushConnection.write(wrapOutput(formatOpenEndedHead(this.request, this.format), first))
   }
 
-  started(cursor: string): void {
-    this.begin(this.format.started(cursor, this.request.context.options))
+  onStarted(cursor: string): void {
+    this.begin(this.format.encodeStart(cursor, this.request.context.options))
     this.request.dropHead()
   }
 
-  caughtUp(cursor: string): void {
-    this.pushConnection.write(this.format.caughtUp(cursor))
+  onCaughtUp(cursor: string): void {
+    this.pushConnection.write(this.format.encodeCaughtUp(cursor))
   }
 
   /**
@@ -90,7 +90,7 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
   end(why: EndReason): void {
     const { connection, context } = this.request
     if (why === 'slow') connection.destroy()
-    else if (this.#hasBegun) connection.breakOff(this.format.end(why, context.options))
+    else if (this.#hasBegun) connection.endAfterDelay(this.format.encodeEnd(why, context.options))
     else this.request.refuse(why)
   }
 
@@ -99,15 +99,15 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
     return size
   }
 
-  inputEnded(): void {
+  onInputEnd(): void {
     this.request.connection.close()
   }
 
-  drained(): void {
-    this.pushConnection.drained()
+  onDrain(): void {
+    this.pushConnection.onDrain()
   }
 
-  closed(): void {
+  onClose(): void {
     this.pushConnection.close()
   }
 }

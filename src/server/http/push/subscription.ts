@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
 import type { Delivery, Effect, From, Membership } from '../../../core/step.js'
-import { type Output, plain } from '../../runtime/rope.js'
+import { type Output, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
 import { createErrorResponse, type ErrorResponse } from '../errors.js'
@@ -26,9 +26,9 @@ export interface Format {
    * Encodes a batch of messages, preceded by a gap event if the subscriber has missed some. `at` is the subscriber's
    * cursor before this batch.
    */
-  answer(delivery: Delivery, at: string): Output
+  encodeDelivery(delivery: Delivery, at: string): Output
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last cursor that the subscriber was sent. */
-  heartbeat(cursor: string, moved: boolean): Output
+  encodeHeartbeat(cursor: string, moved: boolean): Output
 }
 
 /** The number of open connections and delivered messages of one transport, for the metrics. */
@@ -41,12 +41,12 @@ export interface TransportCounts {
 export interface SubscriptionTransport {
   readonly format: Format
   /** Called once, when the subscription's starting cursor is known. */
-  started(cursor: string, channels: readonly string[]): void
+  onStarted(cursor: string, channels: readonly string[]): void
   /**
    * Called when the client has been sent all messages up to the present. It is not called for a subscription that
    * starts from `now`.
    */
-  caughtUp(cursor: string): void
+  onCaughtUp(cursor: string): void
   /** Tells the client why the subscription ends, and closes it. A primary subscription ends its connection instead. */
   end(refusal: ErrorResponse): void
 }
@@ -67,7 +67,7 @@ interface OwningConnection {
   readonly counts: TransportCounts
   readonly primary: PushSubscription | undefined
   readonly isClosed: boolean
-  joinedRoom(): void
+  onRoomJoined(): void
   removeSubscription(subscription: PushSubscription): void
   end(why: EndReason): void
 }
@@ -129,8 +129,8 @@ export class PushSubscription implements ResultHandler {
   #from: From = 'earliest'
   needsBarrier = false
   /**
-   * Which one-time notification the transport gets next: first `started`, when the starting cursor is known, and then
-   * `caughtUp`, when all stored messages have been sent.
+   * Which one-time notification the transport gets next: first `onStarted`, when the starting cursor is known, and then
+   * `onCaughtUp`, when all stored messages have been sent.
    */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   /** The tracked channels in whose occupancy this subscription counts. */
@@ -190,7 +190,7 @@ export class PushSubscription implements ResultHandler {
     }
 
     this.memberships = memberships
-    if (memberships) this.#connection.joinedRoom()
+    if (memberships) this.#connection.onRoomJoined()
 
     const hasCursor = typeof from === 'object' && 'cursor' in from
     if (hasCursor) this.#cursor = from.cursor
@@ -217,8 +217,8 @@ export class PushSubscription implements ResultHandler {
         this.channels = effect.channels
         if (this.#flow === 'paging') this.#flow = 'live'
         if (this.isCurrent && this.#nextNotice) this.#cursor = effect.cursor
-        this.#tellStarted()
-        if (this.isCurrent) this.#tellCaughtUp()
+        this.#notifyStarted()
+        if (this.isCurrent) this.#notifyCaughtUp()
         break
       case 'catching_up':
         this.channels = effect.channels
@@ -232,10 +232,10 @@ export class PushSubscription implements ResultHandler {
         break
       case 'page':
         if (this.#scheduler.postponeIfFull(this, effect.delivery)) {
-          this.#tellStarted()
+          this.#notifyStarted()
           this.#flow = 'blocked'
         } else {
-          this.#takePage(effect.delivery)
+          this.#onPage(effect.delivery)
           this.#scheduler.resumeSoon(this)
         }
         break
@@ -268,7 +268,7 @@ export class PushSubscription implements ResultHandler {
   }
 
   /** Called when the socket has sent all buffered data, so that the subscription can continue. */
-  drained(): void {
+  onDrain(): void {
     this.unsentSinceMs = Number.POSITIVE_INFINITY
     this.skippedBytes = 0
     // Schedule a fetch of the messages that were skipped while the send buffer was full. New messages are skipped too
@@ -280,11 +280,11 @@ export class PushSubscription implements ResultHandler {
    * Sends a heartbeat with a cursor. If the subscriber has received all messages, the caller passes a fresh cursor from
    * the engine.
    */
-  heartbeat(cursor = this.#cursor): void {
+  sendHeartbeat(cursor = this.#cursor): void {
     if (this.#nextNotice === 'started') return
     if (this.#flow === 'blocked' || this.socket.writableNeedDrain) return
     const hasMoved = cursor !== this.#cursor
-    this.#write(this.#format.heartbeat(cursor ?? this.#resumeText, hasMoved))
+    this.#write(this.#format.encodeHeartbeat(cursor ?? this.#resumeText, hasMoved))
     this.#cursor = cursor
   }
 
@@ -331,8 +331,8 @@ export class PushSubscription implements ResultHandler {
   }
 
   /** Writes a page of stored messages, unless the send buffer is full. In that case the page is fetched again later. */
-  #takePage(page: Delivery): void {
-    this.#tellStarted()
+  #onPage(page: Delivery): void {
+    this.#notifyStarted()
 
     // Check the send buffer again before writing this page. Another subscription on the same connection may have filled
     // the buffer since the page was requested.
@@ -344,39 +344,39 @@ export class PushSubscription implements ResultHandler {
     // Report that the subscriber has caught up as soon as a page says that no more stored messages follow. Waiting for
     // an empty page could take forever on a busy channel.
     if (!page.more) {
-      this.#tellCaughtUp()
+      this.#notifyCaughtUp()
       return
     }
 
     // Send the page's cursor in a heartbeat if it differs from the last message's id. The cursor also records which
     // evicted messages the client need not be warned about. A client that resumed from the id would get a false gap.
     const lastId = page.messages.at(-1)?.id
-    if (lastId !== undefined && lastId !== page.cursor) this.#write(this.#format.heartbeat(page.cursor, true))
+    if (lastId !== undefined && lastId !== page.cursor) this.#write(this.#format.encodeHeartbeat(page.cursor, true))
   }
 
   /**
    * Sends the client the cursor at which its subscription starts. Later cursors are sent with messages or heartbeats.
    */
-  #tellStarted(): void {
+  #notifyStarted(): void {
     if (this.#nextNotice !== 'started') return
     this.#nextNotice = this.#from === 'now' ? undefined : 'caughtUp'
-    this.transport.started(this.#resumeText, this.channels)
+    this.transport.onStarted(this.#resumeText, this.channels)
   }
 
-  #tellCaughtUp(): void {
+  #notifyCaughtUp(): void {
     if (this.#nextNotice !== 'caughtUp') return
     this.#nextNotice = undefined
-    this.transport.caughtUp(this.#resumeText)
+    this.transport.onCaughtUp(this.#resumeText)
   }
 
   /** Writes a delivery, and advances the cursor. A delivery without messages or a gap is sent as a heartbeat. */
   #deliver(delivery: Delivery): void {
     if (delivery.messages.length === 0 && !delivery.gap) {
-      this.heartbeat(delivery.cursor)
+      this.sendHeartbeat(delivery.cursor)
       return
     }
     if (delivery.gap) this.request.reportGap(delivery.gap, this.channels)
-    this.#write(this.#format.answer(delivery, this.#resumeText))
+    this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
     this.#counts.delivered += delivery.messages.length
     this.#cursor = delivery.cursor
   }
@@ -393,7 +393,7 @@ export class PushSubscription implements ResultHandler {
     if (this.isClosed) return
     this.writtenMs = this.#scheduler.nowMs
     const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
-    if (body.length > 0) socket.write(plain(body), 'latin1')
+    if (body.length > 0) socket.write(toWritable(body), 'latin1')
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength, copyBytes)
   }
 }

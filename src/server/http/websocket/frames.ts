@@ -68,12 +68,12 @@ export interface FrameListener {
    * Receives a complete WebSocket message. `isLate` is true if the node is so overloaded that the message was queued
    * for too long and should be refused. If it returns a promise, which must not reject, later messages wait for it.
    */
-  received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
-  ponged(): void
+  onMessage(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
+  onPong(): void
   /** Called when a socket whose send buffer was full has sent everything. */
-  drained(): void
+  onDrain(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
-  overrun(error: unknown): void
+  onLimitExceeded(error: unknown): void
   readonly pushConnection: PushConnection
   /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
   readonly deadlineMs?: number | undefined
@@ -149,13 +149,13 @@ export class FrameReader implements ConnectionHandler {
   /** True between the first and the last fragment of a message. */
   #isFragmented = false
   /** The number of bytes of the incomplete message that the `ws` library is buffering. */
-  #keptBytes = 0
+  #bufferedBytes = 0
   /** The size that the headers of the incomplete message's frames have announced. */
   #payloadBytes = 0
   /** The number of buffers in which the `ws` library holds the incomplete message. */
-  #keptParts = 0
-  /** Reports the buffered bytes to the client's memory quota. See `Inbound.openAccount`. */
-  #hold: ((bytes: number) => void) | undefined
+  #bufferedParts = 0
+  /** Reports the buffered bytes to the client's memory quota. See `InboundQuota.openAccount`. */
+  #chargeQuota: ((bytes: number) => void) | undefined
   /** The size in bytes of the received WebSocket message that is queued for processing, or 0 if none is queued. */
   #waitingBytes = 0
   /** The size in bytes of the message that the listener is still handling. Undefined if there is none. */
@@ -201,11 +201,11 @@ export class FrameReader implements ConnectionHandler {
     this.#link = link
     this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
       link.ws = ws
-      ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+      ws.on('message', (data, isBinary) => this.#dispatch(data as Buffer, isBinary))
       // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
       // a close frame, which must be the last frame on the socket.
       ws.on('error', () => this.listener.pushConnection.close())
-      ws.on('pong', () => this.listener.ponged())
+      ws.on('pong', () => this.listener.onPong())
     })
     return link
   }
@@ -235,8 +235,8 @@ export class FrameReader implements ConnectionHandler {
     for (let i = 0; i < length; i++)
       data[i] = (input[payloadStart + i] as number) ^ (input[maskStart + (i & 3)] as number)
 
-    if (firstByte === wholePong) this.listener.ponged()
-    else if (firstByte === wholeBinary || isUtf8(data)) this.#pass(data, firstByte === wholeBinary)
+    if (firstByte === wholePong) this.listener.onPong()
+    else if (firstByte === wholeBinary || isUtf8(data)) this.#dispatch(data, firstByte === wholeBinary)
     else return undefined
     return payloadStart + length
   }
@@ -273,21 +273,21 @@ export class FrameReader implements ConnectionHandler {
 
     // Take as much of the frame as has arrived, but stop where the listener wants its preview.
     const untilPreview = previewBytes - (this.#preview?.text.length ?? 0)
-    const taken = Math.min(this.#missing ?? 0, size - end, untilPreview)
+    const consumedBytes = Math.min(this.#missing ?? 0, size - end, untilPreview)
     if (Number.isFinite(previewBytes) && !this.#isControl) {
       this.#preview ??= new MessagePreview()
-      this.#preview.add(bytes.subarray(end, end + taken), taken === this.#missing)
+      this.#preview.add(bytes.subarray(end, end + consumedBytes), consumedBytes === this.#missing)
     }
-    end += taken
-    if (this.#missing !== undefined) this.#missing -= taken
+    end += consumedBytes
+    if (this.#missing !== undefined) this.#missing -= consumedBytes
     if (this.#missing === 0) this.#endFrame()
 
     const isMessageComplete = !this.#isFragmented && this.#head.length === 0
     if (isMessageComplete) {
       this.#endMessage()
     } else {
-      this.#keptBytes += end - at
-      this.#keptParts++
+      this.#bufferedBytes += end - at
+      this.#bufferedParts++
       this.#deadlineMs ??= this.#timeLimit()
     }
 
@@ -324,8 +324,8 @@ export class FrameReader implements ConnectionHandler {
   /** Resets the sizes and the deadline of the incomplete message, once its last frame has arrived. */
   #endMessage(): void {
     this.#payloadBytes = 0
-    this.#keptBytes = 0
-    this.#keptParts = 0
+    this.#bufferedBytes = 0
+    this.#bufferedParts = 0
     this.#deadlineMs = undefined
     this.#preview = undefined
   }
@@ -335,7 +335,7 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /** Passes a complete message to the listener: immediately if the node has time, or else through the work queue. */
-  #pass(data: Buffer, isBinary: boolean): void {
+  #dispatch(data: Buffer, isBinary: boolean): void {
     const { request } = this
     const { connection, context } = request
     if (request.tryNow(() => this.#handle(data, isBinary, false))) return
@@ -360,7 +360,7 @@ export class FrameReader implements ConnectionHandler {
    * Passes a message to the listener. If the listener handles it asynchronously, reading pauses until it has finished.
    */
   #handle(data: Buffer, isBinary: boolean, isLate: boolean): void {
-    const pending = this.listener.received(data, isBinary, isLate)
+    const pending = this.listener.onMessage(data, isBinary, isLate)
     if (!pending || !this.isOpen) return
     this.#busyBytes = data.length
     this.request.connection.pause()
@@ -380,8 +380,8 @@ export class FrameReader implements ConnectionHandler {
    * client that has just authenticated is charged as its user from then on, and no longer as its address.
    */
   closeAccount(): void {
-    this.#hold?.(0)
-    this.#hold = undefined
+    this.#chargeQuota?.(0)
+    this.#chargeQuota = undefined
   }
 
   /**
@@ -394,15 +394,15 @@ export class FrameReader implements ConnectionHandler {
     const { request } = this
     const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - maxFreeBusyBytes)
     const previewBytes = 2 * (this.#preview?.text.length ?? 0)
-    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + previewBytes
+    const bytes = this.#bufferedBytes + this.#waitingBytes + busyBytes + previewBytes
     if (request.connection.ended) return
-    if (bytes === 0 && !this.#hold) return
+    if (bytes === 0 && !this.#chargeQuota) return
 
     try {
-      this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
-      this.#hold(bytes)
-      const heapBytes = Math.max(0, this.#keptParts - maxFreeBuffers) * bufferBytes
-      if (!request.connection.holdHeap(chargedHeadBytes(request.head) + heapBytes))
+      this.#chargeQuota ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
+      this.#chargeQuota(bytes)
+      const heapBytes = Math.max(0, this.#bufferedParts - maxFreeBuffers) * bufferBytes
+      if (!request.connection.tryChargeHeap(chargedHeadBytes(request.head) + heapBytes))
         throw new NodeError('overloaded', 'too many partial WebSocket messages are being received', {
           limit: 'request_memory',
         })
@@ -421,20 +421,20 @@ export class FrameReader implements ConnectionHandler {
    */
   #stop(error: unknown): void {
     this.#waitingBytes = 0
-    this.listener.overrun(error)
+    this.listener.onLimitExceeded(error)
     this.request.connection.end()
   }
 
-  inputEnded(): void {
+  onInputEnd(): void {
     if (this.#link) this.#link.push(null)
     else this.request.connection.end()
   }
 
-  drained(): void {
-    this.listener.drained()
+  onDrain(): void {
+    this.listener.onDrain()
   }
 
-  closed(): void {
+  onClose(): void {
     this.closeAccount()
     this.#link?.destroy()
     this.listener.pushConnection.close()

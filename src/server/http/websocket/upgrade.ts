@@ -30,10 +30,10 @@ export const createFrameParser = ({ maxClientFrameBytes, maxFragments }: HttpOpt
  * True if the request asks for a WebSocket. If `Upgrade` lists several protocols, the request must also have a
  * WebSocket key.
  */
-export const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
+export const isWebSocketRequest = ({ headers }: HttpRequest): boolean => {
   const protocols = (headers.upgrade ?? '').toLowerCase().split(/[\t ]*,[\t ]*/)
-  const asksForUpgrade = /\bupgrade\b/i.test(headers.connection ?? '')
-  if (!asksForUpgrade || !protocols.includes('websocket')) return false
+  const isUpgrade = /\bupgrade\b/i.test(headers.connection ?? '')
+  if (!isUpgrade || !protocols.includes('websocket')) return false
   return protocols.length === 1 || headers['sec-websocket-key'] !== undefined
 }
 
@@ -51,7 +51,7 @@ const checkOrigin = ({ headers, context, connection }: HttpRequest): void => {
 
 /** Throws NodeError unless the request is a valid WebSocket handshake from an allowed origin. */
 export const checkUpgrade = (request: HttpRequest): void => {
-  if (!asksForWebSocket(request))
+  if (!isWebSocketRequest(request))
     throw new NodeError('upgrade_required', 'this path accepts only WebSocket connections')
   checkOrigin(request)
   const { 'sec-websocket-key': key = '', 'sec-websocket-version': version } = request.headers

@@ -56,7 +56,7 @@ export class ChannelSubscription extends Subscription {
     // earlier one, the occupancy would otherwise drop while the recovery reads.
     pushSubscription.occupied = this.owner.request.occupy(authorized.channels, false)
 
-    const { context, concerned } = this.owner.request
+    const { context, logContext } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
     const reads =
       earlier instanceof ChannelSubscription
@@ -66,7 +66,7 @@ export class ChannelSubscription extends Subscription {
 
     let backlog = missed
     if (!missed) {
-      context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
+      context.counters.events.add('gap', `not recovered: ${this.channel}`, logContext)
       if (flag & rejectUnrecovered) throw new NodeError('bad_cursor', 'unrecoverable position')
       // On a last-value channel, the recovery fails if a newer value has replaced the client's last message. The client
       // then gets the current value.
@@ -94,7 +94,7 @@ export class ChannelSubscription extends Subscription {
   }
 
   /** Writes the subscribe reply, with the starting position and any recovered messages. */
-  started(cursor: string): void {
+  onStarted(cursor: string): void {
     this.#epoch ||= cursor
     this.#renewMs = this.owner.pushRegistry.nowMs + this.positionAgeMs
     this.reply({ result: { recoverable: true, positioned: true, epoch: this.#epoch, ...this.#recovery } })
@@ -102,13 +102,13 @@ export class ChannelSubscription extends Subscription {
     if (this.#needsConfirmation) this.#resubscribe(cursor, 'position confirmation')
   }
 
-  caughtUp(): void {}
+  onCaughtUp(): void {}
 
   /**
    * Encodes a delivery as pushes, and remembers the client's new position. The protocol has no gap event, so after a
    * gap the client is told to subscribe again, and that recovery then fails.
    */
-  answer(delivery: Delivery): Output {
+  encodeDelivery(delivery: Delivery): Output {
     if (this.#resumesAt !== undefined) {
       // The client has been told to subscribe again, so these messages are not sent. Cancel their count in the metrics,
       // which `PushSubscription` is about to add. They are counted when the next subscription delivers them.
@@ -118,7 +118,7 @@ export class ChannelSubscription extends Subscription {
     if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
 
     const { encoder, pushRegistry } = this.owner
-    const { frames, offset } = encoder.publications.of(delivery)
+    const { frames, offset } = encoder.publications.get(delivery)
     this.#offset = offset
     this.#renewMs = pushRegistry.nowMs + this.positionAgeMs
     return frames
@@ -128,7 +128,7 @@ export class ChannelSubscription extends Subscription {
    * Keeps an idle client's position fresh. The protocol has no heartbeat with a position, so the client is told to
    * subscribe again once its position is old and differs from `cursor`.
    */
-  heartbeat(cursor: string): Output {
+  encodeHeartbeat(cursor: string): Output {
     const isRenewing = this.#resumesAt !== undefined
     const hasThisCursor = this.#offset === 0 && this.#epoch === cursor
     const isFresh = this.owner.pushRegistry.nowMs < this.#renewMs

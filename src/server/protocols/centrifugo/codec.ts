@@ -45,7 +45,7 @@ const readRaw = (reader: JsonReader): Buffer => Buffer.from(reader.raw(), 'latin
 const readPayload = (reader: JsonReader): Buffer => {
   const from = reader.at
   reader.skipAnyDepth()
-  return Buffer.from(reader.own(from, reader.at), 'latin1')
+  return Buffer.from(reader.copy(from, reader.at), 'latin1')
 }
 
 const text = (name: string) => optional((reader) => readString(reader, name))

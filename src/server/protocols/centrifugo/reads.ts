@@ -17,7 +17,7 @@ export const runReads = async <Result>(
   let step = reads.next()
   while (!step.done) {
     const read = step.value
-    owner.reader.charge(read.heldBytes ?? 0)
+    owner.reader.charge(read.collectedBytes ?? 0)
     const page = await owner.inTurn(() => readPage(owner, channel, read))
     step = await owner.inTurn(() => reads.next(page))
   }
@@ -52,8 +52,8 @@ const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promis
 export const readHistory = async (owner: SubscriptionOwner, channel: string, params: Params): Promise<object> => {
   const { options } = owner.request.context
   const { limit = 0, reverse, since } = params
-  const asksForNewest = reverse && !since && limit >= 1
-  if (!asksForNewest || isPresenceName(channel))
+  const requestsNewest = reverse && !since && limit >= 1
+  if (!requestsNewest || isPresenceName(channel))
     refuseUnavailable('history has only the newest messages of a channel: set reverse and a limit, and omit since')
 
   const isWithinLimit = limit <= options.maxRecoveryMessages

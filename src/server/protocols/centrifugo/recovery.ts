@@ -26,7 +26,7 @@ export interface Read {
   /** See `Subscriber.needsBarrier`. */
   readonly needsBarrier?: boolean
   /** The size of the messages that the recovery has collected so far. */
-  readonly heldBytes?: number
+  readonly collectedBytes?: number
 }
 
 /** The messages for a subscribe reply. */
@@ -89,15 +89,15 @@ function* resolve(
 export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backlog | undefined> {
   const messages: DeliveredMessage[] = []
   const from = parseFrom(start)
-  let heldBytes = 0
+  let collectedBytes = 0
   const hasCursor = typeof from === 'object' && 'cursor' in from
   let page = yield { from, needsBarrier: !hasCursor }
-  for (; page && !page.gap; page = yield { from: { cursor: page.cursor }, heldBytes }) {
+  for (; page && !page.gap; page = yield { from: { cursor: page.cursor }, collectedBytes }) {
     const { cursor, more } = page
     messages.push(...page.messages)
     for (const { id, head, tail, attributes = '' } of page.messages)
-      heldBytes += id.length + head.length + tail.length + attributes.length
-    if (messages.length > limits.maxRecoveryMessages || heldBytes > limits.maxRecoveryBytes) break
+      collectedBytes += id.length + head.length + tail.length + attributes.length
+    if (messages.length > limits.maxRecoveryMessages || collectedBytes > limits.maxRecoveryBytes) break
     if (more) continue
 
     // If the cursor comes from another cluster, a node that has just started does not report a gap yet, but marks the

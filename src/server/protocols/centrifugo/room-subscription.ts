@@ -4,7 +4,7 @@ import type { Delivery } from '../../../core/step.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { type Authorized, isUnnamed } from '../../http/base-request.js'
 import type { Output } from '../../runtime/rope.js'
-import type { Interest } from '../subscribing.js'
+import type { SubscribeRequest } from '../subscribing.js'
 import type { Params } from './codec.js'
 import { type MemberList, toMemberEntry } from './encoder.js'
 import { Subscription } from './subscription.js'
@@ -33,13 +33,13 @@ export class RoomSubscription extends Subscription {
     return { count: count + 1, members: new Map([...members, entry]) }
   }
 
-  started(): void {}
+  onStarted(): void {}
 
   /**
    * Replies to the subscribe command once the room's current list has arrived. Joins are pushed only after the reply,
    * so the members who were already in the room are not announced as joins.
    */
-  caughtUp(): void {
+  onCaughtUp(): void {
     this.reply({ result: {} })
   }
 
@@ -47,7 +47,7 @@ export class RoomSubscription extends Subscription {
    * Turns the room's newest member list into joins and leaves. Each list replaces all earlier lists, so a gap before it
    * does not matter. A gap without a list means that the room is empty.
    */
-  answer({ messages }: Delivery): Output {
+  encodeDelivery({ messages }: Delivery): Output {
     const { encoder } = this.owner
     const message = messages.at(-1)
     const before = this.#lastMembers
@@ -57,7 +57,7 @@ export class RoomSubscription extends Subscription {
     return this.#wantsChanges && hasReplied ? encoder.encodeChanges(this.channel, before, this.#lastMembers) : ''
   }
 
-  heartbeat(): Output {
+  encodeHeartbeat(): Output {
     return ''
   }
 }
@@ -66,7 +66,7 @@ export class RoomSubscription extends Subscription {
  * Returns how a client joins a room: as the user of its token, or else under the id of its connection. A client that
  * may not join only watches.
  */
-export const chooseMembership = (identity: Identity, channel: string, client: string): Interest => {
+export const chooseMembership = (identity: Identity, channel: string, client: string): SubscribeRequest => {
   const member = isUnnamed(identity) ? client : identity.user
   try {
     identity.checkPublish?.(channel)

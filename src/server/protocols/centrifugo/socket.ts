@@ -18,7 +18,7 @@ import { JsonReader } from '../../json/reader.js'
 import { version } from '../../runtime/version.js'
 import { ClientSocket, type PublishListener, type SocketContext } from '../client-socket.js'
 import { toMemberUpdate } from '../member-updates.js'
-import { createDedupKeySource, type DedupKeySource, readMessage, toNewMessage } from '../publishing.js'
+import { createPublishContext, type PublishContext, readMessage, toNewMessage } from '../publishing.js'
 import { SubscriptionSet } from '../subscription-set.js'
 import { ChannelSubscription } from './channel-subscription.js'
 import { type Command, type Method, methods, type Params } from './codec.js'
@@ -75,7 +75,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #client = ''
   /** The channels to which the client has been told to subscribe again, and has not done so yet. */
   readonly #renewing = new Set<string>()
-  /** The timer that disconnects the client if it does not subscribe to those channels in time. See `#takePong`. */
+  /** The timer that disconnects the client if it does not subscribe to those channels in time. See `#onPongReply`. */
   #timer: NodeJS.Timeout | undefined
   /** The number of pings without a pong. */
   #pings = 0
@@ -117,7 +117,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       this.encoder ??= await this.context.loadEncoder(this.request)
       await this.inTurn(() => this.#handle(this.#decodeFirst(start), false))
     } catch (error) {
-      this.overrun(error)
+      this.onLimitExceeded(error)
     }
     this.#hasPreviewed = this.#state === 'connected'
     return this.#hasPreviewed
@@ -136,8 +136,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * Handles the commands of one WebSocket message in order, each in its own turn of the work queue. A command that
    * breaks the protocol closes the connection.
    */
-  async received(data: Buffer, _isBinary: boolean, isLate: boolean): Promise<void> {
-    this.ponged()
+  async onMessage(data: Buffer, _isBinary: boolean, isLate: boolean): Promise<void> {
+    this.onPong()
     try {
       this.encoder ??= await this.context.loadEncoder(this.request)
       const commands = this.encoder.codec.decode(data, this.request.context.options)
@@ -155,7 +155,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         if (!hadCommand) break
       }
     } catch (error) {
-      this.overrun(error)
+      this.onLimitExceeded(error)
     }
   }
 
@@ -186,11 +186,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       throw new NodeError('overloaded', 'the client has too many unread responses', { limit: 'outbound_total_bytes' })
   }
 
-  override drained(): void {
+  override onDrain(): void {
     const waiting = this.#whenDrained
     this.#whenDrained = undefined
     waiting?.()
-    super.drained()
+    super.onDrain()
   }
 
   /**
@@ -207,7 +207,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     // A command without an id expects no reply. It is a pong, or a message for an application's handler.
     if (id === 0) {
       if (method) refuse(`${method} needs an id`)
-      this.#takePong()
+      this.#onPongReply()
       return
     }
 
@@ -373,12 +373,12 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const earlier = subscriptions.get(channel)?.transport
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
     const subscription = isRoom ? new RoomSubscription(this, channel) : this.#createChannelSubscription(channel)
-    const wanted = {
+    const subscribeRequest = {
       ...(isRoom && chooseMembership(grant ?? request.identity, channel, this.#client)),
       channels: [channel],
       grant,
     }
-    const { subscription: pushSubscription, authorized } = subscriptions.open(channel, wanted, subscription)
+    const { subscription: pushSubscription, authorized } = subscriptions.open(channel, subscribeRequest, subscription)
     subscription.pushSubscription = pushSubscription
     // A subscription here has exactly one channel. Refuse it if the access check has returned any other list, as it
     // does for a Tryton session, which adds the user's own channel to every subscription.
@@ -444,7 +444,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /**
    * Tells the client that a subscription has ended. With the code `insufficient`, the client is expected to subscribe
    * again, so the subscription is not removed: it has the cursor from which the client will resume. Some SDKs, such as
-   * centrifuge-dart 0.16, subscribe again only on a new connection. `#takePong` therefore disconnects a client that
+   * centrifuge-dart 0.16, subscribe again only on a new connection. `#onPongReply` therefore disconnects a client that
    * does not subscribe again in time.
    */
   pushUnsubscribe(channel: string, code: number, reason: string): void {
@@ -460,7 +460,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * instruction, so the pong shows that the client has processed it. Until then the client may just be slow, and must
    * not be disconnected: centrifuge-python repeats messages if it reconnects while a handler is running.
    */
-  #takePong(): void {
+  #onPongReply(): void {
     this.#pings = Math.max(0, this.#pings - 1)
     clearTimeout(this.#timer)
     if (this.#renewing.size > 0) this.#awaitRenewals()
@@ -487,7 +487,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /** Publishes the command's `data` as one message, and replies when the outcome is known. */
   #publish(id: number, channel: string, { data = Buffer.alloc(0), type }: Params): void {
     if (type) refuseUnavailable('map subscriptions')
-    const toMessage = (source: DedupKeySource): NewMessage => {
+    const toMessage = (source: PublishContext): NewMessage => {
       const reader = new JsonReader(data, source.options)
       const message = readMessage(reader, source.options.maxMessageBytes)
       reader.end()
@@ -505,12 +505,12 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    */
   #send(
     bytes: number,
-    toMessage: (source: DedupKeySource) => NewMessage,
+    toMessage: (source: PublishContext) => NewMessage,
     done: PublishListener,
     grant?: Identity,
   ): void {
     const send = (request: BaseRequest): void => {
-      const messages = [toMessage(createDedupKeySource(request))]
+      const messages = [toMessage(createPublishContext(request))]
       request.publish({ messages, ack: 'all', minReplicas: 1, format: () => '' })
     }
     this.publish(bytes, send, done, grant)

@@ -54,10 +54,10 @@ export abstract class Subscription implements SubscriptionTransport, Format {
 
   /** Starts the deliveries. `earlier` is the subscription that this one replaces, if any. Rejects with a NodeError. */
   abstract start(authorized: Authorized, params: Params, earlier: unknown): Promise<void>
-  abstract answer(delivery: Delivery): Output
-  abstract heartbeat(cursor: string): Output
-  abstract started(cursor: string): void
-  abstract caughtUp(): void
+  abstract encodeDelivery(delivery: Delivery): Output
+  abstract encodeHeartbeat(cursor: string): Output
+  abstract onStarted(cursor: string): void
+  abstract onCaughtUp(): void
 
   /**
    * Ends the subscription because of an error. If the subscribe command has no reply yet, the error is its reply.

@@ -15,7 +15,7 @@ import { HttpRequest, type RequestContext } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import { JsonReader } from '../../json/reader.js'
 import type { Output } from '../../runtime/rope.js'
-import { Frames, readWanted, Subscriptions } from './subscriptions.js'
+import { Frames, readSubscribeRequest, Subscriptions } from './subscriptions.js'
 
 /**
  * The placeholder server URL for a client whose node runs in the same process. It is never looked up, and only appears
@@ -39,15 +39,15 @@ const noInput: ConnectionHandler = {
   isBusy: false,
   isIdle: true,
   read: (_bytes, _at, size) => size,
-  inputEnded() {},
-  closed() {},
+  onInputEnd() {},
+  onClose() {},
 }
 
 /**
  * Returns an in-process connection whose socket delivers every write immediately. The connection needs no backpressure,
  * because the client library pauses slow subscriptions itself.
  */
-const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
+const createConnection = ({ connections }: HttpServer, received: (bytes: Buffer) => void): Connection => {
   const socket = new Writable({
     highWaterMark: Number.MAX_SAFE_INTEGER,
     write(bytes, _encoding, done) {
@@ -71,26 +71,26 @@ class InProcessRequest extends HttpRequest {
     connection: Connection,
     private readonly effect: Pick<FetchEffect, 'io' | 'url'> &
       Partial<Pick<FetchEffect, 'method' | 'headers' | 'body'>>,
-    private readonly tell: Emit,
+    private readonly emit: Emit,
   ) {
     const { url, method = 'GET', headers = {} } = effect
     const body = Buffer.from(effect.body ?? '')
     const head = { method, url, headers, isHttp10: false, isLast: false, length: body.length, size: 0 }
-    super(context, { connection, hasPolled: false, finished() {} }, head)
+    super(context, { connection, hasPolled: false, onRequestFinished() {} }, head)
     this.#body = body
   }
 
   run(): void {
-    if (this.answered) return
+    if (this.hasResponded) return
     this.begin()
     this.receive(this.#body, 0, this.#body.length)
   }
 
   override respond(status: number, _headers: readonly string[], body: Output): void {
-    if (this.answered) return
+    if (this.hasResponded) return
     this.abandon()
     const reply = { status, text: Buffer.from(body.toString(), 'latin1').toString() }
-    queueMicrotask(() => this.tell({ type: 'response', io: this.effect.io, reply }))
+    queueMicrotask(() => this.emit({ type: 'response', io: this.effect.io, reply }))
   }
 
   protected override succeed(body: string): void {
@@ -103,38 +103,38 @@ class InProcessRequest extends HttpRequest {
 }
 
 /** Opens the in-process counterpart of a WebSocket. The client uses it only to add and remove subscriptions. */
-const openSocket = (server: HttpServer, context: RequestContext, effect: ConnectEffect, tell: Emit): Io => {
+const openSocket = (server: HttpServer, context: RequestContext, effect: ConnectEffect, emit: Emit): Io => {
   const { io, url } = effect
-  const connection = connectionTo(server, (bytes) =>
+  const connection = createConnection(server, (bytes) =>
     queueMicrotask(() => {
       const texts = bytes.toString().split(separator).slice(0, -1)
-      tell({ type: 'frames', io, texts })
+      emit({ type: 'frames', io, texts })
     }),
   )
-  const request = new InProcessRequest(context, connection, effect, tell)
+  const request = new InProcessRequest(context, connection, effect, emit)
   request.tenant = context.router.find(new URL(url).pathname)?.tenant ?? ''
 
   const transport: ConnectionTransport = {
     counts: { open: 0, delivered: 0 },
-    end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
+    end: () => queueMicrotask(() => emit({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
   }
   // The connection is not added to the registry, because it counts in neither the quota nor the metrics.
   const pushConnection = new PushConnection(server.pushRegistry, request, transport)
   const subscriptions = new Subscriptions(pushConnection, frames)
 
-  const take = (text: string): void => {
+  const onFrame = (text: string): void => {
     const { type, subscription } = JSON.parse(text)
     const reader = new JsonReader(Buffer.from(text), context.options)
     try {
-      if (type === 'subscribe') subscriptions.add(readWanted(reader))
+      if (type === 'subscribe') subscriptions.add(readSubscribeRequest(reader))
       else subscriptions.remove(subscription)
     } catch (error) {
-      pushConnection.write(frames.one('error', subscription, request.toRefusal(error).body))
+      pushConnection.write(frames.encodeFrame('error', subscription, request.toRefusal(error).body))
     }
   }
 
-  setImmediate(tell, { type: 'opened', io })
-  return { send: (text) => setImmediate(take, text), abort: () => pushConnection.close() }
+  setImmediate(emit, { type: 'opened', io })
+  return { send: (text) => setImmediate(onFrame, text), abort: () => pushConnection.close() }
 }
 
 /**
@@ -149,10 +149,10 @@ export const inProcess = (server: HttpServer): OpenIo => {
     maxChannelsPerConnection: unlimited,
   }
   const context = { ...server.context, options: { ...server.context.options, ...limits }, authenticator: undefined }
-  const connection = connectionTo(server, () => {})
-  return (effect, tell) => {
-    if (effect.type === 'connect') return openSocket(server, context, effect, tell)
-    const request = new InProcessRequest(context, connection, effect, tell)
+  const connection = createConnection(server, () => {})
+  return (effect, emit) => {
+    if (effect.type === 'connect') return openSocket(server, context, effect, emit)
+    const request = new InProcessRequest(context, connection, effect, emit)
     setImmediate(() => request.run())
     return { abort: () => request.abandon() }
   }

@@ -13,7 +13,7 @@ import { Fields, readList, readSeconds, readString, refuse } from '../../json/fi
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { clock } from '../../runtime/clock.js'
-import { checkPattern, readChannels, waitWithin } from '../subscribing.js'
+import { checkPattern, clampWaitMs, readChannels } from '../subscribing.js'
 
 /**
  * - `maxNames`: the channels and users in one query.
@@ -94,9 +94,9 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
     if (kind !== 'channels' && kind !== 'users') return refuse('kind must be "channels" or "users"')
     const table = authorize(request, kind === 'channels' ? [pattern] : [], kind === 'users')
 
-    const wantedMs = timeout === undefined ? options.pollTimeoutMs : timeout * 1000
-    const waitMs = Math.min(wantedMs, options.longPollTimeoutMs)
-    const untilMs = clock.now().ms + waitWithin(waitMs, request.identity)
+    const requestedMs = timeout === undefined ? options.pollTimeoutMs : timeout * 1000
+    const waitMs = Math.min(requestedMs, options.longPollTimeoutMs)
+    const untilMs = clock.now().ms + clampWaitMs(waitMs, request.identity)
     new Watch(request, table, `${kind}:${request.tenant}`, pattern, parseWatchCursor(cursor), untilMs).check()
   }
 
@@ -173,7 +173,7 @@ class Watch {
     } catch (error) {
       request.fail(error)
     }
-    if (request.answered) return
+    if (request.hasResponded) return
 
     // Continue an unfinished pass over the buckets immediately. Otherwise wait for changes.
     const isMidPass = mayCompare && cursor.next > 0

@@ -7,9 +7,16 @@ import type { Route } from '../../http/request.js'
 import { Fields, readInteger, readSeconds, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { authorize, endText, headText, interestReaders, readChannels, waitWithin } from '../subscribing.js'
+import {
+  authorize,
+  clampWaitMs,
+  encodeMessageEnd,
+  encodeMessageStart,
+  readChannels,
+  subscribeReaders,
+} from '../subscribing.js'
 import { compactPollHeads } from './compact.js'
-import { PollOfMany, readFrom, readSubscriptions, type Wanted } from './subscriptions.js'
+import { type NumberedSubscribeRequest, PollOfMany, readFrom, readSubscriptions } from './subscriptions.js'
 
 export const pollFields = new Fields({
   channels: readChannels,
@@ -20,7 +27,7 @@ export const pollFields = new Fields({
   timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
   // `compact` is a field of the body and not of the URL's query, because the fast path does not parse such queries.
   compact: (reader: JsonReader) => readInteger(reader, 'compact', { min: 0, max: 1 }),
-  ...interestReaders,
+  ...subscribeReaders,
 })
 
 /** Returns the number of seconds in the header `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
@@ -31,13 +38,13 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
 }
 
 /** Formats the JSON body of a poll's response. `heads` has the compact start of each message, where one can be used. */
-const pageBody = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (string | undefined)[]): Output => {
+const formatPage = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (string | undefined)[]): Output => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
   for (const [i, message] of messages.entries()) {
-    body.add((i > 0 ? ',' : '') + (heads?.[i] ?? `{${headText(message)}`))
+    body.add((i > 0 ? ',' : '') + (heads?.[i] ?? `{${encodeMessageStart(message)}`))
     body.add(message.tail)
-    body.add(endText(message))
+    body.add(encodeMessageEnd(message))
   }
   body.add(`],"cursor":"${cursor}"`)
   if (gap) body.add(`,"gap":true,"reason":"${gap.reason}"`)
@@ -47,16 +54,16 @@ const pageBody = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (s
 }
 
 /** Formats a poll's response with compact messages. Its only subscription has the number 0. */
-const compactPageBody = (delivery: Delivery): Output => pageBody(delivery, compactPollHeads(0, delivery.messages))
+const formatCompactPage = (delivery: Delivery): Output => formatPage(delivery, compactPollHeads(0, delivery.messages))
 
 /** A long poll for several subscriptions, whose messages are compact frames where possible. */
 class CompactPollOfMany extends PollOfMany {
-  /** The compact starts of the messages that `take` is about to add, in reverse order. */
+  /** The compact starts of the messages that `addResult` is about to add, in reverse order. */
   #heads: (string | undefined)[] = []
 
-  protected override take(wanted: Wanted, result: Delivery | ErrorResponse): boolean {
-    if ('messages' in result) this.#heads = compactPollHeads(wanted.subscription, result.messages).reverse()
-    return super.take(wanted, result)
+  protected override addResult(subscribeRequest: NumberedSubscribeRequest, result: Delivery | ErrorResponse): boolean {
+    if ('messages' in result) this.#heads = compactPollHeads(subscribeRequest.subscription, result.messages).reverse()
+    return super.addResult(subscribeRequest, result)
   }
 
   override add(builder: RopeBuilder, before: string, payload: string, after: string): void {
@@ -78,7 +85,7 @@ export const poll: Route['handle'] = (request, body) => {
   // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const maxWaitMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
-  const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), maxWaitMs), identity)
+  const waitMs = clampWaitMs(Math.min(Math.round(seconds * 1000), maxWaitMs), identity)
 
   if (subscriptions) {
     const hasSingleSubscription = fields.channels || fields.patterns || fields.member !== undefined || cursor
@@ -87,6 +94,6 @@ export const poll: Route['handle'] = (request, body) => {
     new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.maxPageBytes }).begin()
     return
   }
-  const format = compact ? compactPageBody : pageBody
+  const format = compact ? formatCompactPage : formatPage
   new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, format).begin()
 }

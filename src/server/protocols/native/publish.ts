@@ -11,13 +11,13 @@ import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
   createDedupKey,
-  createDedupKeySource,
-  type DedupKeySource,
+  createPublishContext,
   type Defaults,
-  headerKey,
+  formatPublishResponse,
   itemReaders,
+  type PublishContext,
   type PublishItem,
-  publishedOne,
+  readHeaderKey,
   readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
@@ -35,25 +35,25 @@ type BatchItem = (PublishItem & MemberFields) | NodeError
 /**
  * Converts an item of a publish to a message or a presence update. Throws the item's error if it could not be parsed.
  */
-const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults): NewMessage => {
+const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: Defaults): NewMessage => {
   if (item instanceof NodeError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
   const isMemberUpdate = item.state !== undefined || item.leave !== undefined
-  return isMemberUpdate ? toMemberUpdate(item, source, defaults) : toNewMessage(item, source, defaults)
+  return isMemberUpdate ? toMemberUpdate(item, publishContext, defaults) : toNewMessage(item, publishContext, defaults)
 }
 
 /**
  * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
  * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
  */
-const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
-  const { maxMessagesPerRequest } = source.options
+const readItems = (reader: JsonReader, publishContext: PublishContext): readonly BatchItem[] => {
+  const { maxMessagesPerRequest } = publishContext.options
   const errors: MessageError[] = []
   let index = 0
 
   const read = (): BatchItem => {
     const from = reader.at
-    const item = nativeItemFields.read(reader, 'each of messages', source)
+    const item = nativeItemFields.read(reader, 'each of messages', publishContext)
     reader.checkUtf8(from, reader.at)
     return item
   }
@@ -83,10 +83,14 @@ const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchIt
  * Validates each message of a refused batch separately, and returns the errors, so that the client can resend all valid
  * messages in its next request.
  */
-const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { identity }: BaseRequest): MessageError[] =>
+const findErrors = (
+  items: readonly BatchItem[],
+  publishContext: PublishContext,
+  { identity }: BaseRequest,
+): MessageError[] =>
   items.flatMap((item, index) => {
     try {
-      checkMayPublish(identity, toMessage(item, source, {}))
+      checkMayPublish(identity, toMessage(item, publishContext, {}))
       return []
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
@@ -121,7 +125,7 @@ export const publishFields = new Fields({
 })
 
 /** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
-const publishedMany: PublishFormat = ({ ids, replicas, duplicates }) => {
+const formatBatchResponse: PublishFormat = ({ ids, replicas, duplicates }) => {
   const fields = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
   if (!duplicates.includes(true)) return `{${fields}}`
   const indexes = duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))
@@ -137,15 +141,15 @@ export const publish = (
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
 ): void => {
-  const source = createDedupKeySource(request)
-  const item = publishFields.readBody(body, source)
+  const publishContext = createPublishContext(request)
+  const item = publishFields.readBody(body, publishContext)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
-  const defaults: Defaults = { traceparent, producer: createProducer(item, source) }
-  const key = headerKey(headers)
+  const defaults: Defaults = { traceparent, producer: createProducer(item, publishContext) }
+  const key = readHeaderKey(headers)
   if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
     refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
 
-  const parsed = { request, item, source, defaults, key }
+  const parsed = { request, item, publishContext, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
   else publishOne(parsed)
 }
@@ -153,7 +157,7 @@ export const publish = (
 interface ParsedPublish {
   readonly request: BaseRequest
   readonly item: ReturnType<typeof publishFields.readBody>
-  readonly source: DedupKeySource
+  readonly publishContext: PublishContext
   readonly defaults: Defaults
   /** The value of the `Idempotency-Key` header. */
   readonly key: string | undefined
@@ -163,21 +167,21 @@ interface ParsedPublish {
  * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
  * Throws NodeError if these fields are inconsistent.
  */
-const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): Defaults['producer'] => {
+const createProducer = (item: ParsedPublish['item'], publishContext: PublishContext): Defaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   const hasProducer = producer !== undefined
   const hasSequence = item.sequence !== undefined
   if (hasProducer !== hasSequence) refuse('give both producer and sequence, or neither')
   if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
-  return producer ? { dedupKey: createDedupKey(source, producer, undefined, ackedBelow), number } : undefined
+  return producer ? { dedupKey: createDedupKey(publishContext, producer, undefined, ackedBelow), number } : undefined
 }
 
 /** Publishes a request's single message. Its idempotency key may come from the body or from the header. */
 const publishOne = (parsed: ParsedPublish): void => {
-  const { item, source, defaults, key } = parsed
+  const { item, publishContext, defaults, key } = parsed
   item.key ??= key
   if (key !== undefined && item.key !== key) throw new NodeError('bad_key', 'key and the Idempotency-Key header differ')
-  send(parsed, [toMessage(item, source, defaults)], publishedOne)
+  send(parsed, [toMessage(item, publishContext, defaults)], formatPublishResponse)
 }
 
 /** Returns the number of channels of a message in a batch. A message that could not be parsed counts as one. */
@@ -188,27 +192,28 @@ const countChannels = (item: BatchItem): number => {
 
 /** Validates and publishes a batch. If it is refused for its content, the error lists each invalid message. */
 const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
-  const { request, item, source, defaults, key } = parsed
+  const { request, item, publishContext, defaults, key } = parsed
   const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
   if (fieldOfOneMessage !== undefined) refuse('give either messages, or channel and message')
   if (item.ttl !== undefined) refuse('ttl is for one message: set it on each item of messages')
   if (key !== undefined)
     throw new NodeError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
 
-  const { maxMessagesPerRequest } = source.options
+  const { maxMessagesPerRequest } = publishContext.options
   try {
-    const messages = items.map((each) => toMessage(each, source, defaults))
+    const messages = items.map((each) => toMessage(each, publishContext, defaults))
     if (messages.some(({ tenant }) => tenant !== messages[0]?.tenant))
       refuse('send states and leaves in a separate request, without other messages')
     if (countNames(messages) > maxMessagesPerRequest)
       refuse(`at most ${maxMessagesPerRequest} messages at a time, counting a message once for each of its channels`)
-    send(parsed, messages, publishedMany)
+    send(parsed, messages, formatBatchResponse)
   } catch (error) {
     // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
     // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
     const channelCount = items.reduce((sum, each) => sum + countChannels(each), 0)
     const isAboutContent = error instanceof NodeError && !error.limit
-    if (isAboutContent && channelCount <= maxMessagesPerRequest) error.errors = findErrors(items, source, request)
+    if (isAboutContent && channelCount <= maxMessagesPerRequest)
+      error.errors = findErrors(items, publishContext, request)
     throw error
   }
 }

@@ -2,18 +2,18 @@
 import type { From } from '../../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { checkChannel } from '../../http/names.js'
-import { decoded } from '../../http/router.js'
+import { decodePart } from '../../http/router.js'
 import { parseFrom } from '../../http/start-position.js'
 import { refuse } from '../../json/fields.js'
-import type { Interest } from '../subscribing.js'
+import type { SubscribeRequest } from '../subscribing.js'
 
 /** The channels, patterns, room membership and start position in the query string of an SSE or WebSocket request. */
-export interface SubscriptionQuery extends Interest {
+export interface UrlSubscribeRequest extends SubscribeRequest {
   readonly from: From | undefined
 }
 
 /** Decodes one value of a query string, in which a space may be written as `+`. */
-const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', '%20'))
+const decodeQueryValue = (part: string): string => decodePart(part.replaceAll('+', '%20'))
 
 /**
  * True if a query parameter carries the last event id, for clients that cannot set the header `Last-Event-ID`. Most
@@ -31,7 +31,7 @@ const isSingleValued = (name: string) =>
  * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
  * the last event id takes priority over `from`. Other parameters are ignored.
  */
-export const readQuery = (query: string, options: HttpOptions): SubscriptionQuery => {
+export const readQuery = (query: string, options: HttpOptions): UrlSubscribeRequest => {
   const channels = new Set<string>()
   const patterns: string[] = []
   const singleValues: { from?: string; member?: string; presence_session?: string; info?: string } = {}

@@ -16,10 +16,10 @@ import { socketRoute } from './websocket.js'
  */
 const issueTicket = async (request: HttpRequest): Promise<void> => {
   const { authenticator } = request.context
-  if (!authenticator?.ticketFor)
+  if (!authenticator?.issueTicket)
     throw new NodeError('not_found', 'this node does not use tokens, so it issues no tickets')
   await request.authenticate('ticket')
-  const ticket = await authenticator.ticketFor(request.identity).catch((error) => request.deny('ticket', error))
+  const ticket = await authenticator.issueTicket(request.identity).catch((error) => request.deny('ticket', error))
   request.reportAccess('ticket')
   request.respond(200, json, JSON.stringify(ticket))
 }

@@ -11,8 +11,8 @@ import { headerList, LastResult } from '../../http/response.js'
 import { parseFrom } from '../../http/start-position.js'
 import { Fields, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
-import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
-import { authorize, endText, headText } from '../subscribing.js'
+import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
+import { authorize, encodeMessageEnd, encodeMessageStart } from '../subscribing.js'
 import { readQuery } from './query.js'
 import { Frames, readSubscriptions, Subscriptions } from './subscriptions.js'
 
@@ -48,9 +48,9 @@ const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
   const builder = new RopeBuilder()
   if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
   for (const message of messages) {
-    builder.add(`data: {${encodeData(headText(message))}`)
+    builder.add(`data: {${encodeData(encodeMessageStart(message))}`)
     builder.add(encodeData(message.tail))
-    builder.add(`${endText(message)}${encodeEventEnd(message.id)}`)
+    builder.add(`${encodeMessageEnd(message)}${encodeEventEnd(message.id)}`)
   }
   return builder.end()
 }
@@ -85,7 +85,7 @@ const events = new LastResult(encodeEvents)
  * delimits a group of events accordingly, for example as an HTTP chunk.
  */
 const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
-  const wrapped = new LastResult((delivery: Delivery) => wrap(events.of(delivery)))
+  const wrapped = new LastResult((delivery: Delivery) => wrap(events.get(delivery)))
   const frames = new Frames({
     add(builder, before, middle, after) {
       builder.add(`data: ${encodeData(before)}`)
@@ -96,11 +96,11 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
   })
   return {
     headers: [...eventHeaders, ...framing],
-    started: (cursor, options) => wrap(retryLine(options) + event('position', cursor, { cursor })),
-    answer: (delivery) => wrapped.of(delivery),
-    caughtUp: (cursor) => wrap(event('caught_up', cursor, { cursor })),
-    heartbeat: (cursor, moved) => wrap(encodeHeartbeat(cursor, moved)),
-    end: ({ body }, options) => wrap(`${retryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
+    encodeStart: (cursor, options) => wrap(retryLine(options) + event('position', cursor, { cursor })),
+    encodeDelivery: (delivery) => wrapped.get(delivery),
+    encodeCaughtUp: (cursor) => wrap(event('caught_up', cursor, { cursor })),
+    encodeHeartbeat: (cursor, moved) => wrap(encodeHeartbeat(cursor, moved)),
+    encodeEnd: ({ body }, options) => wrap(`${retryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
     frames,
   }
 }
@@ -114,7 +114,7 @@ const plainEvents = formatWith(['Connection', 'close'], (body) => body)
  * encoding, `fetch` in Node.js 20 would treat the closed response as complete.
  */
 const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
-  framed(`${body.length.toString(16)}\r\n`, body, '\r\n'),
+  wrapOutput(`${body.length.toString(16)}\r\n`, body, '\r\n'),
 )
 
 /**
@@ -141,7 +141,7 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const hidesStatus = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
   if (!hidesStatus || !isEventSource(request)) return undefined
   const format = formatFor(request)
-  return framed(formatOpenEndedHead(request, format), format.end(refusal, request.context.options))
+  return wrapOutput(formatOpenEndedHead(request, format), format.encodeEnd(refusal, request.context.options))
 }
 
 export const eventsFields = new Fields({ subscriptions: readSubscriptions })
@@ -155,10 +155,10 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
 
   /** Opens a connection with one subscription, which the query string names. */
   const openByQuery = (request: HttpRequest): void => {
-    const wanted = readQuery(request.query, pushRegistry.options)
-    const authorized = authorize(request, wanted)
+    const subscribeRequest = readQuery(request.query, pushRegistry.options)
+    const authorized = authorize(request, subscribeRequest)
     const lastId = request.headers['last-event-id']
-    const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : wanted.from
+    const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : subscribeRequest.from
 
     const response = new PushResponse(request, pushRegistry, formatFor(request), counts)
     response.resumes = isEventSource(request) || promisesToResume(request)
@@ -179,7 +179,8 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
 
     // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription may
     // have many retained messages to read.
-    for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)
+    for (const subscribeRequest of all)
+      request.context.workQueue.defer(() => subscriptions.add(subscribeRequest), request.principal)
   }
 
   const handle: Route['handle'] = (request, body) => {

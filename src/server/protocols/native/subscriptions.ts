@@ -16,9 +16,9 @@ import { formatFrom, parseFrom } from '../../http/start-position.js'
 import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
-import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
-import { endText, headText, interestReaders } from '../subscribing.js'
-import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
+import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
+import { encodeMessageEnd, encodeMessageStart, subscribeReaders } from '../subscribing.js'
+import { SubscriptionQuota, SubscriptionSet, tooMany, type UnvalidatedSubscribeRequest } from '../subscription-set.js'
 import { compactHead, type Previous } from './compact.js'
 
 /**
@@ -35,16 +35,16 @@ export const readSubscriptionId = (reader: JsonReader): number =>
   readInteger(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
 
 /** One numbered subscription of a request. */
-export interface Wanted extends Requested {
+export interface NumberedSubscribeRequest extends UnvalidatedSubscribeRequest {
   readonly subscription: number
   readonly from: From
 }
 
-export const wantedFields = new Fields({
+export const subscribeRequestFields = new Fields({
   subscription: readSubscriptionId,
   channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
   from: readFrom,
-  ...interestReaders,
+  ...subscribeReaders,
 })
 
 const numberField = new Fields({ subscription: readSubscriptionId })
@@ -98,7 +98,7 @@ export class Frames {
    * Builds one frame for a subscription. The frame has the fields `type` and `subscription`, followed by the properties
    * of `object`, which is the text of a JSON object.
    */
-  one(type: string, subscription: number | undefined, object: string): Output {
+  encodeFrame(type: string, subscription: number | undefined, object: string): Output {
     const builder = new RopeBuilder()
     addFrame(this.framing, builder, frameStart(type, subscription), object)
     return this.framing.wrap(builder.end())
@@ -111,7 +111,7 @@ export class Frames {
   createFormat(subscription: number | undefined): Format {
     let previous: Previous | undefined
     return {
-      answer: (delivery, at) => {
+      encodeDelivery: (delivery, at) => {
         // Refer to the subscriber's previous message only if it was on the same channel. Nearly all such subscribers
         // have the same previous message, and all other subscribers share the frames that refer to no message. So a
         // broadcast normally needs only two encodings.
@@ -120,11 +120,11 @@ export class Frames {
         previous = this.#last
         return body
       },
-      heartbeat: (cursor) => {
+      encodeHeartbeat: (cursor) => {
         // Forget the previous message. Its id may be a slice of a long string, which an idle subscription would
         // otherwise keep in memory.
         previous = undefined
-        return this.one('heartbeat', subscription, encodeJson({ cursor }))
+        return this.encodeFrame('heartbeat', subscription, encodeJson({ cursor }))
       },
     }
   }
@@ -148,7 +148,7 @@ export class Frames {
     }
 
     const builder = new RopeBuilder()
-    addAnswer(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
+    addDelivery(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
     const body = this.framing.wrap(builder.end())
     // A gap frame has the subscriber's own cursor, so it cannot be shared.
     if (!delivery.gap && this.#cached.length < maxCached) this.#cached.push({ subscription, previousId, body })
@@ -172,12 +172,12 @@ export class Subscriptions extends SubscriptionSet<number> {
    * Starts a subscription, replacing any earlier subscription with the same number. A refusal is sent as an error
    * frame.
    */
-  add(wanted: Wanted): void {
-    const { subscription } = wanted
+  add(subscribeRequest: NumberedSubscribeRequest): void {
+    const { subscription } = subscribeRequest
     if (this.pushConnection.isClosed) return
     try {
-      const opened = this.open(subscription, wanted, this.#createTransport(subscription))
-      opened.subscription.follow(opened.authorized, wanted.from)
+      const opened = this.open(subscription, subscribeRequest, this.#createTransport(subscription))
+      opened.subscription.follow(opened.authorized, subscribeRequest.from)
     } catch (error) {
       this.#refuse(subscription, this.pushConnection.request.toRefusal(error))
     }
@@ -188,8 +188,10 @@ export class Subscriptions extends SubscriptionSet<number> {
     const { pushConnection, frames } = this
     return {
       format: frames.createFormat(subscription),
-      started: (cursor) => pushConnection.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
-      caughtUp: (cursor) => pushConnection.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
+      onStarted: (cursor) =>
+        pushConnection.write(frames.encodeFrame('subscribed', subscription, encodeJson({ cursor }))),
+      onCaughtUp: (cursor) =>
+        pushConnection.write(frames.encodeFrame('caught_up', subscription, encodeJson({ cursor }))),
       end: (refusal) => this.#refuse(subscription, refusal),
     }
   }
@@ -198,9 +200,9 @@ export class Subscriptions extends SubscriptionSet<number> {
   #refuse(subscription: number, refusal: ErrorResponse): void {
     const { request } = this.pushConnection
     this.remove(subscription)
-    request.context.counters.refuse(refusal, request.concerned)
+    request.context.counters.recordRefusal(refusal, request.logContext)
     if (refusal.code === 'not_ready') this.pushConnection.wasRefused = true
-    this.pushConnection.write(this.frames.one('error', subscription, refusal.body))
+    this.pushConnection.write(this.frames.encodeFrame('error', subscription, refusal.body))
   }
 }
 
@@ -211,26 +213,26 @@ export class Subscriptions extends SubscriptionSet<number> {
 const maxResponseBytes = 2 ** 20
 
 /** A long poll that carries several numbered subscriptions. Its response is a list of frames. */
-export class PollOfMany extends LongPoll<Wanted> implements Framing {
-  readonly #allowance = new Allowance(this.request)
+export class PollOfMany extends LongPoll<NumberedSubscribeRequest> implements Framing {
+  readonly #quota = new SubscriptionQuota(this.request)
   readonly #body = new RopeBuilder()
   #size = 0
 
-  protected authorize(wanted: Wanted): Authorized {
-    return this.#allowance.take(wanted)
+  protected authorize(subscribeRequest: NumberedSubscribeRequest): Authorized {
+    return this.#quota.acquire(subscribeRequest)
   }
 
   /**
    * Adds the frames of one subscription's result: an error, or its messages and then a heartbeat with its cursor.
    * Returns true if the response is full.
    */
-  protected take({ subscription, from }: Wanted, result: Delivery | ErrorResponse): boolean {
+  protected addResult({ subscription, from }: NumberedSubscribeRequest, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) {
-      this.request.context.counters.refuse(result, this.request.concerned)
+      this.request.context.counters.recordRefusal(result, this.request.logContext)
       addFrame(this, this.#body, frameStart('error', subscription), result.body)
     } else {
       const { cursor, more } = result
-      addAnswer(this, this.#body, subscription, result, formatFrom(from))
+      addDelivery(this, this.#body, subscription, result, formatFrom(from))
       addFrame(this, this.#body, frameStart('heartbeat', subscription), encodeJson({ cursor, more }))
     }
     return this.#size >= maxResponseBytes
@@ -249,29 +251,34 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
   }
 
   wrap(frames: Output): Output {
-    return framed('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
+    return wrapOutput('{"frames":[', frames, this.request.connection.isLeaving ? '],"moved":true}' : ']}')
   }
 }
 
 /** Fills in the defaults of a parsed subscription. Throws NodeError if it has no number. */
-const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
+const toSubscribeRequest = ({
+  subscription,
+  channels = [],
+  from = 'now',
+  ...rest
+}: Partial<NumberedSubscribeRequest>): NumberedSubscribeRequest =>
   subscription === undefined
     ? refuse('each item of subscriptions needs a number in the field subscription')
-    : { subscription, channels, from, ...interest }
+    : { subscription, channels, from, ...rest }
 
 /**
  * Parses one subscription of a request. If a field is invalid, the result has that error as `fault`, so that only this
  * subscription is refused. Throws NodeError only if the text is not JSON or lacks the subscription's number.
  */
-export const readWanted = (reader: JsonReader): Wanted =>
+export const readSubscribeRequest = (reader: JsonReader): NumberedSubscribeRequest =>
   reader.attempt(
-    () => toWanted(wantedFields.read(reader, 'a subscription', undefined)),
-    (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
+    () => toSubscribeRequest(subscribeRequestFields.read(reader, 'a subscription', undefined)),
+    (fault) => ({ ...toSubscribeRequest(numberField.read(reader, 'a subscription', undefined)), fault }),
   )
 
 /** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
-export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
-  const all = readList(reader, 'subscriptions', () => readWanted(reader))
+export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly NumberedSubscribeRequest[] => {
+  const all = readList(reader, 'subscriptions', () => readSubscribeRequest(reader))
   // A request with too many subscriptions normally gets an error for each excess subscription only. Refuse the whole
   // request if it has more than twice the allowed number.
   if (all.length > 2 * options.maxSubscriptionsPerConnection) throw tooMany(options)
@@ -297,7 +304,7 @@ const encodeJson = (members: object): string => toByteString(JSON.stringify(memb
  * When messages follow the `gap` frame, it carries the client's unchanged cursor (`at`), so a client that disconnects
  * right after the `gap` frame is told about the gap again.
  */
-const addAnswer = (
+const addDelivery = (
   framing: Framing,
   builder: RopeBuilder,
   subscription: number | undefined,
@@ -314,7 +321,7 @@ const addAnswer = (
   const start = frameStart('message', subscription)
   for (const message of messages) {
     const head = compact && compactHead(subscription, message, compact.previous)
-    framing.add(builder, head || start + headText(message), message.tail, endText(message))
+    framing.add(builder, head || start + encodeMessageStart(message), message.tail, encodeMessageEnd(message))
     if (compact) compact.previous = message
   }
 }

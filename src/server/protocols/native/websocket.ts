@@ -10,15 +10,15 @@ import type { PushRegistry } from '../../http/push/registry.js'
 import type { EndReason, SubscriptionTransport } from '../../http/push/subscription.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
-import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../http/websocket/upgrade.js'
+import { checkUpgrade, formatUpgrade, isWebSocketRequest, upgrade } from '../../http/websocket/upgrade.js'
 import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
 import { JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
 import { publish } from './publish.js'
-import { readQuery, type SubscriptionQuery } from './query.js'
-import { Frames, readSubscriptionId, readWanted, Subscriptions } from './subscriptions.js'
+import { readQuery, type UrlSubscribeRequest } from './query.js'
+import { Frames, readSubscribeRequest, readSubscriptionId, Subscriptions } from './subscriptions.js'
 
 export const subprotocol = 'carillon.v1'
 
@@ -120,7 +120,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 
   /** Starts to serve the socket, and subscribes to the channels in the URL's query if there are any. */
-  begin(query: SubscriptionQuery, directory: Directory): void {
+  begin(query: UrlSubscribeRequest, directory: Directory): void {
     try {
       this.pushRegistry.add(this.pushConnection)
       this.pushConnection.watchNodes(directory, frames)
@@ -131,11 +131,11 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     }
   }
 
-  started(cursor: string, channels: readonly string[]): void {
+  onStarted(cursor: string, channels: readonly string[]): void {
     this.pushConnection.write(jsonFrame({ type: 'subscribed', ...toChannelFields(channels), cursor }))
   }
 
-  caughtUp(cursor: string): void {
+  onCaughtUp(cursor: string): void {
     this.pushConnection.write(jsonFrame({ type: 'caught_up', cursor }))
   }
 
@@ -148,12 +148,12 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
    * Handles one message from the client. A publish is executed even if the client closed the socket while the message
    * was queued.
    */
-  received(data: Buffer, isBinary: boolean, isLate: boolean): undefined {
+  onMessage(data: Buffer, isBinary: boolean, isLate: boolean): undefined {
     if (isBinary) {
       this.close(unsupportedData, 'frames must be JSON text')
       return
     }
-    this.ponged()
+    this.onPong()
 
     const fields: FrameFields = {}
     try {
@@ -218,7 +218,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   #addSubscription(data: Buffer): void {
     this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
-    this.subscriptions.add(readWanted(this.#read(data)))
+    this.subscriptions.add(readSubscribeRequest(this.#read(data)))
   }
 
   #removeSubscription(subscription: number): void {
@@ -298,7 +298,9 @@ const shedFrames =
  * WebSockets.
  */
 const formatRefusal: Route['formatRefusal'] = (request, { limit }) =>
-  limit === 'queue_delay' && asksForWebSocket(request) ? formatUpgrade(request, [subprotocol]) + shedFrames : undefined
+  limit === 'queue_delay' && isWebSocketRequest(request)
+    ? formatUpgrade(request, [subprotocol]) + shedFrames
+    : undefined
 
 /** Returns the WebSocket route. */
 export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {

@@ -14,7 +14,7 @@ import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue, QueueFullError } from '../../runtime/fair-queue.js'
 import { busPath } from './routes.js'
 import { SessionCheck, type SessionVerdict } from './session-check.js'
-import { type Credentials, readCredentials, type SessionQuestion, Trytond } from './trytond-client.js'
+import { type Credentials, readCredentials, type SessionQuery, Trytond } from './trytond-client.js'
 
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/server/config` describes each option. */
 export interface TrytondOptions {
@@ -83,11 +83,11 @@ export class TrytondAuthenticator implements Authenticator {
     if (permission !== 'subscribe' && permission !== 'connect')
       throw new NodeError('forbidden', 'a trytond session may only subscribe')
 
-    const question = { database, credentials, address: caller.clientAddress, host: headers.host }
-    const key = createCacheKey(question)
+    const query = { database, credentials, address: caller.clientAddress, host: headers.host }
+    const key = createCacheKey(query)
     const cached = this.#verdicts.get(key)
     if (cached) return this.#identityFor(cached, credentials, caller)
-    const check = this.#running.get(key) ?? this.#check(key, question)
+    const check = this.#running.get(key) ?? this.#check(key, query)
     return this.#awaitVerdict(check, credentials, caller)
   }
 
@@ -104,11 +104,11 @@ export class TrytondAuthenticator implements Authenticator {
    * trytond, so that one slow database or client cannot block all checks. Results are cached, but failures to reach
    * trytond are not.
    */
-  #check(key: string, question: SessionQuestion): Promise<SessionVerdict> {
-    const groups = [`database ${question.database}`, `address ${question.address}`]
+  #check(key: string, query: SessionQuery): Promise<SessionVerdict> {
+    const groups = [`database ${query.database}`, `address ${query.address}`]
     const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
     const check = this.#queue.run(groups, signal, async () => {
-      const verdict = await this.#sessions.check(question, signal)
+      const verdict = await this.#sessions.check(query, signal)
       const ttl = Math.ceil(verdict === 'valid' ? this.validMs : invalidMs)
       if (ttl > 0) this.#verdicts.set(key, verdict, { ttl })
       return verdict
@@ -131,10 +131,10 @@ export class TrytondAuthenticator implements Authenticator {
         throw new NodeError('too_many_requests', message, { limit: 'auth_connections' })
       }
       if (error instanceof NodeError) throw error
-      this.#outage.failed(caller.tenant, error)
+      this.#outage.recordFailure(caller.tenant, error)
       throw new NodeError('auth_unavailable', 'trytond is unavailable, so this session cannot be checked')
     })
-    this.#outage.answered(caller.tenant)
+    this.#outage.recordResponse(caller.tenant)
     if (verdict === 'invalid') this.#adviseOnProxy(caller)
     return this.#identityFor(verdict, session, caller)
   }
@@ -172,7 +172,7 @@ export class TrytondAuthenticator implements Authenticator {
 }
 
 /** Returns a short key under which the result of a session check is cached. The key contains no secret. */
-const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
+const createCacheKey = ({ database, credentials, address }: SessionQuery): string => {
   const { login, user, key, carrier } = credentials
   return hash('sha256', JSON.stringify([database, login, user, key, carrier, address]), 'base64')
 }
@@ -183,11 +183,11 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
  */
 const createIdentity = (database: string, user: number): Identity => {
   const ownChannel = `user:${user}`
-  const reads: Identity['reads'] = (channels) => [
+  const authorizeChannels: Identity['authorizeChannels'] = (channels) => [
     ...channels.filter((channel) => !channel.startsWith('user:')),
     ownChannel,
   ]
-  return { reads, publisher: String(user), principal: `${database}\0${user}` }
+  return { authorizeChannels, publisher: String(user), principal: `${database}\0${user}` }
 }
 
 /** Logs one event when an outage of trytond starts and one when it ends, however many clients are affected. */
@@ -202,7 +202,7 @@ class OutageReporter {
   constructor(private readonly report: (report: Report) => void) {}
 
   /** Records a failed session check, and logs it if it starts an outage. */
-  failed(database: string, error: unknown): void {
+  recordFailure(database: string, error: unknown): void {
     this.failures++
     if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { reason: messageOf(error), database } })
     this.#since = { database: this.#since?.database ?? database, lastMs: performance.now() }
@@ -213,7 +213,7 @@ class OutageReporter {
    * was logged for this database, the outage is now over. An outage logged for another database is over only if no
    * check has failed for `quietMs`.
    */
-  answered(database: string): void {
+  recordResponse(database: string): void {
     if (!this.#since) return
     if (database !== this.#since.database && performance.now() - this.#since.lastMs < quietMs) return
     this.#since = undefined

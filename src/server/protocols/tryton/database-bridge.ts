@@ -20,7 +20,7 @@ export const databaseBridgeDefaults = {
   /** The interval between test notifications, which prove that the connection receives what other sessions send. */
   probeMs: 60_000,
   /** How long PostgreSQL may take to respond to a query, or to deliver a test notification. */
-  answerMs: 10_000,
+  responseTimeoutMs: 10_000,
   /**
    * The maximum time since the last successful health check of the PostgreSQL connection. After a longer time, for
    * example because the process was suspended, the connection is dropped along with its unread notifications. Other
@@ -69,8 +69,8 @@ const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).p
 
 /** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
 export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
-  const source = { options, tenant: database }
-  return toNewMessage(itemFields.readBody(new JsonReader(body, options), source), source)
+  const context = { options, tenant: database }
+  return toNewMessage(itemFields.readBody(new JsonReader(body, options), context), context)
 }
 
 /**
@@ -182,7 +182,7 @@ export class DatabaseBridge {
     try {
       await sender.connect()
       await sender.query(`NOTIFY "${probeChannel}", '${id}'`)
-      const timeout = sleep(this.#dependencies.options.answerMs, false, { ref: false })
+      const timeout = sleep(this.#dependencies.options.responseTimeoutMs, false, { ref: false })
       const hasArrived = await Promise.race([arrival, timeout])
       if (!hasArrived) this.#reconnect(socket, probeLost)
     } finally {
@@ -204,7 +204,7 @@ export class DatabaseBridge {
       keepAlive: true,
       stream: () => socket,
       connectionTimeoutMillis: options.connectMs,
-      query_timeout: options.answerMs,
+      query_timeout: options.responseTimeoutMs,
     })
     client.on('error', (error) => this.#reconnect(socket, error.message))
     client.on('end', () => this.#reconnect(socket, 'the connection was closed'))

@@ -5,7 +5,7 @@ import { parseJson } from '../../../shared/parse-json.js'
 import { Trytond } from './trytond-client.js'
 
 /** Thrown when no server responds at the URL of the Tryton site. */
-export class NoAnswerError extends Error {
+export class NoResponseError extends Error {
   override readonly name = 'NoAnswerError'
 }
 
@@ -17,7 +17,7 @@ export interface TrytonFlags {
   readonly timeout: number
 }
 
-interface ProbeAnswer {
+interface ProbeResponse {
   readonly status: number
   readonly location: string | null
   /** The parsed body of the response, or undefined if the body is not JSON. */
@@ -25,21 +25,21 @@ interface ProbeAnswer {
 }
 
 /** Sends a POST request with `body` to the Tryton site, or a GET request if `body` is undefined. */
-type SendProbe = (path: string, body?: string, headers?: Readonly<Record<string, string>>) => Promise<ProbeAnswer>
+type SendProbe = (path: string, body?: string, headers?: Readonly<Record<string, string>>) => Promise<ProbeResponse>
 
 /** Returns a function that sends requests to the site. None of the requests needs a session or changes anything. */
-const askAt =
+const createSender =
   (url: string, timeoutMs: number): SendProbe =>
   async (path, body, headers) => {
     const sent = { headers: { 'Content-Type': 'application/json', ...headers }, ...(body && { method: 'POST', body }) }
     try {
       const signal = AbortSignal.timeout(timeoutMs)
       const response = await fetch(url + path, { ...sent, redirect: 'manual', signal })
-      const json = parseJson(await response.text()) as ProbeAnswer['json']
+      const json = parseJson(await response.text()) as ProbeResponse['json']
       return { status: response.status, location: response.headers.get('location'), json }
     } catch (error) {
       const { cause, message } = error as Error
-      throw new NoAnswerError(`${url} is unreachable: ${cause instanceof Error ? cause.message : message}`)
+      throw new NoResponseError(`${url} is unreachable: ${cause instanceof Error ? cause.message : message}`)
     }
   }
 
@@ -52,9 +52,9 @@ interface ProbedServer {
 const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
 
 /** Asks for trytond's version at both possible RPC paths. Returns undefined if neither gives one. */
-const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => {
+const findServer = async (send: SendProbe): Promise<ProbedServer | undefined> => {
   for (const calls of ['', '/rpc'] as const) {
-    const version = (await ask(`${calls}/`, versionCall)).json?.result
+    const version = (await send(`${calls}/`, versionCall)).json?.result
     if (typeof version === 'string') return { version, calls }
   }
   return undefined
@@ -73,8 +73,8 @@ const namesBus = ({ version }: ProbedServer): boolean => {
  * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
  * returns HTML.
  */
-const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
-  const { status, json } = await ask(path)
+const checkBus = async (send: SendProbe, path: string): Promise<DoctorFinding> => {
+  const { status, json } = await send(path)
   const code = json?.error?.code
   if (code === 'method_not_allowed') return ok(`The proxy routes ${path} to Carillon.`)
   if (typeof code === 'string') return failure(`Carillon returns the error ${code} at ${path}. Check its log.`)
@@ -89,8 +89,8 @@ const checkBus = async (ask: SendProbe, path: string): Promise<DoctorFinding> =>
  * Checks that the node requires a login session. The test sends invalid JSON without a session: 401 means that a
  * session is required, and 400 that the node let the client in and parsed the body.
  */
-const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding> => {
-  const { status } = await ask(path, '{')
+const checkAccess = async (send: SendProbe, path: string): Promise<DoctorFinding> => {
+  const { status } = await send(path, '{')
   if (status === 401) return ok('The nodes require a Tryton session.')
   if (status === 400) return failure('The nodes allow anonymous access. Start them with --auth trytond=URL.')
   return failure(`A request without a session gets HTTP ${status} instead of 401. Check the logs of the nodes.`)
@@ -107,9 +107,9 @@ const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
  * without a trailing slash. trytond responds with a redirect, whose URL reveals the public address that trytond has
  * derived from the headers.
  */
-const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
-  const markedLocation = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
-  const { location } = await ask(path, '{}')
+const checkProxies = async (send: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
+  const markedLocation = (await send(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
+  const { location } = await send(path, '{}')
   if (markedLocation === null || location === null)
     return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
 
@@ -135,14 +135,14 @@ const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
  * requests a nonexistent avatar, which gets 404 only if the database can be opened.
  */
 const checkDatabase = async (
-  ask: SendProbe,
+  send: SendProbe,
   { calls }: ProbedServer,
   { tryton, database, timeout }: TrytonFlags,
 ): Promise<DoctorFinding> => {
   const unusable = failure(`trytond cannot open the database ${database}. Check the name, and that PostgreSQL is up.`)
   const trytond = new Trytond(tryton)
   try {
-    const listed = (await ask(`${calls}/`, listCall)).json?.result
+    const listed = (await send(`${calls}/`, listCall)).json?.result
     if (Array.isArray(listed) && !listed.includes(database)) return unusable
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
     return canUse ? ok(`trytond can open the database ${database}.`) : unusable
@@ -156,26 +156,26 @@ const checkDatabase = async (
 }
 
 /** Explains why no trytond has responded at this URL: a redirect, or another server. */
-const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
-  const { status, location } = await ask('/', versionCall)
+const explainNoTrytond = async (send: SendProbe, url: string): Promise<DoctorFinding> => {
+  const { status, location } = await send('/', versionCall)
   if (location !== null) return failure(`${url} redirects to ${location}. Use that URL here and in your clients.`)
   return failure(`${url} does not reach trytond (HTTP ${status}). Route all paths except the bus to trytond.`)
 }
 
 /** Checks a Tryton site from outside, without a session. */
 export const examineTryton = async (flags: TrytonFlags): Promise<readonly DoctorFinding[]> => {
-  const ask = askAt(flags.tryton, flags.timeout * 1000)
-  const server = await findServer(ask)
-  if (!server) return [await explainNoTrytond(ask, flags.tryton)]
+  const send = createSender(flags.tryton, flags.timeout * 1000)
+  const server = await findServer(send)
+  if (!server) return [await explainNoTrytond(send, flags.tryton)]
 
   const database = `/${encodeURIComponent(flags.database)}`
-  const bus = await checkBus(ask, `${database}/bus`)
-  const found = [ok(`trytond ${server.version} is reachable.`), await checkDatabase(ask, server, flags), bus]
-  if (bus.state === 'ok') found.push(await checkAccess(ask, `${database}/bus`))
+  const bus = await checkBus(send, `${database}/bus`)
+  const found = [ok(`trytond ${server.version} is reachable.`), await checkDatabase(send, server, flags), bus]
+  if (bus.state === 'ok') found.push(await checkAccess(send, `${database}/bus`))
 
   // The desktop clients of older versions request the bus with a double slash.
-  if (!namesBus(server)) return [...found, await checkBus(ask, `${database}//bus`)]
-  found.push(...(await checkProxies(ask, flags.tryton, database + server.calls)))
+  if (!namesBus(server)) return [...found, await checkBus(send, `${database}//bus`)]
+  found.push(...(await checkProxies(send, flags.tryton, database + server.calls)))
   const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'
   return [...found, warning(`${login} After you change it, users must log in again.`)]
 }

@@ -15,8 +15,14 @@ import {
 } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { createDedupKeySource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
-import { headText, readChannels, waitWithin } from '../subscribing.js'
+import {
+  createPublishContext,
+  formatPublishResponse,
+  readHeaderKey,
+  readMinReplicas,
+  toNewMessage,
+} from '../publishing.js'
+import { clampWaitMs, encodeMessageStart, readChannels } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 export const trytonFields = new Fields({
@@ -31,7 +37,7 @@ const trytonBody = ({ messages, gap }: Delivery): Output => {
   const [message] = messages
   if (!message) return '{"channel":null,"message":null}'
   const body = new RopeBuilder()
-  body.add(`{${headText(message)}`)
+  body.add(`{${encodeMessageStart(message)}`)
   body.add(message.tail)
   body.add(gap ? ',"gap":true}' : '}')
   return body.end()
@@ -47,7 +53,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
   const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
   const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
   const from = cursor === undefined ? { recentMs } : { cursor }
-  const terms = { limit: 1, waitMs: waitWithin(longPollTimeoutMs, identity), lenientMs: recentMs }
+  const terms = { limit: 1, waitMs: clampWaitMs(longPollTimeoutMs, identity), lenientMs: recentMs }
   new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
 }
 
@@ -55,7 +61,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
 const readSpan = (reader: JsonReader, name: string): string => {
   const from = reader.at
   readString(reader, name)
-  return reader.own(from, reader.at)
+  return reader.copy(from, reader.at)
 }
 
 /**
@@ -75,19 +81,19 @@ export const notifyFields = new Fields({
 
 /** Handles `POST /{tenant}/bus/notify`, which publishes a notification that Tryton's clients show to the user. */
 export const notify: Route['handle'] = (request, body) => {
-  const source = createDedupKeySource(request)
-  const fields = notifyFields.readBody(body, source)
+  const context = createPublishContext(request)
+  const fields = notifyFields.readBody(body, context)
   const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
   if (title === undefined) return refuse('title is needed')
   if (client === undefined && user === undefined) return refuse('user or client is required')
 
-  const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
+  const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, context.options)
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }
-  const key = headerKey(request.headers)
+  const key = readHeaderKey(request.headers)
   const traceparent = parseTraceparent(request.headers.traceparent)
-  const newMessage = toNewMessage({ channel, message, key }, source, { traceparent })
-  request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: publishedOne })
+  const newMessage = toNewMessage({ channel, message, key }, context, { traceparent })
+  request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: formatPublishResponse })
 }
 
 export const busPath = '/{tenant}/bus'

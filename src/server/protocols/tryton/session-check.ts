@@ -1,6 +1,6 @@
 // Asks trytond whether a session is valid, and interprets the responses of the different trytond versions.
 import { parseJson } from '../../../shared/parse-json.js'
-import type { CallPath, SessionQuestion, Trytond, TrytondAnswer } from './trytond-client.js'
+import type { CallPath, SessionQuery, Trytond, TrytondResponse } from './trytond-client.js'
 
 export type SessionVerdict = 'valid' | 'invalid'
 
@@ -15,7 +15,7 @@ const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
  * checks the session first, so an "unknown method" error (403, or 400 from version 8) proves that the session is valid.
  * The body must be empty or come from trytond, so that a proxy's error page is not mistaken for that error.
  */
-const provesSession = ({ status, body }: TrytondAnswer): boolean => {
+const provesSession = ({ status, body }: TrytondResponse): boolean => {
   if (status !== 403 && status !== 400) return false
   const isEmpty = body === '' || body === '{}'
   return isEmpty || refusalPage.test(body)
@@ -32,7 +32,7 @@ const entities = new Map([
  * Extracts the error message from a response of trytond. trytond sends errors as JSON up to version 7.4, and as HTML in
  * later versions.
  */
-const errorIn = (body: string): string => {
+const extractError = (body: string): string => {
   try {
     return String(JSON.parse(body).error)
   } catch {
@@ -47,24 +47,24 @@ const errorIn = (body: string): string => {
 const maxNameBytes = 63
 
 /** True if PostgreSQL reports that the database is missing, accepts no connections, or has no Tryton tables. */
-const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
-  const error = errorIn(body)
+const lacksDatabase = ({ body }: TrytondResponse, database: string): boolean => {
+  const error = extractError(body)
   const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
   // A character takes up to 4 bytes, so a truncated name may be a little shorter than the maximum.
-  const isCut = Buffer.byteLength(named) > maxNameBytes - 4 && database.startsWith(named)
-  return named === database || isCut || /relation "ir_\w+" does not exist/.test(error)
+  const isTruncated = Buffer.byteLength(named) > maxNameBytes - 4 && database.startsWith(named)
+  return named === database || isTruncated || /relation "ir_\w+" does not exist/.test(error)
 }
 
 /**
  * True if trytond's list of databases does not include this database. False for an empty list, which proves nothing.
  */
-const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
+const listsOthers = ({ status, body }: TrytondResponse, database: string): boolean => {
   const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
   if (status !== 200 || !Array.isArray(result)) return false
   return result.length > 0 && !result.includes(database)
 }
 
-const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
+const isWrongPath = ({ status }: TrytondResponse): boolean => status === 404 || status === 405
 
 /**
  * Asks trytond (Tryton's server) whether a session is valid. trytond has no API for this, so the check calls a
@@ -84,19 +84,19 @@ export class SessionCheck {
   constructor(private readonly trytond: Trytond) {}
 
   /** Resolves with whether the session is valid, by the rules above. Rejects if trytond's responses prove nothing. */
-  async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
-    const { database, host } = question
+  async check(query: SessionQuery, signal: AbortSignal): Promise<SessionVerdict> {
+    const { database, host } = query
     // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
     // missing database.
     if (!this.#databases.has(database)) {
-      const listed = await this.#ask((path) => this.trytond.askDatabases(host, path, signal))
+      const listed = await this.#call((path) => this.trytond.listDatabases(host, path, signal))
       if (listsOthers(listed, database)) return 'invalid'
     }
 
-    const answer = await this.#ask((path) => this.trytond.ask(question, path, signal))
-    if (answer.status === 401) return 'invalid'
-    if (provesSession(answer)) {
-      if (!(await this.#refusesMadeUp(database, signal))) {
+    const response = await this.#call((path) => this.trytond.checkSession(query, path, signal))
+    if (response.status === 401) return 'invalid'
+    if (provesSession(response)) {
+      if (!(await this.#refusesFakeSession(database, signal))) {
         throw new Error('the server at this URL accepts any session, so it is not trytond')
       }
       this.#databases.delete(database)
@@ -104,14 +104,14 @@ export class SessionCheck {
       return 'valid'
     }
 
-    if (lacksDatabase(answer, database) || (await this.#isMissing(database, signal))) return 'invalid'
-    throw new Error(`trytond responded with ${answer.status}, which says nothing about a session`)
+    if (lacksDatabase(response, database) || (await this.#isMissing(database, signal))) return 'invalid'
+    throw new Error(`trytond responded with ${response.status}, which says nothing about a session`)
   }
 
   /**
    * Makes a call with the path prefix that worked last, and tries the other prefix if trytond does not know that path.
    */
-  async #ask(call: (path: CallPath) => Promise<TrytondAnswer>): Promise<TrytondAnswer> {
+  async #call(call: (path: CallPath) => Promise<TrytondResponse>): Promise<TrytondResponse> {
     const first = await call(this.#path)
     if (!isWrongPath(first)) return first
     const other = this.#path === '' ? 'rpc/' : ''
@@ -121,8 +121,8 @@ export class SessionCheck {
   }
 
   /** True if trytond refuses an invented session with 401, which shows that it really checks sessions. */
-  async #refusesMadeUp(database: string, signal: AbortSignal): Promise<boolean> {
-    return (await this.trytond.askMadeUp(database, this.#path, signal)).status === 401
+  async #refusesFakeSession(database: string, signal: AbortSignal): Promise<boolean> {
+    return (await this.trytond.checkFakeSession(database, this.#path, signal)).status === 401
   }
 
   /**
@@ -132,6 +132,6 @@ export class SessionCheck {
   async #isMissing(database: string, signal: AbortSignal): Promise<boolean> {
     const other = [...this.#databases].at(-1)
     if (other === undefined || this.#databases.has(database)) return false
-    return (await this.#refusesMadeUp(other, signal)) && (await this.trytond.canUse(other, signal))
+    return (await this.#refusesFakeSession(other, signal)) && (await this.trytond.canUse(other, signal))
   }
 }

@@ -22,12 +22,12 @@ const maxToken = 2048
 const cookieName = 'tryton_session'
 
 /** A response of trytond, or of a proxy in front of it. */
-export interface TrytondAnswer {
+export interface TrytondResponse {
   readonly status: number
   readonly body: string
 }
 
-export interface SessionQuestion {
+export interface SessionQuery {
   readonly database: string
   readonly credentials: Credentials
   /** The client's IP address. From Tryton 7.8, a session is valid only from the address that created it. */
@@ -57,12 +57,12 @@ const forwardedEntries = 16
  * A fake session, for testing that trytond refuses invalid sessions. The base64 padding is removed so that trytond
  * refuses the session without logging a failed login, which could get the node's address banned.
  */
-const inventedSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
+const fakeSession = `Session ${Buffer.from(`nobody:1:${'0'.repeat(64)}`)
   .toString('base64')
   .replace(/=+$/, '')}`
 
 /** The maximum number of bytes that the node reads from a response of trytond. The rest is ignored. */
-const maxAnswer = 64 * 1024
+const maxResponseBytes = 64 * 1024
 
 interface TrytondRequest {
   readonly path: string
@@ -96,11 +96,11 @@ export class Trytond {
   }
 
   /** Sends the RPC call that tests a session to trytond, with the client's session and address. */
-  ask(
-    { database, credentials, address }: SessionQuestion,
+  checkSession(
+    { database, credentials, address }: SessionQuery,
     path: CallPath,
     signal: AbortSignal,
-  ): Promise<TrytondAnswer> {
+  ): Promise<TrytondResponse> {
     const forwarded =
       isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
     return this.#send(createCheck(database, path, { ...writeCredentials(credentials), ...forwarded }), signal)
@@ -110,12 +110,12 @@ export class Trytond {
    * Sends the RPC call that tests a session, but with a fake session, to learn how this trytond responds to an invalid
    * session.
    */
-  askMadeUp(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
-    return this.#send(createCheck(database, path, { Authorization: inventedSession }), signal)
+  checkFakeSession(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondResponse> {
+    return this.#send(createCheck(database, path, { Authorization: fakeSession }), signal)
   }
 
   /** Requests the list of databases that Tryton's login page offers for this host. The request needs no session. */
-  askDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondAnswer> {
+  listDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondResponse> {
     return this.#send({ path, headers: { ...(host !== undefined && { Host: host }), ...json }, body: listBody }, signal)
   }
 
@@ -134,7 +134,7 @@ export class Trytond {
   }
 
   /** Sends one request to trytond, and resolves with the status and the start of the body. */
-  #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondAnswer> {
+  #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondResponse> {
     const { path, headers, body } = request
     return new Promise((resolve, reject) => {
       const fail = (error: Error): void => reject(signal.aborted ? new Error('trytond did not respond in time') : error)
@@ -155,7 +155,7 @@ export class Trytond {
         response.setEncoding('utf8')
         response.on('error', fail)
         response.on('data', (chunk: string) => {
-          if (text.length < maxAnswer) text += chunk
+          if (text.length < maxResponseBytes) text += chunk
         })
         response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
       })
@@ -181,7 +181,7 @@ const parse = (text: string, carrier: Credentials['carrier']): Credentials | und
 const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 
 /** Parses the header `Authorization: Session BASE64`. Returns undefined if it has any other form. */
-const fromHeader = (authorization: string): Credentials | undefined => {
+const parseHeader = (authorization: string): Credentials | undefined => {
   const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
   if (token === undefined || token.length > maxToken || !base64.test(token)) return undefined
   return parse(Buffer.from(token, 'base64').toString(), 'header')
@@ -199,7 +199,7 @@ const readCookie = (header: string): string | undefined =>
  * Decodes a quoted cookie value as Python does: it removes the quotes, and resolves `\"`, `\\` and three-digit octal
  * escapes.
  */
-const unquoted = (value: string): string => {
+const unquote = (value: string): string => {
   if (!/^".*"$/s.test(value)) return Buffer.from(value, 'latin1').toString()
   const bytes = value
     .slice(1, -1)
@@ -210,7 +210,7 @@ const unquoted = (value: string): string => {
 }
 
 /** Encodes a cookie value as Python does: in quotes and with octal escapes, if it has special characters. */
-const quoted = (text: string): string => {
+const quote = (text: string): string => {
   if (/^[\w!#$%&'*+.^`|~:@/-]*$/.test(text)) return text
   const octal = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`
   const bytes = Buffer.from(text).toString('latin1')
@@ -223,8 +223,8 @@ const quoted = (text: string): string => {
  */
 export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
   const value = cookie === undefined ? undefined : readCookie(cookie)
-  if (value !== undefined) return value.length > maxToken ? undefined : parse(unquoted(value), 'cookie')
-  return authorization === undefined ? undefined : fromHeader(authorization)
+  if (value !== undefined) return value.length > maxToken ? undefined : parse(unquote(value), 'cookie')
+  return authorization === undefined ? undefined : parseHeader(authorization)
 }
 
 /**
@@ -235,6 +235,6 @@ export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders):
 export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
   const text = `${login}:${user}:${key}`
   return carrier === 'cookie'
-    ? { Cookie: `${cookieName}=${quoted(text)}` }
+    ? { Cookie: `${cookieName}=${quote(text)}` }
     : { Authorization: `Session ${Buffer.from(text).toString('base64')}` }
 }

@@ -150,7 +150,7 @@ test('the list is built once for all push connections, and a limited number get 
   const directory = new Directory(() => ({ ...status, ready: builds++ === 0 }), options)
   const watches = Array.from({ length: maxEarlyLists + 1 }, () => new DirectoryWatch(directory, 1e9, () => lists++))
   const laterMs = performance.now() + options.pushCheckMs
-  for (const watch of watches) if (watch.check(laterMs)) watch.attend(laterMs)
+  for (const watch of watches) if (watch.check(laterMs)) watch.sendIfDue(laterMs)
   t.equal(lists - watches.length, maxEarlyLists)
   t.equal(builds, 2)
 })

@@ -6,7 +6,7 @@ import { purgeLimits } from '../../../../src/core/channels/purges.js'
 import { observerLagSetting } from '../../../../src/core/mesh/absent-observers.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
-import { readApiKey } from '../../../../src/server/auth/api-keys.js'
+import { parseApiKey } from '../../../../src/server/auth/api-keys.js'
 import { run } from '../../../support/cli.js'
 import { scratchFolder } from '../../../support/scratch-folder.js'
 import { TcpProxy } from '../../../support/tcp-proxy.js'
@@ -42,7 +42,7 @@ test('a purge needs its own permission, and that to publish to each channel and 
 })
 
 test('an unrestricted API key may purge, and naming the permission grants nothing else', (t) => {
-  const keys = ['', 'tenants=a', 'admin', 'publish=*', 'purge'].map((settings) => readApiKey(`key ${settings}`))
+  const keys = ['', 'tenants=a', 'admin', 'publish=*', 'purge'].map((settings) => parseApiKey(`key ${settings}`))
   t.strictSame(
     keys.map(({ mayPurge }) => mayPurge),
     [true, false, false, false, true],

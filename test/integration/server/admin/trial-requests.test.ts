@@ -23,7 +23,7 @@ for (const [target, expected] of Object.entries(cases))
     t.equal(await hasButton(), false)
 
     const requests: object[] = []
-    server.server.admin.askTrial = (request) => requests.push(request)
+    server.server.admin.sendTrialRequest = (request) => requests.push(request)
     t.equal(await hasButton(), true)
     t.equal(await hasButton('X-Forwarded-For: 10.0.0.1'), false, 'the buttons would not work through a proxy')
     const refused = {

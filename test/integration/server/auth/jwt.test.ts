@@ -1,7 +1,7 @@
 // Which JSON Web Tokens a client port accepts, and what they permit.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
-import { fileKeys, secretKeys } from '../../../../src/server/auth/keys.js'
+import { parseKeyFile, secretKeys } from '../../../../src/server/auth/keys.js'
 import { refusedTokens } from '../../../../src/server/auth/token-authenticator.js'
 import { NodeError } from '../../../../src/shared/errors.js'
 import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../../../support/auth-server.js'
@@ -85,7 +85,7 @@ test('a missing or bad token is explained as in RFC 6750', async (t) => {
     t.notOk(words.includes(token.slice(0, 20)), 'no token is in the log')
   }
   t.equal(server.node.inputs.length, 0)
-  const confused = await startAuthServer(t, { keys: fileKeys(pemOf(publicKey), 'k') })
+  const confused = await startAuthServer(t, { keys: parseKeyFile(pemOf(publicKey), 'k') })
   const forged = await mint(good, { key: Buffer.from(pemOf(publicKey)) })
   t.equal((await poll(confused.server, forged)).status, 401, 'a public key is not accepted as an HMAC secret')
 })
@@ -193,8 +193,11 @@ test('a poll ends when its token expires', async (t) => {
 test('public keys are read from a PEM file or a JWKS file', async (t) => {
   const [rsaPair, ecPair, other] = [rsa(), ec(), ec()]
   const jwk = (key: typeof ecPair, kid: string) => ({ ...key.publicKey.export({ format: 'jwk' }), kid })
-  const pem = fileKeys(`${pemOf(rsaPair.publicKey)}\n${pemOf(ecPair.publicKey)}`, 'keys.pem')
-  const set = fileKeys(JSON.stringify({ keys: [jwk(rsaPair, '1'), jwk(ecPair, '2'), jwk(other, '3')] }), 'keys.json')
+  const pem = parseKeyFile(`${pemOf(rsaPair.publicKey)}\n${pemOf(ecPair.publicKey)}`, 'keys.pem')
+  const set = parseKeyFile(
+    JSON.stringify({ keys: [jwk(rsaPair, '1'), jwk(ecPair, '2'), jwk(other, '3')] }),
+    'keys.json',
+  )
   const claims = { subscribe: ['*'] }
   for (const keys of [pem, set]) {
     const { server } = await startAuthServer(t, { keys })
@@ -211,11 +214,11 @@ test('public keys are read from a PEM file or a JWKS file', async (t) => {
     t.equal((await poll(server, byUnknownKey)).status, 401)
     t.match(jsonOf(await poll(server, bySecret)).error?.message, /algorithm/)
   }
-  t.throws(() => fileKeys('nothing', 'f'), /neither PEM nor/)
-  t.throws(() => fileKeys('{"keys":1}', 'f'), /no JSON Web Key Set/)
-  t.throws(() => fileKeys(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
+  t.throws(() => parseKeyFile('nothing', 'f'), /neither PEM nor/)
+  t.throws(() => parseKeyFile('{"keys":1}', 'f'), /no JSON Web Key Set/)
+  t.throws(() => parseKeyFile(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
   const priv = ecPair.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
-  t.throws(() => fileKeys(priv, 'f'), /nodes need only the public key/)
+  t.throws(() => parseKeyFile(priv, 'f'), /nodes need only the public key/)
 })
 
 test('a token without the claim tenants is valid for main only, and its refusal names the claim', async (t) => {

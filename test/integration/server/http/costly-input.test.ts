@@ -139,7 +139,7 @@ test('the reason of a close frame fits, whatever the error says', async (t) => {
   const reads = (): never => {
     throw new NodeError('forbidden', 'é'.repeat(100))
   }
-  const authenticator = authenticatorOf(() => ({ ...anonymous, reads }))
+  const authenticator = authenticatorOf(() => ({ ...anonymous, authorizeChannels: reads }))
   const client = await socketTo(t, await TestServer.set(t, {}, authenticator), '?channel=a')
   t.equal((await client.closed).code, 4403)
 })

@@ -127,7 +127,7 @@ for (const way of ways) {
   })
 
   test(`the same holds if the client closes before it is authenticated: ${way}`, async (t) => {
-    const identity: Identity = { reads: (channels) => channels }
+    const identity: Identity = { authorizeChannels: (channels) => channels }
     const admitted: (() => void)[] = []
     const admit = (): Promise<Identity> => new Promise((resolve) => admitted.push(() => resolve(identity)))
     const guard: Authenticator = { admit, validMs: Number.POSITIVE_INFINITY, close: () => {}, counters: () => ({}) }

@@ -13,11 +13,11 @@ import { until } from '../../../support/until.js'
 
 const lines: ResponseFormat = {
   headers: ['Content-Type', 'text/plain', 'Connection', 'close'],
-  started: () => 'started\n',
-  answer: ({ gap, messages }) => (gap ? 'gap\n' : '') + messages.map(({ id }) => `message ${id}\n`).join(''),
-  caughtUp: () => '',
-  heartbeat: () => '\n',
-  end: ({ code }) => `end ${code}\n`,
+  encodeStart: () => 'started\n',
+  encodeDelivery: ({ gap, messages }) => (gap ? 'gap\n' : '') + messages.map(({ id }) => `message ${id}\n`).join(''),
+  encodeCaughtUp: () => '',
+  encodeHeartbeat: () => '\n',
+  encodeEnd: ({ code }) => `end ${code}\n`,
 }
 
 const linesRoute = (pushRegistry: PushRegistry): Route => ({

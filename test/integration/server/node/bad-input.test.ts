@@ -34,7 +34,7 @@ const attackPorts = async (t: Test, node: NodeRuntime, impatient: NodeRuntime): 
 
 const proofOf = (handshake: PeerHandshake, theirs: Buffer): Uint8Array => {
   handshake.readHello(theirs)
-  return handshake.proof()
+  return handshake.createProof()
 }
 
 const forge = async (t: Test, node: NodeRuntime, first: number): Promise<void> => {

@@ -20,7 +20,10 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   await until('both balance', () => mayMove(true) && weightAt(other) === 1)
   const reports = t.capture(node, 'report')
   const episodes = (): number => reports.calls.filter(({ args }) => args[0]?.event === 'overloaded').length
-  const shed = setInterval(() => node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' }), 5)
+  const shed = setInterval(
+    () => node.http.server.context.counters.recordRefusal(shedding, { address: '', tenant: '' }),
+    5,
+  )
   t.teardown(() => clearInterval(shed))
   await until('nobody is moved', () => mayMove(false))
   t.equal(weightAt(other), 0, 'clients prefer other nodes')
@@ -35,6 +38,6 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   await sleep(2 * limits.monitor.checkMs)
   advanceClocks(limits.monitor.episodeMs)
   await until('the episode ends', () => mayMove(true) && node.status().warnings === undefined)
-  node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' })
+  node.http.server.context.counters.recordRefusal(shedding, { address: '', tenant: '' })
   await until('the next is logged', () => episodes() === 2)
 })

@@ -19,7 +19,7 @@ for (const isBuffered of [true, false])
     t.equal(socket instanceof BufferedSocket, isBuffered)
     t.equal(socket.remoteAddress, '127.0.0.1')
     const input = await new Promise((resolve) =>
-      readFrom(socket, { received: (bytes, size) => resolve(bytes.toString('latin1', 0, size)) }),
+      readFrom(socket, { onData: (bytes, size) => resolve(bytes.toString('latin1', 0, size)) }),
     )
     t.equal(input, 'hello')
   })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { parse } from 'smol-toml'
 import { type Test, test } from 'tap'
 import { defaults, type Options, optionNames, specOf } from '../../../../src/server/config/options.js'
-import { givenOptions, listSources, readConfig } from '../../../../src/server/config/sources.js'
+import { listSources, readConfig, readOptions } from '../../../../src/server/config/sources.js'
 import { didYouMean, resolveOptions } from '../../../../src/server/config/validate.js'
 import {
   formatDefaultConfig,
@@ -94,8 +94,8 @@ test('flags override variables, the file and the defaults in this order, and eac
     secret: '0123456789abcdef0123456789abcdef',
     apiKeyFile: 'h',
   }
-  t.strictSame(givenOptions(flags, environment), given)
-  t.strictSame(givenOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
+  t.strictSame(readOptions(flags, environment), given)
+  t.strictSame(readOptions({}, { CARILLON_CONFIG: config }).publishRate, 3, 'a variable may name the file')
   const sources = listSources(flags, environment)
   t.strictSame(Object.fromEntries(sources), {
     retentionCount: '--retention-count',

@@ -5,7 +5,7 @@ import { MeshLog } from '../../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, Effect, Input, Outcome } from '../../../../src/core/step.js'
 import { Mesh, type MeshOptions } from '../../../../src/server/cluster/mesh/mesh.js'
-import type { BackendOptions } from '../../../../src/server/cluster/transport.js'
+import type { ClusterTransportOptions } from '../../../../src/server/cluster/transport.js'
 import { limitsFor } from '../../../../src/server/config/limits.js'
 import type { Options } from '../../../../src/server/config/options.js'
 import { readSecrets } from '../../../../src/server/config/secrets.js'
@@ -133,12 +133,12 @@ const coreWith = async (name: Planted): Promise<Core> => {
 class PlantedMesh extends Mesh {
   readonly #core: Core
 
-  constructor(core: Core, options: MeshOptions, parts: BackendOptions) {
+  constructor(core: Core, options: MeshOptions, parts: ClusterTransportOptions) {
     super(options, parts)
     this.#core = core
   }
 
-  override engine(options: CoreOptions): Engine {
+  override createEngine(options: CoreOptions): Engine {
     return new this.#core.Engine({ options, random, now: clock.now(), Log: this.#core.MeshLog })
   }
 }
@@ -152,7 +152,7 @@ export const plantedNode = async (name: Planted, given: Partial<Options>): Promi
     options,
     limits,
     secrets: await readSecrets(options),
-    createBackend: (parts) => new PlantedMesh(core, meshOptionsFor(options, limits), parts),
+    createTransport: (parts) => new PlantedMesh(core, meshOptionsFor(options, limits), parts),
   })
   await node.start()
   return node

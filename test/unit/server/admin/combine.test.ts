@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { Histogram } from '../../../../src/core/results.js'
 import type { Status } from '../../../../src/core/status.js'
-import { endedWorker, plusWorker } from '../../../../src/server/admin/combine.js'
+import { addWorker, withoutGauges } from '../../../../src/server/admin/combine.js'
 import type { Snapshot } from '../../../../src/server/admin/metrics.js'
 
 const histogramOf = (...ms: readonly number[]) => {
@@ -27,7 +27,7 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
   traffic: {
     requests: n,
     refusals: new Map([['bad_json', n]]),
-    cuts: new Map([[name, n]]),
+    disconnects: new Map([[name, n]]),
     limits: new Map(),
     queueDelayMs: n,
     connections: n,
@@ -42,7 +42,7 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
 })
 
 test('a node counts its messages once, and the clients of all its workers', (t) => {
-  const total = [snapshotOf('x', 2), snapshotOf('y', 2)].reduce(plusWorker, snapshotOf('node', 1))
+  const total = [snapshotOf('x', 2), snapshotOf('y', 2)].reduce(addWorker, snapshotOf('node', 1))
   t.equal(total.status.name, 'node')
   t.strictSame(total.status.counters, {
     published: 1,
@@ -56,7 +56,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
   t.strictSame(total.traffic, {
     requests: 5,
     refusals: new Map([['bad_json', 5]]),
-    cuts: new Map([
+    disconnects: new Map([
       ['node', 1],
       ['x', 2],
       ['y', 2],
@@ -76,7 +76,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
 })
 
 test('the counters of an ended worker still count, but its clients do not', (t) => {
-  const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
+  const { status, traffic } = addWorker(snapshotOf('node', 1), withoutGauges(snapshotOf('x', 2)))
   t.match(status, { counters: { delivered: 3 }, gauges: { subscribers: 1 } })
   t.match(traffic, { requests: 3, connections: 1, pushConnections: { sse: 1 }, delivered: { ws: 3 } })
   t.end()

@@ -69,7 +69,7 @@ const snapshot: Snapshot = {
   traffic: {
     requests: 42,
     refusals: new Map([['bad_json', 2]]),
-    cuts: new Map([['slow_subscriber', 6]]),
+    disconnects: new Map([['slow_subscriber', 6]]),
     limits: new Map([['publish_rate', 9]]),
     queueDelayMs: 250,
     connections: 12,
@@ -84,7 +84,7 @@ const snapshot: Snapshot = {
 }
 
 test('all counters are exported under stable names', async (t) => {
-  const text = await new Metrics(() => snapshot).text()
+  const text = await new Metrics(() => snapshot).format()
   const expected: readonly (readonly [name: string, value: number])[] = [
     ['carillon_messages_published_total', 5],
     ['carillon_messages_delivered_total{transport="poll"}', 40],
@@ -125,10 +125,10 @@ test('all counters are exported under stable names', async (t) => {
 test('each scrape has new values and no departed peers', async (t) => {
   let seen = snapshot
   const metrics = new Metrics(() => seen)
-  await metrics.text()
-  t.equal(numberAt(await metrics.text(), 'carillon_messages_published_total'), 5)
+  await metrics.format()
+  t.equal(numberAt(await metrics.format(), 'carillon_messages_published_total'), 5)
   seen = { ...snapshot, status: { ...snapshot.status, members: snapshot.status.members.slice(0, 1) } }
-  const text = await metrics.text()
+  const text = await metrics.format()
   t.equal(numberAt(text, 'carillon_replication_lag_messages{peer="b"}'), undefined)
   t.equal(numberAt(text, 'carillon_cluster_members{state="alive"}'), 1)
 })
@@ -187,7 +187,7 @@ test('the dashboard and the alerts are well-formed', (t) => {
 })
 
 test('a majority is not a quorum if --quorum requires more nodes', async (t) => {
-  const read = (quorum: number) => new Metrics(() => ({ ...snapshot, status: { ...snapshot.status, quorum } })).text()
+  const read = (quorum: number) => new Metrics(() => ({ ...snapshot, status: { ...snapshot.status, quorum } })).format()
   t.equal(numberAt(await read(2), 'carillon_has_quorum'), 1)
   t.equal(numberAt(await read(3), 'carillon_has_quorum'), 0)
 })
@@ -196,7 +196,7 @@ test('the event loop is sampled rarely, and the interval does not count as lag',
   const nanoseconds = (lagSampleMs + 250) * 1e6
   const histogram = { enable() {}, reset() {}, min: 0, max: 0, mean: 0, stddev: 0, percentile: () => nanoseconds }
   const monitors = t.capture(perfHooks, 'monitorEventLoopDelay', () => histogram)
-  const metrics = JSON.parse(await new Metrics(() => t.fail() as never).ofProcess('main'))
+  const metrics = JSON.parse(await new Metrics(() => t.fail() as never).collectProcess('main'))
   const read = (kind: string): number =>
     metrics.find(({ name }: { name: string }) => name === `nodejs_eventloop_lag_${kind}_seconds`).values[0].value
   t.match(monitors(), [{ args: [{ resolution: lagSampleMs }] }])

@@ -16,7 +16,7 @@ const createCircle = (t: Test, count: number, answer: (index: number) => unknown
       send: (survey, to) => {
         for (const { id, i } of members) if (id === (to ?? id)) setImmediate(() => nodes[i]?.receive(self.id, survey))
       },
-      failed: () => {},
+      onFailure: () => {},
     })
   })
   return nodes.map((node, i) => node.define('test', (_: null) => answer(i), isCheap))

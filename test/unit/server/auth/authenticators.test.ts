@@ -3,7 +3,7 @@ import { createSecretKey, generateKeyPairSync } from 'node:crypto'
 import { decodeProtectedHeader, jwtVerify } from 'jose'
 import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
-import { ApiKeyAuthenticator, readApiKey } from '../../../../src/server/auth/api-keys.js'
+import { ApiKeyAuthenticator, parseApiKey } from '../../../../src/server/auth/api-keys.js'
 import { KeysUnavailable, secretKeys } from '../../../../src/server/auth/keys.js'
 import { readRevokedTokens } from '../../../../src/server/auth/revoked-tokens.js'
 import type { KeySource } from '../../../../src/server/auth/secrets.js'
@@ -77,7 +77,7 @@ test('a token is verified once, and holds until it expires', async (t) => {
 test('a reload withdraws revoked tokens, removed API keys, and the tickets of a removed secret', async (t) => {
   const { guard, admit, secrets } = withTokens()
   const [known, backend] = [await admit(await signed()), await admit(bearing(apiKey))]
-  const { ticket } = await guard.ticketFor(await admit(await signed({ sub: 'bo' })))
+  const { ticket } = await guard.issueTicket(await admit(await signed({ sub: 'bo' })))
   const byTicket = await admit({ query: `ticket=${ticket}` })
   guard.applyConfig({ ...secrets, revoked: readRevokedTokens('sub ann', 'file') })
   t.equal(guard.isUnchanged(known), false)
@@ -114,7 +114,7 @@ for (const outage of [new KeysUnavailable('down'), new NodeError('auth_unavailab
     const source = secretKeys([secret])
     const { guard, admit, secrets, reports } = withTokens(source)
     const known = await admit(await signed())
-    const { ticket } = await guard.ticketFor(known)
+    const { ticket } = await guard.issueTicket(known)
     source.keysFor = () => Promise.reject(outage)
     const cookie = `jwt=outdated; jwt=${await signToken({ sub: 'bo' }, secret)}`
     for (const request of [{ query: `ticket=${ticket}` }, { headers: { cookie } }]) {
@@ -155,10 +155,10 @@ test('a cookie is accepted behind a proxy that sends Forwarded, and refused from
 })
 
 test('an API key has a name, and a limited one reads patterns only if its line says so', (t) => {
-  t.equal(readApiKey(apiKey).user, 'api-key')
-  t.equal(readApiKey(`${apiKey} name=shop`).user, 'api-key:shop')
-  t.equal(readApiKey(`${apiKey} subscribe=*`).readsPatterns, false)
-  t.equal(readApiKey(`${apiKey} subscribe=* patterns`).readsPatterns, true)
+  t.equal(parseApiKey(apiKey).user, 'api-key')
+  t.equal(parseApiKey(`${apiKey} name=shop`).user, 'api-key:shop')
+  t.equal(parseApiKey(`${apiKey} subscribe=*`).readsPatterns, false)
+  t.equal(parseApiKey(`${apiKey} subscribe=* patterns`).readsPatterns, true)
   t.end()
 })
 

@@ -1,6 +1,6 @@
 // Which keys verify tokens, and how many verified tokens are cached.
 import { test } from 'tap'
-import { fileKeys, secretKeys } from '../../../../src/server/auth/keys.js'
+import { parseKeyFile, secretKeys } from '../../../../src/server/auth/keys.js'
 import { maxCachedTokenBytes, TokenAuthenticator } from '../../../../src/server/auth/token-authenticator.js'
 import { authDefaults } from '../../../../src/server/config/limits.js'
 import { defaults } from '../../../../src/server/config/options.js'
@@ -20,7 +20,7 @@ test('a key of a set counts only if it is public, strong, and meant for such sig
     [{ kty: 'oct', k: 'c2VjcmV0' }, 0],
   ]
   for (const [key, count] of rows) {
-    const source = fileKeys(JSON.stringify({ keys: [key] }), 'keys.json')
+    const source = parseKeyFile(JSON.stringify({ keys: [key] }), 'keys.json')
     t.equal((await source.keysFor({ alg: 'ES256' })).length, count, JSON.stringify(key))
   }
 })

@@ -1,6 +1,6 @@
 // When a key set is fetched, and who is told about it. The tests replace `fetch` and the clock.
 import { type Test, test } from 'tap'
-import { fileKeys, RemoteKeys } from '../../../../src/server/auth/keys.js'
+import { parseKeyFile, RemoteKeys } from '../../../../src/server/auth/keys.js'
 import { ec } from '../../../support/auth-server.js'
 import { stopClock } from '../../../support/clock.js'
 
@@ -85,9 +85,9 @@ for (const cacheMs of [0, 60_000])
   })
 
 test('a key file without keys is refused, and a malformed key is ignored', (t) => {
-  t.throws(() => fileKeys('a secret', 'keys'), /neither PEM nor/)
-  t.throws(() => fileKeys(writeSet(), 'keys'), /empty/)
+  t.throws(() => parseKeyFile('a secret', 'keys'), /neither PEM nor/)
+  t.throws(() => parseKeyFile(writeSet(), 'keys'), /empty/)
   const malformed = JSON.stringify({ keys: [{ ...jwk, key_ops: 'do not verify' }] })
-  t.strictSame(fileKeys(malformed, 'keys').keysFor({ alg: 'ES256' }), [])
+  t.strictSame(parseKeyFile(malformed, 'keys').keysFor({ alg: 'ES256' }), [])
   t.end()
 })

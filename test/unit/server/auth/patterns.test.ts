@@ -27,7 +27,7 @@ test('no pattern takes long to match', (t) => {
 test('a list of patterns allows a name that matches any of them', (t) => {
   const patterns = new Patterns(['a', 'b.*'])
   t.strictSame(
-    ['a', 'b.', 'b.c', 'ab', 'b', '*'].map((text) => patterns.allow(text)),
+    ['a', 'b.', 'b.c', 'ab', 'b', '*'].map((text) => patterns.matches(text)),
     [true, true, true, false, false, false],
   )
   t.ok(new Patterns([]).isEmpty)

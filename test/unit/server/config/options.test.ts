@@ -9,7 +9,7 @@ import {
   optionNames,
   specOf,
 } from '../../../../src/server/config/options.js'
-import { asArguments, asVariables, givenOptions, toVariableName } from '../../../../src/server/config/sources.js'
+import { asArguments, asVariables, readOptions, toVariableName } from '../../../../src/server/config/sources.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
 import { formatAddress, parseAddress } from '../../../../src/server/runtime/address.js'
 import { addNodeFlags } from '../../../../src/tools/cli/flags.js'
@@ -247,7 +247,7 @@ test('every option but the secret is a flag, and flags take precedence over vari
     },
   )
   const environment = { CARILLON_RETENTION_COUNT: '8', CARILLON_NAME: 'one', CARILLON_RETENTION_SECONDS: '60' }
-  const given = givenOptions(command.opts(), environment)
+  const given = readOptions(command.opts(), environment)
   t.strictSame(given, {
     retentionCount: 7,
     join: ['a:1', 'b:2'],
@@ -258,7 +258,7 @@ test('every option but the secret is a flag, and flags take precedence over vari
     retentionSeconds: 60,
   })
   const again = addNodeFlags(new Command()).parse([...asArguments(given)], { from: 'user' })
-  t.strictSame(givenOptions(again.opts(), {}), given, 'as arguments they mean the same')
+  t.strictSame(readOptions(again.opts(), {}), given, 'as arguments they mean the same')
   t.end()
 })
 
@@ -266,7 +266,7 @@ test('a list may be given with commas and with repeated flags', (t) => {
   const [one, two, three] = ['postgresql://h/one', 'postgres://h/two', 'postgresql://u:p@h/three?sslmode=require']
   const command = addNodeFlags(new Command())
   command.parse(['--tryton-listen', `${one},${two}`, '--tryton-listen', `${three}`], { from: 'user' })
-  t.strictSame(givenOptions(command.opts(), {}), { trytonListen: [one, two, three] })
+  t.strictSame(readOptions(command.opts(), {}), { trytonListen: [one, two, three] })
   t.end()
 })
 
@@ -278,7 +278,7 @@ test('secrets are passed to other processes in environment variables', (t) => {
   }
   t.strictSame(asArguments(given), ['--name', 'n'])
   const variables = asVariables(given)
-  t.strictSame(givenOptions({ name: 'n' }, variables), given)
+  t.strictSame(readOptions({ name: 'n' }, variables), given)
   t.strictSame(Object.keys(variables), ['CARILLON_TRYTON_LISTEN', 'CARILLON_API_KEY'])
   t.end()
 })
@@ -295,13 +295,13 @@ test('variables are checked like flags', (t) => {
     ['CARILLON_SECRET', 'short', /^CARILLON_SECRET must be text, from 32 to 4096 characters long$/],
   ]
   for (const [variable, text, message] of table) {
-    const read = (): Partial<Options> => givenOptions({}, { [variable]: text })
+    const read = (): Partial<Options> => readOptions({}, { [variable]: text })
     if (message) t.throws(read, { code: 'bad_option', message }, `${variable}=${text}`)
     else t.doesNotThrow(read, `${variable}=${text}`)
   }
   const secret = { CARILLON_SECRET: 'a secret that is long enough for it' }
   t.strictSame(
-    givenOptions({ secretFile: 'f' }, secret),
+    readOptions({ secretFile: 'f' }, secret),
     { secretFile: 'f' },
     'a flag takes the place of the other way too',
   )

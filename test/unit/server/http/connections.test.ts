@@ -67,7 +67,7 @@ test('a response must be read in a time that grows with its size, and the next r
   await pass(100)
   t.equal(slow.state, 'open')
   t.equal(stuck.state, 'closed')
-  t.strictSame([...counters.cuts], [['slow_subscriber', 1]])
+  t.strictSame([...counters.disconnects], [['slow_subscriber', 1]])
   t.equal(server.connections.unsent.used, 0)
 })
 
@@ -261,13 +261,13 @@ test('a protocol gets no input while it is paused or its client does not read, a
     isBusy: false,
     isIdle: false,
     read,
-    drained: note('drained'),
-    inputEnded: note('ended'),
-    closed: note('closed'),
+    onDrain: note('drained'),
+    onInputEnd: note('ended'),
+    onClose: note('closed'),
   }
   const sharedBuffer = Buffer.from('ab')
   connection.pause()
-  connection.received(sharedBuffer, 2)
+  connection.onData(sharedBuffer, 2)
   sharedBuffer.fill(0)
   t.strictSame(seen, [])
   connection.resume()

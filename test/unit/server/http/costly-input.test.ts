@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { readCookies } from '../../../../src/server/auth/bearer.js'
 import { anonymous } from '../../../../src/server/http/access/authenticator.js'
-import { Inbound } from '../../../../src/server/http/connections/body.js'
+import { InboundQuota } from '../../../../src/server/http/connections/body.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import { PushConnection } from '../../../../src/server/http/push/connection.js'
 import { PushRegistry } from '../../../../src/server/http/push/registry.js'
@@ -30,7 +30,7 @@ test('only the first cookies of one name are tried', (t) => {
 
 test('a tenant and a user leave inbound bytes to others, but the largest request fits', (t) => {
   const options = { ...httpDefaults, maxInboundBytes: 1000, maxBatchBytes: 100, maxHeaderBytes: 0 }
-  const inbound = new Inbound(options)
+  const inbound = new InboundQuota(options)
   const sender = (tenant: string, user: string) => ({
     tenant,
     identity: { ...anonymous, user },
@@ -51,7 +51,7 @@ test('a tenant and a user leave inbound bytes to others, but the largest request
   t.equal(take('one', 'bob'), 810, 'the larger body is evicted first')
   compare(t, take('two', 'alice'), '>', 0)
   t.doesNotThrow(() =>
-    new Inbound({ ...options, maxBatchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
+    new InboundQuota({ ...options, maxBatchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
   )
   t.end()
 })

@@ -15,9 +15,9 @@ const createCounters = () => {
 test('refusals are counted, logged unless the node is at fault, and kept for their user if they concern one', (t) => {
   const { counters, reports } = createCounters()
   for (const code of ['moved', 'not_ready', 'forbidden'] as const)
-    counters.refuse(createErrorResponse(code, 'why'), ann)
-  counters.refuse(createErrorResponse('not_found', 'why'), { ...ann, tenant: '' })
-  counters.refuse(createErrorResponse('overloaded', 'why', { limit: 'connections' }), { ...ann, tenant: '' })
+    counters.recordRefusal(createErrorResponse(code, 'why'), ann)
+  counters.recordRefusal(createErrorResponse('not_found', 'why'), { ...ann, tenant: '' })
+  counters.recordRefusal(createErrorResponse('overloaded', 'why', { limit: 'connections' }), { ...ann, tenant: '' })
   t.strictSame([...counters.refusals.keys()], ['not_ready', 'forbidden', 'not_found', 'overloaded'])
   t.strictSame([...counters.limits], [['connections', 1]])
   t.strictSame(
@@ -25,7 +25,7 @@ test('refusals are counted, logged unless the node is at fault, and kept for the
     ['forbidden', 'not_found', 'connections'],
   )
   t.strictSame(
-    counters.events.of('ann', 'main').map(({ reason }) => reason),
+    counters.events.list('ann', 'main').map(({ reason }) => reason),
     ['not_ready: why', 'forbidden: why', 'overloaded (limit connections): why'],
   )
   t.end()
@@ -36,11 +36,11 @@ test('an error is logged once in an interval, and for a limited number of addres
   const { counters, reports } = createCounters()
   const cutOff = (address: string): unknown[] => {
     reports.length = 0
-    counters.cutOff('tls', address)
+    counters.recordDisconnect('tls', address)
     return reports.map(({ detail }) => detail?.['unreported'])
   }
   t.equal(Array.from({ length: 2000 }, (_, n) => cutOff(`${n}`)).flat().length, 1024)
-  t.equal(counters.cuts.get('tls'), 2000)
+  t.equal(counters.disconnects.get('tls'), 2000)
   counters.expire(clock.ms)
   t.strictSame(cutOff('0'), [])
   clock.ms += 1000
@@ -54,7 +54,7 @@ test('an internal error is logged with its stack, and free descriptors are not l
   const { counters, reports } = createCounters()
   const error = new Error('a bug')
   counters.checkDescriptors()
-  counters.internalError(error)
+  counters.reportInternalError(error)
   t.strictSame(reports, [{ event: 'http_internal_error', detail: { error: error.stack } }])
   t.end()
 })
@@ -67,7 +67,7 @@ test('events are merged only if their type, reason and tenant are equal', (t) =>
   events.add('gap', 'why', ann)
   for (const type of ['gap', 'refusal'] as const) events.add(type, 'why', { ...ann, user: undefined })
   t.strictSame(
-    events.of('ann', 'main').map(({ user, type, count }) => `${user} ${type} ${count}`),
+    events.list('ann', 'main').map(({ user, type, count }) => `${user} ${type} ${count}`),
     ['ann disconnect 1', 'ann gap 2', 'undefined refusal 1'],
   )
   t.end()

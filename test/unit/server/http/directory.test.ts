@@ -45,7 +45,7 @@ test('an unchanged list is replaced by a ping, which is due one check before its
   const watcher = watch('ping=10000')
   for (const ms of [8999, 9000]) {
     t.equal(watcher?.check(clock.ms + ms), ms === 9000)
-    watcher?.attend(clock.ms + ms)
+    watcher?.sendIfDue(clock.ms + ms)
   }
   t.strictSame(frames, ['nodes', 'ping'])
   t.end()
@@ -57,7 +57,7 @@ test('a changed list reaches a limited number of clients in each check', (t) => 
   node.members = membersAt('http://new')
   const counts = [999, 1000, 2000].map((ms) => {
     frames.length = 0
-    for (const watcher of watchers) if (watcher?.check(clock.ms + ms)) watcher.attend(clock.ms + ms)
+    for (const watcher of watchers) if (watcher?.check(clock.ms + ms)) watcher.sendIfDue(clock.ms + ms)
     return frames.length
   })
   t.strictSame(counts, [0, maxEarlyLists, 1])

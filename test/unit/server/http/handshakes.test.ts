@@ -30,7 +30,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
   const connect = (address: string): Socket => {
     const ends = { remoteAddress: address, remotePort: ++remotePort }
     const socket = Object.assign(new PassThrough(), ends) as unknown as Socket
-    handshakes.add({ socket, address, secured: () => {}, abandoned: () => {} })
+    handshakes.add({ socket, address, onSecure: () => {}, onAbandoned: () => {} })
     return socket
   }
   return { started, timedOut, connect, counters, workQueue }
@@ -80,12 +80,12 @@ test('handshakes wait while the port is accepting connections, but not for ever'
   stopClock(t)
   const { started, connect, workQueue } = setUp(t)
   const socket = connect('127.0.0.2')
-  workQueue.accepted()
+  workQueue.recordAccept()
   socket.write('hello')
   await once(socket, 'readable')
   let turns = 0
   for (; started.length === 0; turns++) {
-    workQueue.accepted()
+    workQueue.recordAccept()
     await nextTurn()
   }
   t.ok([1, 2].includes(turns - sheddingDefaults.maxSkippedTurns), `${turns} turns`)

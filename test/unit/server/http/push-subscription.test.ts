@@ -37,11 +37,11 @@ const open = (t: Test, from: From) => {
   })
   const transport: SubscriptionTransport = {
     format: {
-      answer: ({ gap, cursor }, at) => `${gap ? 'gap' : 'messages'} ${at}-${cursor}`,
-      heartbeat: (cursor) => `heartbeat ${cursor}`,
+      encodeDelivery: ({ gap, cursor }, at) => `${gap ? 'gap' : 'messages'} ${at}-${cursor}`,
+      encodeHeartbeat: (cursor) => `heartbeat ${cursor}`,
     },
-    started: (cursor) => written.push(`started ${cursor}`),
-    caughtUp: (cursor) => written.push(`caught up ${cursor}`),
+    onStarted: (cursor) => written.push(`started ${cursor}`),
+    onCaughtUp: (cursor) => written.push(`caught up ${cursor}`),
     end() {},
   }
   pushRegistry.add(connection)
@@ -60,14 +60,14 @@ const open = (t: Test, from: From) => {
   }
   const drain = (): void => {
     socket.writableNeedDrain = false
-    connection.drained()
+    connection.onDrain()
   }
   return { connection, subscription, transport, pushRegistry, node, socket, connections, written, give, asked, drain }
 }
 
 test('a client is told once where it starts, and once that it has caught up', (t) => {
   const { subscription, written, give, asked } = open(t, 'earliest')
-  subscription.heartbeat()
+  subscription.sendHeartbeat()
   give('page', '1', { more: true })
   t.strictSame(asked(), ['earliest', '1'])
   give('page', '2')
@@ -82,14 +82,14 @@ test('messages that meet a full socket are read again, and nothing overtakes the
   const { subscription, socket, written, give, asked, drain } = open(t, 'now')
   give('subscribed', '1')
   socket.writableNeedDrain = true
-  subscription.heartbeat('2')
+  subscription.sendHeartbeat('2')
   give('push', '3')
   give('deferred', '3')
   t.strictSame(asked(), ['now'])
   drain()
   drain()
   give('push', '4')
-  subscription.heartbeat('4')
+  subscription.sendHeartbeat('4')
   t.strictSame(written, ['started 1'])
   t.strictSame(asked(), ['now', '1'])
   t.end()

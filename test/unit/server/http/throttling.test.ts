@@ -293,7 +293,7 @@ test('shedding a throttled client does not make the node count as overloaded', a
   t.strictSame([counters.limits.has('queue_delay'), workQueue.delayMs], [false, 0])
   workQueue.defer(() => {}, 'ann')
   clock.ms += sheddingDefaults.targetMs
-  t.notOk(workQueue.rejects('ann'), "a user's short burst is still served")
+  t.notOk(workQueue.shouldReject('ann'), "a user's short burst is still served")
 })
 
 test('of the backlog of a throttled address, the newest connection goes first', async (t) => {
@@ -442,7 +442,7 @@ test("the time for checking a valid token counts towards its user's share", asyn
 
 test("a throttled user's refusals are held back, also on a new connection", async (t) => {
   const { connect, throttle } = setUp(t)
-  const release = holdTimeouts(t, (ms) => ms === sheddingDefaults.holdMs)
+  const release = holdTimeouts(t, (ms) => ms === sheddingDefaults.refusalDelayMs)
   throttle('bob')
   const send = (user: string) => connect(proxy).send(publish(from(other), as(user)).replace('json', 'xml'))
   const [bob, ann] = [await send('bob'), await send('ann')]
@@ -495,7 +495,7 @@ test('a throttled client takes no place among new subscribers, and cannot slow d
   const { connect, reuse, deliver, settle, throttle, workQueue } = setUp(t)
   const shared = await reuse()
   throttle()
-  const [subscribers, abandoned] = [t.capture(workQueue, 'deferConnection'), t.capture(workQueue, 'abandoned')]
+  const [subscribers, abandoned] = [t.capture(workQueue, 'deferConnection'), t.capture(workQueue, 'recordAbandoned')]
   const socket = deliver(connect(hostile), poll())
   deliver(shared, get('/livez', from(hostile))).emit('end')
   await settle()
@@ -519,7 +519,7 @@ test("a proxy's new connection for a throttled client waits before its head is p
   const { connect, deliver, throttle, settle, server } = setUp(t, { maxUrlBytes: 5 })
   throttle()
   const parsed: string[] = []
-  t.capture(server.context.counters, 'refuse', (_, { address }) => parsed.push(address))
+  t.capture(server.context.counters, 'recordRefusal', (_, { address }) => parsed.push(address))
   for (const request of [poll, publish, poll]) deliver(connect(proxy), request(from(other), from(hostile)))
   deliver(connect(proxy), poll(from(other)))
   await settle()

@@ -2,7 +2,7 @@
 // reported.
 import { type Test, test } from 'tap'
 import { createDeferred } from '../../../../src/sdk/client/subscription.js'
-import { invalidToken, refusing } from '../../../../src/server/auth/bearer.js'
+import { attachIdentity, invalidToken } from '../../../../src/server/auth/bearer.js'
 import { secretKeys } from '../../../../src/server/auth/keys.js'
 import { signToken } from '../../../../src/server/auth/sign-token.js'
 import { authDefaults } from '../../../../src/server/config/limits.js'
@@ -89,7 +89,7 @@ test('a node with an auth configuration mismatch refuses a revoked token itself,
   const { node, connect, guard } = openGuarded(t)
   node.health = { hasAuthMismatch: true }
   t.capture(guard, 'admit', () => {
-    throw refusing(anonymous, invalidToken('the token was revoked'))
+    throw attachIdentity(anonymous, invalidToken('the token was revoked'))
   })
   t.match((await connect().send(publish(ann))).text, / 401 .*the token was revoked/s)
 })
@@ -128,7 +128,7 @@ test("gaps and slow reading are recorded among a user's events", async (t) => {
   await rest()
   await pass(20_000)
   t.strictSame(
-    counters.events.of('ann', 'main').map(({ reason }) => reason),
+    counters.events.list('ann', 'main').map(({ reason }) => reason),
     ['evicted: a', 'evicted: a, b, c or others', 'the client reads too slowly'],
   )
 })

@@ -45,7 +45,7 @@ const built = (reader: JsonReader): unknown => {
     default: {
       const from = reader.at
       reader.skip()
-      return JSON.parse(reader.own(from, reader.at))
+      return JSON.parse(reader.copy(from, reader.at))
     }
   }
 }
@@ -260,7 +260,7 @@ test('a value is extracted unchanged, however much of the request surrounds it',
     const reader = new JsonReader(bytes, limits, before?.length)
     const from = reader.at
     reader.skip()
-    t.equal(reader.own(from, reader.at), large)
+    t.equal(reader.copy(from, reader.at), large)
     reader.end()
   }
   t.end()

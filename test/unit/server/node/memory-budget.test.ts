@@ -33,7 +33,7 @@ type Used = Partial<CoreMemory & PortMemory>
 const fitWith = (used: Used, budget = budgetOf(1)): { limit: number; reclaimed: number } => {
   const given = Object.fromEntries(Object.entries(used).map(([name, count]) => [name, count * mib]))
   const port = { userBytes: 0, transitBytes: 0, ...given }
-  const { bytes, reclaimedBytes } = budget.fitRetention({ ...empty, ...given }, port)
+  const { bytes, reclaimedBytes } = budget.computeRetention({ ...empty, ...given }, port)
   return { limit: Math.floor(bytes / mib), reclaimed: Math.round(reclaimedBytes / mib) }
 }
 

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { framed, type Output, plain, Rope, RopeBuilder } from '../../../../src/server/runtime/rope.js'
+import { type Output, Rope, RopeBuilder, toWritable, wrapOutput } from '../../../../src/server/runtime/rope.js'
 import { fc } from '../../../support/seed.js'
 
 const letters = fc.string({
@@ -19,11 +19,11 @@ const ropeOf = (parts: readonly string[]): Output => {
 test('a rope has the bytes and the length of its parts', (t) => {
   fc.assert(
     fc.property(texts, texts, (some, more) => {
-      const bodies = [ropeOf(some), framed('<', ropeOf(some), '>'), framed(some.join(''), ropeOf(more))]
+      const bodies = [ropeOf(some), wrapOutput('<', ropeOf(some), '>'), wrapOutput(some.join(''), ropeOf(more))]
       const expected = [some.join(''), `<${some.join('')}>`, [...some, ...more].join('')]
       for (const [i, body] of bodies.entries()) {
         t.equal(body.length, expected[i]?.length)
-        for (const got of [String(body), plain(body).toString('latin1')])
+        for (const got of [String(body), toWritable(body).toString('latin1')])
           if (got !== expected[i]) t.fail('not what it was put together of')
       }
     }),
@@ -33,6 +33,6 @@ test('a rope has the bytes and the length of its parts', (t) => {
 
 test('all sockets that get a rope share its bytes', (t) => {
   const rope = new Rope(['a'.repeat(20_000), 'b'.repeat(30_000)])
-  t.equal(plain(rope), plain(rope))
+  t.equal(toWritable(rope), toWritable(rope))
   t.end()
 })

@@ -59,7 +59,7 @@ test('only the principal that wants more than its share is shed', async (t) => {
   for (let i = 0; i < 3000; i++) add('heavy', 'heavy')
   for (let nextMs = 0; queue.isBusy; await nextTurn())
     for (; nextMs < clock.ms; nextMs += 10) {
-      t.equal(queue.rejects('light'), false, { silent: true })
+      t.equal(queue.shouldReject('light'), false, { silent: true })
       add('light', 'light')
     }
   t.ok(log.includes('-heavy'))
@@ -70,21 +70,21 @@ test('during overload, new requests are rejected while their principal has an ol
   const { add, drain, queue, clock, overload } = setUp()
   add('ann', 'a')
   clock.ms += targetMs
-  t.notOk(queue.rejects('ann'), 'not before anything was shed')
+  t.notOk(queue.shouldReject('ann'), 'not before anything was shed')
   await overload()
   add('ann', 'b')
   clock.ms += targetMs - 1
-  t.notOk(queue.rejects('ann'))
+  t.notOk(queue.shouldReject('ann'))
   clock.ms++
-  t.ok(queue.rejects('ann'))
-  t.notOk(queue.rejects('bob'))
+  t.ok(queue.shouldReject('ann'))
+  t.notOk(queue.shouldReject('bob'))
   clock.ms += overloadMs - 1
-  t.ok(queue.rejects('ann'), 'a rejection prolongs the overload')
+  t.ok(queue.shouldReject('ann'), 'a rejection prolongs the overload')
   await drain()
   clock.ms += overloadMs
   add('ann', 'c')
   clock.ms += targetMs
-  t.notOk(queue.rejects('ann'), 'the overload is over')
+  t.notOk(queue.shouldReject('ann'), 'the overload is over')
   t.equal(await drain(), 'c')
 })
 
@@ -134,7 +134,7 @@ test('overdue pings run ahead of new connections, but leave time for sockets and
   ]
   for (const { socketsMs, pings } of turns) {
     clock.ms += socketsMs
-    queue.accepted()
+    queue.recordAccept()
     await nextTurn()
     t.strictSame(log.splice(0), [...Array<string>(pings).fill('ping'), ...Array<string>(20).fill('new')])
   }
@@ -151,7 +151,7 @@ test('a node refuses subscribers for a while after it has shed one, and during a
   t.ok(queue.refusesSubscribers)
   clock.ms += windowMs
   t.notOk(queue.refusesSubscribers)
-  queue.accepted()
+  queue.recordAccept()
   await nextTurn()
   clock.ms += sheddingDefaults.floodMs
   t.ok(queue.refusesSubscribers)
@@ -163,7 +163,7 @@ test('queued work yields to a burst of connections even in long turns, but still
   const accept = async (turns: number, ms: number): Promise<number[]> => {
     const counts: number[] = []
     while (counts.length < turns) {
-      queue.accepted()
+      queue.recordAccept()
       clock.ms += ms
       await nextTurn()
       counts.push(log.splice(0).length)
@@ -186,7 +186,7 @@ test('queued work yields to a burst of connections even in long turns, but still
 test('in a flood of connections, the queue stops yielding turns until the accept queue has been empty', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   const turn = async (ms: number, hasAccepted = true): Promise<number> => {
-    if (hasAccepted) queue.accepted()
+    if (hasAccepted) queue.recordAccept()
     clock.ms += ms
     await nextTurn()
     return log.splice(0).length

@@ -6,14 +6,14 @@ import type { Test } from 'tap'
 import { type ClientOptions, WebSocket, WebSocketServer } from 'ws'
 import type { NodeId } from '../../../../../src/core/log/node-id.js'
 import { type Hello, nonceBytes, PeerHandshake, type Role } from '../../../../../src/server/cluster/mesh/handshake.js'
-import { announce, protocolHeader, protocols } from '../../../../../src/server/cluster/wire/versions.js'
+import { formatRange, protocolHeader, protocols } from '../../../../../src/server/cluster/wire/versions.js'
 import { secret } from '../../../../unit/server/cluster/mesh/support.js'
 import type { TestPeer } from './test-peer.js'
 
 /** The header with which a peer announces its protocols. */
-export const peerHeaders = { [protocolHeader]: announce(protocols) }
+export const peerHeaders = { [protocolHeader]: formatRange(protocols) }
 
-export const peerHeaderLine = `${protocolHeader}: ${announce(protocols)}`
+export const peerHeaderLine = `${protocolHeader}: ${formatRange(protocols)}`
 
 /** Lets a server announce the protocols of a peer. */
 export const announcing = (server: WebSocketServer): WebSocketServer =>
@@ -64,7 +64,7 @@ export const startSilentPeer = async (t: Test, id: NodeId): Promise<{ address: s
     socket.once('message', (hello: Buffer) => {
       handshake.readHello(hello)
       socket.send(handshake.hello)
-      socket.once('message', () => socket.send(handshake.proof()))
+      socket.once('message', () => socket.send(handshake.createProof()))
     })
   })
   await once(server, 'listening')
@@ -78,7 +78,7 @@ export const greet = async (socket: WebSocket, handshake: PeerHandshake): Promis
   socket.send(handshake.hello)
   handshake.readHello(await answer)
   const proof = nextFrame(socket)
-  socket.send(handshake.proof())
+  socket.send(handshake.createProof())
   const refusal = handshake.verify(await proof)
   if (refusal) throw refusal
 }

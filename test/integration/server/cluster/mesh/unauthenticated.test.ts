@@ -98,8 +98,8 @@ test('a proof is valid for its own handshake only', async (t) => {
   t.equal(await forge(() => pack([Buffer.alloc(32)])), closeCodes.wrongSecret, 'forged')
   t.equal(await forge(() => pack([Buffer.alloc(0)])), closeCodes.wrongSecret, 'empty')
   t.equal(await forge((theirs) => theirs), closeCodes.badFrame, 'reflected')
-  t.equal(await forge(() => before.proof()), closeCodes.wrongSecret, 'replayed')
-  t.equal(await forge(() => other.proof()), closeCodes.wrongSecret, 'of another secret')
+  t.equal(await forge(() => before.createProof()), closeCodes.wrongSecret, 'replayed')
+  t.equal(await forge(() => other.createProof()), closeCodes.wrongSecret, 'of another secret')
   t.equal(node.eventsOf('linked').length, 0)
 })
 
@@ -107,7 +107,7 @@ test('if the secrets differ, both nodes report it once', async (t) => {
   const options = { minDialMs: 1, maxDialMs: 5 }
   const a = await startPeer(t, { id: idOf(1), options })
   const b = await startPeer(t, { id: idOf(2), options, secrets: [Buffer.from('another secret altogether')] })
-  b.links.seeds([a.address])
+  b.links.addSeeds([a.address])
   await until('it was tried more than once', () => a.links.status().refused > 2 && b.links.status().refused > 2)
   const words = { detail: { reason: 'the secrets differ: all nodes need the same one (--secret-file)', code: 4401 } }
   t.match(a.reports('peer_rejected'), [words])
@@ -162,7 +162,7 @@ test('silent connections do not keep a node from linking', async (t) => {
     ),
   )
   const newcomer = await startPeer(t, { id: idOf(2) })
-  newcomer.links.seeds([node.address])
+  newcomer.links.addSeeds([node.address])
   await newcomer.linkedTo(node)
   t.strictSame(newcomer.eventsOf('refusal'), [])
 })

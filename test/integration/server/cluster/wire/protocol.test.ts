@@ -1,7 +1,7 @@
 // Nodes of different releases link if they have a protocol version in common.
 import { test } from 'tap'
 import { closeCodes } from '../../../../../src/server/cluster/wire/peer-error.js'
-import { announce, protocols } from '../../../../../src/server/cluster/wire/versions.js'
+import { formatRange, protocols } from '../../../../../src/server/cluster/wire/versions.js'
 import { heartbeat, idOf } from '../../../../unit/server/cluster/mesh/support.js'
 import { closeOf, connectAsPeer, handshakeOf } from '../mesh/raw.js'
 import { startPeer } from '../mesh/test-peer.js'
@@ -10,7 +10,7 @@ test('nodes with a common protocol are linked, whichever dials', async (t) => {
   const older = await startPeer(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
   const newer = await startPeer(t, { id: idOf(2), protocols: { min: 2, max: 3 } })
   const newest = await startPeer(t, { id: idOf(3), protocols: { min: 2, max: 3 } })
-  newer.links.seeds([older.address, newest.address])
+  newer.links.addSeeds([older.address, newest.address])
   await Promise.all([newer.linkedTo(older), newer.linkedTo(newest), older.linkedTo(newer)])
   const spoken = newer.links.status().links.map(({ id, protocol }) => [id, protocol])
   t.strictSame(
@@ -32,8 +32,8 @@ test('a later release links with this one, whichever dials', async (t) => {
     await startPeer(t, { id: idOf(2) }),
     await startPeer(t, { id: idOf(3), protocols: later }),
   ]
-  dialling.links.seeds([current.address])
-  current.links.seeds([accepting.address])
+  dialling.links.addSeeds([current.address])
+  current.links.addSeeds([accepting.address])
   await Promise.all([current.linkedTo(dialling), current.linkedTo(accepting)])
   t.match(current.links.status().links, [{ protocol: protocols.max }, { protocol: protocols.max }])
   current.links.send([dialling.id, accepting.id], heartbeat)
@@ -44,7 +44,7 @@ test('nodes without a common protocol do not link, and both report it until one 
   const soon = { minDialMs: 5, maxDialMs: 10 }
   const older = await startPeer(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
   const newer = await startPeer(t, { id: idOf(2), protocols: { min: 3, max: 4 }, options: soon })
-  newer.links.seeds([older.address])
+  newer.links.addSeeds([older.address])
   await Promise.all([newer.waitFor('refusal'), older.waitFor('report')])
   t.match(newer.eventsOf('dialled').at(-1)?.refusals, [{ address: older.address, reason: /speaks protocols 1 to 2/ }])
   const code = closeCodes.wrongVersion
@@ -71,7 +71,7 @@ test('invalid protocol ranges and hellos are refused', async (t) => {
   t.equal(await closeOf(tooNew), closeCodes.wrongVersion)
   const later = { min: protocols.max + 1, max: protocols.max + 1 }
   const newer = await startPeer(t, { id: idOf(2), protocols: later })
-  const inconsistent = await connectAsPeer(t, newer, { headers: { 'Carillon-Protocol': announce(later) } })
+  const inconsistent = await connectAsPeer(t, newer, { headers: { 'Carillon-Protocol': formatRange(later) } })
   inconsistent.send(handshakeOf(idOf(3)).hello)
   t.equal(await closeOf(inconsistent), closeCodes.wrongVersion)
 })

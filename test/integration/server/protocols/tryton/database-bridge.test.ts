@@ -112,7 +112,7 @@ test('a listener stays while the server refuses the connections of its probes', 
 })
 
 test('a silent database connection is replaced', async (t) => {
-  const all = await start(t, { ...quick, answerMs: 200, connectMs: 200 })
+  const all = await start(t, { ...quick, responseTimeoutMs: 200, connectMs: 200 })
   const { postgres, feed } = all
   feed.start()
   await listening(all)

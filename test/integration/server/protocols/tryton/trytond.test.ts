@@ -23,6 +23,6 @@ test('over TLS trytond is known by the name in its URL, not by the host that the
   const trytond = new Trytond(`https://localhost:${(server.address() as AddressInfo).port}`)
   t.teardown(() => trytond.close())
   // The certificate is not trusted, but the client sends the name before it checks that.
-  await t.rejects(trytond.askDatabases('tryton.example.org', '', AbortSignal.timeout(waitLimitMs)))
+  await t.rejects(trytond.listDatabases('tryton.example.org', '', AbortSignal.timeout(waitLimitMs)))
   t.strictSame(names, ['localhost'])
 })

@@ -1,20 +1,20 @@
 import { test } from 'tap'
 import { Histogram } from '../../../../../src/core/results.js'
-import { drawPaths, topOf } from '../../../../../src/server/admin/page/chart.js'
+import { chooseAxisMax, drawPaths } from '../../../../../src/server/admin/page/chart.js'
 import {
   bytes,
+  describeCluster,
+  describeJetStream,
   describePhase,
   describeTally,
   duration,
-  jetstreamState,
+  escapeInvisible,
   type NodePhase,
   perSecond,
-  sentence,
   short,
-  shortened,
-  visible,
+  shorten,
 } from '../../../../../src/server/admin/page/format.js'
-import { between, layout } from '../../../../../src/server/admin/page/layout.js'
+import { computeLineEnds, layout } from '../../../../../src/server/admin/page/layout.js'
 import { shortenLabels } from '../../../../../src/server/admin/page/model.js'
 import { type CounterSample, computePoint, quantile } from '../../../../../src/server/admin/page/rates.js'
 
@@ -56,10 +56,10 @@ test('rates, durations, sizes and names are formatted for display', (t) => {
   const times = [undefined, 0.26, 2, 47.6, 1500, 20_000, 120_000, 7_200_000]
   t.strictSame(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
   t.strictSame([5, 2048, 2 ** 20].map(bytes), ['5 bytes', '2 KiB', '1 MiB'])
-  t.equal(shortened('127.0.0.1:7500', 9), '127.…7500')
-  t.equal(shortened('node-1', 9), 'node-1')
-  t.equal([...shortened('🔔'.repeat(20), 5)].length, 5)
-  t.equal(visible('a\u202eb\u2028c\u200dd\u{e0001}é'), 'a\\u202eb\\u2028c\u200dd\\udb40\\udc01é')
+  t.equal(shorten('127.0.0.1:7500', 9), '127.…7500')
+  t.equal(shorten('node-1', 9), 'node-1')
+  t.equal([...shorten('🔔'.repeat(20), 5)].length, 5)
+  t.equal(escapeInvisible('a\u202eb\u2028c\u200dd\u{e0001}é'), 'a\\u202eb\\u2028c\u200dd\\udb40\\udc01é')
   t.end()
 })
 
@@ -85,19 +85,19 @@ test('the phase of each node and the state of the cluster are described in words
   t.equal(describePhase({ ...member, state: 'partitioned' }, 'ready'), 'partitioned')
   t.equal(describePhase({ ...member, state: 'partitioned', ready: false }, undefined), 'joining')
   const told = (...all: readonly NodePhase[]): string =>
-    sentence(all.map((phase, i) => ({ name: `n${i + 1}`, phase }))).text
+    describeCluster(all.map((phase, i) => ({ name: `n${i + 1}`, phase }))).text
   t.equal(told('ready'), 'The node is ready.')
   t.equal(told('ready', 'ready', 'ready'), 'All 3 nodes are ready.')
   const observed = [false, false, true].map((isObserver) => ({ name: 'a', phase: 'ready', isObserver }) as const)
-  t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
+  t.equal(describeCluster(observed).text, 'All 2 nodes and 1 observer are ready.')
   t.equal(told('ready', 'down', 'joining'), '1 of 3 nodes ready: n3 is joining; n2 is down.')
   t.equal(
     told('partitioned', 'ready', 'partitioned', 'partitioned'),
     '1 of 4 nodes ready: n1, n3 and n4 are partitioned.',
   )
   t.equal(told(...Array<NodePhase>(9).fill('draining')), '9 nodes are stopping.')
-  t.equal(jetstreamState({ log: { kind: 'mesh' } }), '')
-  t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')
+  t.equal(describeJetStream({ log: { kind: 'mesh' } }), '')
+  t.equal(describeJetStream({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')
   const stream = {
     tenant: 'main',
     stream: 's',
@@ -109,12 +109,12 @@ test('the phase of each node and the state of the cluster are described in words
   } as const
   const streams = [{ ...stream, replicas: 1, committed: 5, lag: 4, steady: true }]
   t.equal(
-    jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams } }),
+    describeJetStream({ log: { kind: 'jetstream', state: 'connected', streams } }),
     'on JetStream, 4 messages behind',
   )
-  t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'away', streams } }), 'JetStream is disconnected')
+  t.equal(describeJetStream({ log: { kind: 'jetstream', state: 'away', streams } }), 'JetStream is disconnected')
   t.strictSame(
-    (['ready', 'joining', 'down'] as const).map((phase) => sentence([{ name: 'a', phase }]).tone),
+    (['ready', 'joining', 'down'] as const).map((phase) => describeCluster([{ name: 'a', phase }]).tone),
     ['good', 'warn', 'bad'],
   )
   t.end()
@@ -134,7 +134,7 @@ test('the layout gives each node its own place, and leaves room for its name', (
       }
       t.equal(new Set(spots.map(({ x, y }) => `${x} ${y}`)).size, count, 'each its own')
     }
-  t.strictSame(between({ x: 0, y: 0 }, { x: 100, y: 0 }, 10), [
+  t.strictSame(computeLineEnds({ x: 0, y: 0 }, { x: 100, y: 0 }, 10), [
     { x: 10, y: 0 },
     { x: 90, y: 0 },
   ])
@@ -154,7 +154,7 @@ test('the example compares what both people received with what was sent', (t) =>
 })
 
 test('a chart has a round scale, and no line where values are unknown', (t) => {
-  t.strictSame([0, 2, 3, 37, 200, 201, 999].map(topOf), [2, 2, 4, 40, 200, 400, 1000])
+  t.strictSame([0, 2, 3, 37, 200, 201, 999].map(chooseAxisMax), [2, 2, 4, 40, 200, 400, 1000])
   const dots = [1, 2, undefined, 0].map((value, i) => ({ x: i / 4, value }))
   t.strictSame(drawPaths(dots, 2), {
     line: 'M0.0 50.0h0.01L25.0 0.0M75.0 100.0h0.01',

@@ -1,7 +1,7 @@
 // What the status page draws for a given report: the links between nodes, their places, and their names.
 import { test } from 'tap'
-import { describePhase, sentence, short } from '../../../../../src/server/admin/page/format.js'
-import { between, layout } from '../../../../../src/server/admin/page/layout.js'
+import { describeCluster, describePhase, short } from '../../../../../src/server/admin/page/format.js'
+import { computeLineEnds, layout } from '../../../../../src/server/admin/page/layout.js'
 import { createModel, type Model, shortenLabels } from '../../../../../src/server/admin/page/model.js'
 import type { Poller } from '../../../../../src/server/admin/page/poller.js'
 
@@ -74,7 +74,7 @@ test('nodes are drawn smaller as their number grows, and keep room for their nam
     [52, 90, 130],
   )
   const spot = { x: 1, y: 2 }
-  t.strictSame(between(spot, spot, 5), [spot, spot])
+  t.strictSame(computeLineEnds(spot, spot, 5), [spot, spot])
   t.end()
 })
 
@@ -83,8 +83,8 @@ test('the node in the worst state determines the tone of the summary', (t) => {
     { name: 'a', phase: 'joining' },
     { name: 'b', phase: 'down' },
   ] as const
-  t.strictSame(sentence(nodes), { text: '0 of 2 nodes ready: a is joining; b is down.', tone: 'bad' })
-  t.equal(sentence([]).text, 'The node is reachable.')
+  t.strictSame(describeCluster(nodes), { text: '0 of 2 nodes ready: a is joining; b is down.', tone: 'bad' })
+  t.equal(describeCluster([]).text, 'The node is reachable.')
   for (const ready of [true, false])
     t.equal(describePhase({ state: 'alive', ready, in_view: !ready }, 'ready'), 'joining')
   t.end()

@@ -28,8 +28,8 @@ test('both sides learn each other’s name and prove that they know the secret',
   const [a, b] = [side('dial', 1), side('accept', 2)]
   t.match(b.readHello(a.hello), { id: idOf(1), name: 'node-1', address: '127.0.0.1:1', cluster: 'test' })
   t.match(a.readHello(b.hello), { id: idOf(2) })
-  t.equal(b.verify(a.proof()), undefined)
-  t.equal(a.verify(b.proof()), undefined)
+  t.equal(b.verify(a.createProof()), undefined)
+  t.equal(a.verify(b.createProof()), undefined)
   t.end()
 })
 
@@ -38,11 +38,11 @@ test('a proof is good for one side of one handshake only', (t) => {
   meet(a, b)
   const again = side('accept', 2)
   meet(a, again)
-  t.equal(codeOf(b.verify(a.proof())), closeCodes.wrongSecret, 'made for another nonce')
-  t.equal(codeOf(a.verify(a.proof())), closeCodes.wrongSecret, 'reflected')
+  t.equal(codeOf(b.verify(a.createProof())), closeCodes.wrongSecret, 'made for another nonce')
+  t.equal(codeOf(a.verify(a.createProof())), closeCodes.wrongSecret, 'reflected')
   const [c, d] = [side('dial', 1), side('dial', 1)]
   meet(c, again)
-  t.equal(codeOf(again.verify(d.proof())), closeCodes.wrongSecret, 'of a handshake that has not met')
+  t.equal(codeOf(again.verify(d.createProof())), closeCodes.wrongSecret, 'of a handshake that has not met')
   t.end()
 })
 
@@ -61,8 +61,8 @@ test('the first secret is proven, any is accepted', (t) => {
   for (const [mine, theirs, code] of pairs) {
     const [a, b] = [side('dial', 1, { secrets: mine }), side('accept', 2, { secrets: theirs })]
     meet(a, b)
-    t.equal(codeOf(b.verify(a.proof())), code)
-    if (code === undefined) t.equal(a.verify(b.proof()), undefined, 'and answered by the same')
+    t.equal(codeOf(b.verify(a.createProof())), code)
+    if (code === undefined) t.equal(a.verify(b.createProof()), undefined, 'and answered by the same')
   }
   t.end()
 })

@@ -9,7 +9,7 @@ test('a node looks for others at its own name, but not at its own IP address', (
     const listen = { host: '127.0.0.1', port: 7500 }
     const options = { cluster: 'test', join: [address], observe: [], listen, limits: peerDefaults }
     const self = { id: idOf(1), name: 'a', address }
-    return new Mesh(options, { self, secrets: [], tls: undefined, step: () => {}, report: () => {} }).founds
+    return new Mesh(options, { self, secrets: [], tls: undefined, step: () => {}, report: () => {} }).isFounder
   }
   t.equal(founds('nodes.test:7500'), false)
   t.equal(founds('127.0.0.1:7500'), true)

@@ -1,6 +1,6 @@
 // The advice that a node gives when a peer refuses it.
 import { test } from 'tap'
-import { describeCloseCode, isAnswer } from '../../../../../src/server/cluster/wire/peer-error.js'
+import { describeCloseCode, isResponse } from '../../../../../src/server/cluster/wire/peer-error.js'
 
 test('an untrusted certificate is reported with the options to check', (t) => {
   for (const code of [
@@ -9,7 +9,7 @@ test('an untrusted certificate is reported with the options to check', (t) => {
     'ERR_TLS_CERT_ALTNAME_INVALID',
     'ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED',
   ]) {
-    t.ok(isAnswer(code))
+    t.ok(isResponse(code))
     t.match(describeCloseCode(code), /--peer-ca/)
   }
   t.end()

@@ -186,7 +186,7 @@ test('frames have the bytes that their protocol has recorded', async (t) => {
   const handshake = new PeerHandshake({ role: 'dial', self, secrets: [Buffer.alloc(32, 2)], protocol: protocols.max })
   const frames = new Map([
     ['hello', handshake.hello],
-    ['proof', handshake.proof()],
+    ['proof', handshake.createProof()],
   ])
   for (const message of messages) frames.set(message.type, encode(message))
   const recorded = parseSample(await readSample(fileOf(protocols.max), () => formatSample(frames)))

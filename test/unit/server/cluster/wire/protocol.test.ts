@@ -3,7 +3,7 @@ import { test } from 'tap'
 import type { PeerMessage } from '../../../../../src/core/peer-messages.js'
 import { decode, encode } from '../../../../../src/server/cluster/wire/codec.js'
 import { closeCodes, PeerError } from '../../../../../src/server/cluster/wire/peer-error.js'
-import { agree, announce, protocols } from '../../../../../src/server/cluster/wire/versions.js'
+import { formatRange, negotiateVersion, protocols } from '../../../../../src/server/cluster/wire/versions.js'
 import { refusalCodes, refusalLimits } from '../../../../../src/shared/errors.js'
 import { compare } from '../../../../support/compare.js'
 import { ScriptedNetwork } from '../../../../support/scripted-network.js'
@@ -17,14 +17,14 @@ test('two nodes speak the highest protocol that both know', (t) => {
     ['3-9', 4],
     ['4-4', 4],
   ]
-  for (const [header, spoken] of cases) t.equal(agree(own, header), spoken, String(header))
-  t.match(agree(own, '5-6'), {
+  for (const [header, spoken] of cases) t.equal(negotiateVersion(own, header), spoken, String(header))
+  t.match(negotiateVersion(own, '5-6'), {
     code: closeCodes.wrongVersion,
     message: 'it speaks protocols 5 to 6, and this node protocols 2 to 4',
   })
-  t.match(agree(own, '1-1'), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
+  t.match(negotiateVersion(own, '1-1'), { code: closeCodes.wrongVersion, message: /^it speaks protocol 1,/ })
   for (const header of [undefined, '', '3', '4-3', '1-', '1-2, 1-2', 'a-b', '1-99999999']) {
-    const answer = agree(own, header)
+    const answer = negotiateVersion(own, header)
     t.equal(answer instanceof PeerError && answer.code, closeCodes.badFrame, JSON.stringify(header))
   }
   t.end()
@@ -33,7 +33,7 @@ test('two nodes speak the highest protocol that both know', (t) => {
 test('this build announces a valid range of protocols', (t) => {
   compare(t, protocols.min, '>=', 1)
   compare(t, protocols.min, '<=', protocols.max)
-  t.equal(agree(protocols, announce(protocols)), protocols.max)
+  t.equal(negotiateVersion(protocols, formatRange(protocols)), protocols.max)
   t.end()
 })
 

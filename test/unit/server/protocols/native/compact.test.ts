@@ -52,7 +52,7 @@ test('random compact frames expand to the same bytes as plain ones', (t) => {
     for (const each of prng.sample(subscribers, 1, 5)) {
       const isHeartbeat = prng.chance(0.05)
       const [expected, sent = []] = each.formats
-        .map((format) => (isHeartbeat ? format.heartbeat('c', true) : format.answer(delivery, 'at')))
+        .map((format) => (isHeartbeat ? format.encodeHeartbeat('c', true) : format.encodeDelivery(delivery, 'at')))
         .map((body) => Buffer.from(body.toString(), 'latin1').toString().split('\0').slice(0, -1))
       const texts = sent.map((frame) => {
         const text = expandFrame(frame, new Map([[each.number, each]]))
@@ -74,7 +74,7 @@ test('a broadcast is encoded at most twice, whatever its subscribers have receiv
   const formats = Array.from({ length: 100 }, () => frames.createFormat(0))
   const send = (to: typeof formats, channel: string, id: string): void => {
     const delivery = { messages: [messageOf(channel, id)], cursor: id }
-    for (const format of to) format.answer(delivery, '')
+    for (const format of to) format.encodeDelivery(delivery, '')
   }
   send(formats, 'all', '1.100')
   for (const [i, format] of formats.slice(50).entries()) send([format], `user:${i}`, `1.${200 + i}`)

@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { pollFields } from '../../../../../src/server/protocols/native/poll.js'
 import { nativeItemFields, publishFields } from '../../../../../src/server/protocols/native/publish.js'
-import { wantedFields } from '../../../../../src/server/protocols/native/subscriptions.js'
+import { subscribeRequestFields } from '../../../../../src/server/protocols/native/subscriptions.js'
 import { notifyFields, trytonFields } from '../../../../../src/server/protocols/tryton/routes.js'
 import { errorTable } from '../../../../../src/shared/errors.js'
 import { ajv, at, keysAt, text } from './openapi.js'
@@ -30,7 +30,7 @@ test('every field of a request is described, and nothing else', (t) => {
     [['Poll'], pollFields.names],
     [['TrytonPoll'], trytonFields.names],
     [['Notify'], notifyFields.names],
-    [['SubscribeFrame'], ['type', ...wantedFields.names]],
+    [['SubscribeFrame'], ['type', ...subscribeRequestFields.names]],
   ]
   for (const [schemas, fields] of cases) {
     const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
