@@ -38,21 +38,21 @@ logger = logging.getLogger(__name__)
 
 # The maximum number of messages and characters in one request. The nodes'
 # default limits are higher.
-BATCH_COUNT = 500
-BATCH_SIZE = 4 * 1024 * 1024
+MAX_BATCH_MESSAGES = 500
+MAX_BATCH_SIZE = 4 * 1024 * 1024
 # The maximum total size, in characters, of the messages that are queued while
 # no node is reachable.
-WAITING_SIZE = 64 * 1024 * 1024
+MAX_QUEUED_SIZE = 64 * 1024 * 1024
 # How many seconds a publish is retried. Nodes forget idempotency keys after
 # five minutes, so a later retry could create a duplicate.
-GIVE_UP = 120
+PUBLISH_TIMEOUT_SECONDS = 120
 # The delay in seconds before a retry, after the nodes have refused the token.
-PAUSE = 2
+RETRY_DELAY_SECONDS = 2
 # How many seconds an exiting process waits for its queued messages.
-FAREWELL = 5
+EXIT_TIMEOUT_SECONDS = 5
 # How many seconds to wait for the response to a long poll. This is longer than
 # the nodes hold a poll open.
-POLL = 325
+POLL_TIMEOUT_SECONDS = 325
 # The HTTP statuses with which a node refuses an invalid, conflicting or oversized message. A retry cannot help.
 INVALID_MESSAGE_STATUSES = {400, 409, 413}
 
@@ -101,7 +101,7 @@ class _Sender:
         """Queue messages without blocking. A message that does not fit into the queue is dropped."""
         with self._condition:
             for message in messages:
-                if self._waiting_size + message.size > WAITING_SIZE:
+                if self._waiting_size + message.size > MAX_QUEUED_SIZE:
                     logger.error('bus: too many messages are waiting to be published, so one is dropped')
                     continue
                 self._waiting.append(message)
@@ -121,7 +121,7 @@ class _Sender:
         while True:
             with self._condition:
                 self._condition.wait_for(lambda: self._waiting)
-                batch = self._take_batch()
+                batch = self._dequeue_batch()
                 self._is_publishing = True
             try:
                 self._deliver(batch)
@@ -131,16 +131,16 @@ class _Sender:
                 self._is_publishing = False
                 self._condition.notify_all()
 
-    def _take_batch(self) -> list[Message]:
+    def _dequeue_batch(self) -> list[Message]:
         """Remove the oldest messages that fit into one request. A request serves only one database."""
         batch: list[Message] = []
         size = 0
-        while self._waiting and len(batch) < BATCH_COUNT:
+        while self._waiting and len(batch) < MAX_BATCH_MESSAGES:
             message = self._waiting[0]
             # The first message is always taken, however large it is.
             if batch:
                 is_other_database = message.database != batch[0].database
-                if is_other_database or size + message.size > BATCH_SIZE:
+                if is_other_database or size + message.size > MAX_BATCH_SIZE:
                     break
             batch.append(self._waiting.popleft())
             size += message.size
@@ -148,10 +148,10 @@ class _Sender:
         return batch
 
     def _deliver(self, batch: list[Message]) -> None:
-        """Publish a batch, and retry for up to GIVE_UP seconds. Log the messages that are lost or refused."""
+        """Publish a batch, and retry for up to PUBLISH_TIMEOUT_SECONDS. Log the messages that are lost or refused."""
         client = _get_client(batch[0].database)
         items = [(message.channel, message.content, message.content['message_id']) for message in batch]
-        deadline = time.monotonic() + GIVE_UP
+        deadline = time.monotonic() + PUBLISH_TIMEOUT_SECONDS
         while True:
             try:
                 timeout = max(deadline - time.monotonic(), 0.1)
@@ -165,12 +165,12 @@ class _Sender:
             if error.status in INVALID_MESSAGE_STATUSES:
                 self._handle_refusal(batch, error)
                 return
-            if time.monotonic() + PAUSE > deadline:
+            if time.monotonic() + RETRY_DELAY_SECONDS > deadline:
                 logger.error('bus: %s messages are lost: %s', len(batch), error)
                 return
             # Retry, because the token may be in the middle of a rotation.
             logger.warning('bus: trying again: %s', error)
-            time.sleep(PAUSE)
+            time.sleep(RETRY_DELAY_SECONDS)
 
     def _handle_refusal(self, batch: list[Message], error: carillon.CarillonError) -> None:
         """Publish a refused batch again without its invalid messages, or one at a time if the error names none."""
@@ -241,7 +241,7 @@ os.register_at_fork(after_in_child=_replace_sender)
 
 
 @atexit.register
-def flush(timeout: float = FAREWELL) -> bool:
+def flush(timeout: float = EXIT_TIMEOUT_SECONDS) -> bool:
     """Wait until this process's queued messages are sent. Return false if the timeout expires first."""
     return _sender.flush(timeout)
 
@@ -272,7 +272,7 @@ class CarillonBus:
         """Forward a client's long poll to a node, and return the node's response."""
         body = {'channels': sorted(channels), 'last_message': last_message}
         try:
-            return _get_client(database).request('', body, ['channel', 'message'], timeout=0, wait=POLL)
+            return _get_client(database).request('', body, ['channel', 'message'], timeout=0, wait=POLL_TIMEOUT_SECONDS)
         except carillon.CarillonError as exception:
             from werkzeug.exceptions import ServiceUnavailable  # noqa: PLC0415 - Publishing must work without werkzeug.
 

@@ -17,7 +17,7 @@ def read(events):
     reader = StreamReader('channel', start_timeout=30)
     text = ''
     for entry in events:
-        for chunk in reader.take(to_event(entry)):
+        for chunk in reader.handle_event(to_event(entry)):
             text += chunk if isinstance(chunk, str) else json.dumps(chunk, separators=(',', ':'))
 
     # After the events, a node confirms that nothing more has arrived. The first check after a replay does not count.

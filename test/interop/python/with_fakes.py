@@ -225,7 +225,7 @@ class Overload(unittest.TestCase):
     def send(self, call):
         call.plan()
         call.start()
-        call.sending()
+        call.on_connected()
         return call
 
     def answer(self, call, response=error(503, 'overloaded')):
@@ -553,7 +553,7 @@ class Queues(unittest.TestCase):
             for left in 0, 15:
                 batch.add(('a', '{}', None))
                 self.assertEqual(batch.linger_left(), left)
-                batch.take()
+                batch.drain()
         self.assertRaises(ValueError, carillon._queue.Batch, 61)
 
     def test_nothing_is_sent_after_the_first_error_that_no_message_has_caused(self):

@@ -100,7 +100,7 @@ class Writing(unittest.TestCase):
                 self.assertRaises(TypeError, stream.write, invalid)
         self.assertEqual(read(channel), ('a{"url": "u"}' + long, 'done'))
         sizes = [sum(map(len, each.message.get('chunks', ()))) for each in other.history(channel).messages]
-        self.assertEqual(max(sizes), _stream_writer.MESSAGE_SIZE)
+        self.assertEqual(max(sizes), _stream_writer.MAX_MESSAGE_SIZE)
         self.assertRaisesRegex(RuntimeError, 'has ended', stream.write, 'late')
 
     def test_large_and_deeply_nested_objects_arrive(self):
@@ -116,7 +116,7 @@ class Writing(unittest.TestCase):
         channel = name()
         with self.assertRaises(carillon.StreamError) as caught, bus.write_stream(channel) as stream:
             stream.write('a')
-            stream.write('x' * _stream_reader.STREAM_SIZE_MAX)
+            stream.write('x' * _stream_reader.MAX_STREAM_SIZE)
         self.assertEqual([caught.exception.code, read(channel)[1]], ['stream_too_large'] * 2)
 
     def test_a_writer_fails_on_a_used_channel_even_if_the_first_stream_is_gone(self):
@@ -151,7 +151,7 @@ class Writing(unittest.TestCase):
                 self.assertEqual(next(chunks), each)
 
     def test_a_write_waits_while_a_full_message_is_unsent(self):
-        channel, full = name(), 'x' * _stream_writer.MESSAGE_SIZE
+        channel, full = name(), 'x' * _stream_writer.MAX_MESSAGE_SIZE
         with ThreadPoolExecutor() as pool, held_request() as (_, released), bus.write_stream(channel) as stream:
             stream.write(full)
             writing = pool.submit(lambda: (stream.write('y'), released.is_set())[1])
@@ -257,7 +257,7 @@ class Writing(unittest.TestCase):
         prefix = name()
         with requests() as batches:
             asyncio.run(main())
-        self.assertLessEqual(max(map(len, batches)), _stream_writer.BATCH_MESSAGES)
+        self.assertLessEqual(max(map(len, batches)), _stream_writer.MAX_BATCH_MESSAGES)
         messages = other.history(patterns=f'{prefix}:*').messages
         self.assertEqual(sum(each.message.get('end') == 'done' for each in messages), 5000)
         self.assertEqual(read(f'{prefix}:4999'), ('4999', 'done'))
@@ -306,7 +306,7 @@ class Cancelling(unittest.TestCase):
 
     def test_only_the_latest_cancellations_are_remembered(self):
         first, second = name(), name()
-        with mock.patch.object(_stream_writer, 'EARLY_CANCELLATIONS', 1), bus.write_stream(name(), merge=0.09):
+        with mock.patch.object(_stream_writer, 'MAX_EARLY_CANCELLATIONS', 1), bus.write_stream(name(), merge=0.09):
             for channel in first, second:
                 stopped = threading.Event()
                 with self.assertRaises(carillon.StreamError), bus.write_stream(channel, merge=0.09, on_stop=stopped.set):
@@ -361,13 +361,13 @@ class Reading(unittest.TestCase):
 
     def test_a_subscription_that_hangs_does_not_make_the_writer_dead(self):
         channel = publish(part(0, 'a'), part(1, 'b', end='done'))
-        with mock.patch.object(carillon._readers.EventReader, '_take', lambda self: None):
+        with mock.patch.object(carillon._readers.EventReader, '_dequeue', lambda self: None):
             self.assertEqual(read(channel, start_timeout=0.1), ('ab', 'done'))
 
     def test_only_consecutive_confirmations_of_silence_count(self):
         reader, nothing = _stream_reader.StreamReader('a', 30), carillon.History([], '', None)
-        reader.take(carillon.Message('a', part(0), '', False))
-        reader.take(carillon.Gap('data_lost'))
+        reader.handle_event(carillon.Message('a', part(0), '', False))
+        reader.handle_event(carillon.Gap('data_lost'))
         for newer in [nothing] * 3 + [None] * 9 + [nothing] * 3:
             reader.check(newer)
         self.assertTrue(reader.has_more())
@@ -385,13 +385,13 @@ class Reading(unittest.TestCase):
 
     def test_a_live_message_needs_no_request_for_its_age(self):
         reader = _stream_reader.StreamReader('a', 30)
-        reader.note_caught_up()
-        reader.take(carillon.Message('a', part(0), '', False))
+        reader.record_caught_up()
+        reader.handle_event(carillon.Message('a', part(0), '', False))
         self.assertIsNone(reader.recent_start())
 
     def test_no_object_is_assembled_beyond_the_size_of_a_stream(self):
         channel = publish(part(0, ['more', '{"a":']), part(1, ['last', '1}'], end='done'))
-        with mock.patch.object(_stream_reader, 'STREAM_SIZE_MAX', 6):
+        with mock.patch.object(_stream_reader, 'MAX_STREAM_SIZE', 6):
             self.assertEqual(read(channel), ('', 'stream_too_large'))
 
     def test_a_reader_waits_through_an_outage(self):

@@ -162,7 +162,7 @@ test('a failed publish is retried at the next server, with the same keys', async
 
 test('a transaction never waits for the bus', async (t) => {
   const server = await serve(t, () => 'hang')
-  const python = launch(t, [server.url], { constants: { FAREWELL: 0 } })
+  const python = launch(t, [server.url], { constants: { EXIT_TIMEOUT_SECONDS: 0 } })
   for (let i = 0; i < 20; i++) await python.publish(notices(i, i + 1))
   await until('it is asked', () => server.asked.length === 1)
   t.equal(await python.do('flush', { seconds: 0 }), false)
@@ -189,7 +189,7 @@ test('a message that all servers refuse delays no other', async (t) => {
 
 test('a message that can’t be delivered is dropped after a time limit', async (t) => {
   const server = await serve(t, (asked) => (asked.path.startsWith('/lost') ? { status: 401 } : stored(asked)))
-  const python = launch(t, [server.url], { constants: { GIVE_UP: 0.2, WAITING_SIZE: 10_000 } })
+  const python = launch(t, [server.url], { constants: { PUBLISH_TIMEOUT_SECONDS: 0.2, MAX_QUEUED_SIZE: 10_000 } })
   await python.publish(notices(0, 1), { database: 'lost' })
   await python.publish([['a', { title: 'x'.repeat(20_000) }]])
   await python.publish([['a', { n: 1 }]])
@@ -204,7 +204,7 @@ test('a refused token is read again until the nodes accept it', async (t) => {
   const file = join(t.testdir({ token: 'old\n' }), 'token')
   const refusal = { status: 401, body: '{"error":{"code":"unauthorized","message":"unknown key"}}' }
   const server = await serve(t, (asked) => (asked.headers.authorization === 'Bearer new' ? stored(asked) : refusal))
-  const python = launch(t, [server.url], { carillon_token_file: file, constants: { PAUSE: 0.05 } })
+  const python = launch(t, [server.url], { carillon_token_file: file, constants: { RETRY_DELAY_SECONDS: 0.05 } })
   await python.publish(notices(0, 2))
   await until('it has tried again', () => server.asked.length > 2)
   writeFileSync(file, 'new\n')

@@ -23,7 +23,7 @@ BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 _Confirmation = TypeVar('_Confirmation', bound=Revoked)
 
 # The maximum number of messages per subscription in the response to one poll.
-PAGE_MESSAGES = 500
+MAX_PAGE_MESSAGES = 500
 # How long a node may wait for the other nodes to confirm a revocation or purge before it responds.
 CONFIRMATION_SECONDS = 8
 # How long the poll of an occupancy watcher waits for a change. A hung node goes unnoticed for at least as long.
@@ -127,21 +127,21 @@ class BaseClient:
             idle_producers=idle_producers,
         )
 
-    def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0) -> Call:
+    def _prepare_poll(self, target: JsonObject, cursor: str, timeout: float, wait: float = 0) -> Call:
         """Return the call that reads what follows `cursor`. If there is nothing yet, the node waits `wait` seconds.
 
-        `interest` holds the JSON fields that say what to read: channels and patterns, a presence room, or occupancy.
+        `target` holds the JSON fields that say what to read: channels and patterns, a presence room, or occupancy.
         """
-        is_occupancy_watch = 'kind' in interest
+        is_occupancy_watch = 'kind' in target
         if is_occupancy_watch:
-            body = encode({**interest, 'cursor': cursor, 'timeout': WATCH_SECONDS})
+            body = encode({**target, 'cursor': cursor, 'timeout': WATCH_SECONDS})
             return self._prepare_call('/occupancy/watch', body, ['buckets', 'cursor'], timeout, wait=WATCH_SECONDS)
 
         # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last,
         # which is certain to have this client's latest publish.
         if wait:
             self._servers.rotate()
-        body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
+        body = encode({**target, 'cursor': cursor, 'timeout': wait, 'limit': MAX_PAGE_MESSAGES, 'compact': 1})
         return self._prepare_call('/poll', body, ['messages', 'cursor'], timeout, wait=wait)
 
     def _prepare_revoke(self, user: str | int, ban: Ban, timeout: float) -> Call:
@@ -183,11 +183,11 @@ class BaseClient:
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:
-    """Return the JSON fields of a poll that select channels and patterns. Other modules call this an `interest`."""
-    interest = {'channels': _list_names(channels)}
+    """Return the JSON fields of a poll that select channels and patterns. Other modules call this a `target`."""
+    target = {'channels': _list_names(channels)}
     if pattern_list := _list_names(patterns):
-        interest['patterns'] = pattern_list
-    return interest
+        target['patterns'] = pattern_list
+    return target
 
 
 def read_confirmation(result_class: type[_Confirmation], response: JsonObject) -> _Confirmation:

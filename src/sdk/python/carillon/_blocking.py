@@ -141,11 +141,11 @@ class Client(BaseClient):
         subscribe().
         """
         reader = StreamReader(channel, start_timeout)
-        with self.subscribe(channel, 'earliest', on_caught_up=reader.note_caught_up) as subscription:
+        with self.subscribe(channel, 'earliest', on_caught_up=reader.record_caught_up) as subscription:
             while reader.has_more():
                 try:
                     event = subscription.get(reader.time_left())
-                    chunks = reader.take(event)
+                    chunks = reader.handle_event(event)
                 except TimeoutError as error:
                     raise_if_from_signal(error)
                     # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
@@ -202,11 +202,11 @@ class Client(BaseClient):
 
         `timeout` applies to each page of results. Raises the same errors as subscribe().
         """
-        interest = describe_channels(channels, patterns)
-        page = self._run(self._prepare_poll(interest, start, timeout))
+        target = describe_channels(channels, patterns)
+        page = self._run(self._prepare_poll(target, start, timeout))
         pages = [page]
         while page.get('more'):
-            page = self._run(self._prepare_poll(interest, page['cursor'], timeout))
+            page = self._run(self._prepare_poll(target, page['cursor'], timeout))
             pages.append(page)
         return read_history(pages)
 
@@ -337,7 +337,7 @@ class _Iterator(Reader[Item]):
         # The response or the error of the latest poll, until get() consumes it.
         self._outcome: JsonObject | Exception | None = None
 
-        call = client._prepare_poll(self._interest, self._position, timeout)
+        call = client._prepare_poll(self._target, self._position, timeout)
         self._receive(client._run(call))
         return self
 
@@ -355,10 +355,10 @@ class _Iterator(Reader[Item]):
             )
         try:
             deadline = math.inf if timeout is None else time.monotonic() + timeout
-            item = self._take()
+            item = self._dequeue()
             while item is None and not self._closed:
                 self._advance(deadline)
-                item = self._take()
+                item = self._dequeue()
             return item
         finally:
             self._in_use.release()
@@ -386,7 +386,7 @@ class _Iterator(Reader[Item]):
     def _poll(self) -> None:
         """Poll until a node responds or the iterator is closed, and store the response or the error in `_outcome`."""
         wait = 0 if self._is_behind else self._client._poll_timeout
-        call = self._client._prepare_poll(self._interest, self._position, math.inf, wait)
+        call = self._client._prepare_poll(self._target, self._position, math.inf, wait)
         call.is_closed = lambda: self._closed
         try:
             self._outcome = self._client._run(call)
@@ -441,7 +441,7 @@ class Presence(RoomReader, _Iterator[Change]):
 
         `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
-        call = self._client._prepare_state(self._interest, state, timeout)
+        call = self._client._prepare_state(self._target, state, timeout)
         response = self._client._run(call)
         version = int(response['versions'][0])
         self._state = (version, self._client._to_plain(state))
@@ -451,11 +451,11 @@ class Presence(RoomReader, _Iterator[Change]):
         if self._closed:
             return
         self._closed = True
-        if 'member' in self._interest:
+        if 'member' in self._target:
             # If the leave is lost, the member's presence expires.
             with contextlib.suppress(CarillonError):
-                self._client._run(self._client._prepare_leave(self._interest, LEAVE_SECONDS))
+                self._client._run(self._client._prepare_leave(self._target, LEAVE_SECONDS))
 
     def _resend_state(self, state: object, version: int) -> None:
         with contextlib.suppress(CarillonError):
-            self._client._run(self._client._prepare_state(self._interest, state, LEAVE_SECONDS, version))
+            self._client._run(self._client._prepare_state(self._target, state, LEAVE_SECONDS, version))

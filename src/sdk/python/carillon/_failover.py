@@ -59,11 +59,11 @@ _AVOID_SECONDS = 60
 # whether the request was executed.
 _LAST_RETRY_SECONDS = 0.25
 # The exponential backoff between the attempts of one call.
-_BACKOFF_FIRST_SECONDS = 0.1
+_FIRST_BACKOFF_SECONDS = 0.1
 _BACKOFF_FACTOR = 1.5
-_BACKOFF_MAX_SECONDS = 3
+_MAX_BACKOFF_SECONDS = 3
 # The longest random delay that is added to a response's Retry-After.
-_JITTER_MAX_SECONDS = 10
+_MAX_JITTER_SECONDS = 10
 # The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a
 # timeout. The bucket is large enough for all threads that a hung node may block. It holds up to `_BUDGET_BURST`
 # retries. It gains one retry every `_BUDGET_SECONDS_PER_RETRY`, and `_BUDGET_PER_SUCCESS` retries for each success.
@@ -83,8 +83,8 @@ class Call:
     """One request with all its attempts. This class only decides; the client performs the I/O.
 
     While `plan()` returns a delay, the client sleeps that long, gets a token, calls `start()`, connects, and then calls
-    `sending()`, `received()` for each chunk of the response, and `finish()`. If a step raises or `time_left()` reaches
-    0, the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
+    `on_connected()`, `on_received()` for each chunk of the response, and `finish()`. If a step raises or `time_left()`
+    reaches 0, the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class Call:
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
         # The time at which the client's retry budget allows the next attempt.
         self._budget_at = -math.inf
-        self._backoff = _BACKOFF_FIRST_SECONDS
+        self._backoff = _FIRST_BACKOFF_SECONDS
 
         # The latest failure at each server.
         self._failures: dict[str, _Failure] = {}
@@ -135,7 +135,7 @@ class Call:
         # True if a node may have executed the request, although no attempt has succeeded.
         self._in_doubt = False
         self._has_renewed_token = False
-        self._has_given_up = False
+        self._is_failure_final = False
 
     def time_left(self) -> float:
         """Return the seconds until the current attempt times out or, between attempts, until the whole call does."""
@@ -153,7 +153,7 @@ class Call:
 
         first_server_at = min(self._retry_at.values())
         retry_at = max(first_server_at, self._budget_at)
-        if self._has_given_up or not self.time_left() or retry_at > self._last_retry_at:
+        if self._is_failure_final or not self.time_left() or retry_at > self._last_retry_at:
             return None
         return max(0, retry_at - time.monotonic())
 
@@ -161,8 +161,8 @@ class Call:
         """Fail the call if it was queued for so long that it may time out in flight. Return whether it has failed."""
         # Under overload, the oldest calls are always about to time out, so sending them would only produce unknown
         # outcomes. A call that may already be stored is sent anyway, because its outcome is already unknown.
-        self._has_given_up = not self._in_doubt and time.monotonic() > self._late_at
-        return self._has_given_up
+        self._is_failure_final = not self._in_doubt and time.monotonic() > self._late_at
+        return self._is_failure_final
 
     def start(self) -> dict[str, str]:
         """Choose the server, which becomes `url`, and return the headers of the request."""
@@ -184,7 +184,7 @@ class Call:
             headers['Authorization'] = f'Bearer {self._token}'
         return headers
 
-    def sending(self) -> None:
+    def on_connected(self) -> None:
         """Note that the connection is open. From here on, a failure leaves the outcome of a publish unknown."""
         if not self.time_left():
             raise TimeoutError
@@ -194,7 +194,7 @@ class Call:
         self.is_sent = True
         self._attempt_deadline = time.monotonic() + self._servers.attempt_timeout + self.wait + upload_seconds
 
-    def received(self, size: int) -> None:
+    def on_received(self, size: int) -> None:
         """Extend the attempt's timeout, because `size` more bytes of the response have arrived."""
         extended = self._attempt_deadline + size / _SLOWEST_DOWNLOAD
         # Cap the extension, so that a server that hangs after a fast start is noticed within `attempt_timeout`.
@@ -280,7 +280,7 @@ class Call:
             # A late retry could time out in flight, and so turn a certain failure into an unknown outcome.
             if not self._in_doubt:
                 self._last_retry_at = min(self._last_retry_at, self._late_at)
-            self._has_given_up = available_at > now + _BUDGET_WAIT_SECONDS
+            self._is_failure_final = available_at > now + _BUDGET_WAIT_SECONDS
         self._budget_at = available_at if available_at > now else -math.inf
 
         will_retry = self.plan() is not None
@@ -298,14 +298,14 @@ class Call:
             # A ban is final, because the application may never issue another token to this user. The next call fetches
             # a new token, and falls back to this token if that fails.
             self._tokens.renew(self._token, is_invalid=False)
-            self._has_given_up = True
+            self._is_failure_final = True
             self._refusal = (self.url, failure)
         elif failure.code in ('unauthorized', 'forbidden') and may_renew_token:
             self._renew_token(failure)
         elif failure.code in _DENIALS:
             self._record_denial(failure)
         elif failure.code in _REFUSALS or self._is_rejected_everywhere():
-            self._has_given_up = True
+            self._is_failure_final = True
             self._refusal = (self.url, failure)
         else:
             logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
@@ -329,10 +329,10 @@ class Call:
         # stopping, so that clients recover quickly from a restart.
         jitter = 0.0
         if failure.code not in _RESTARTING:
-            jitter = random.uniform(0, min(retry_after, _JITTER_MAX_SECONDS))
+            jitter = random.uniform(0, min(retry_after, _MAX_JITTER_SECONDS))
         backoff = self._backoff * random.uniform(0.5, 1)
         resume_at = time.monotonic() + retry_after + jitter + backoff
-        self._backoff = min(self._backoff * _BACKOFF_FACTOR, _BACKOFF_MAX_SECONDS)
+        self._backoff = min(self._backoff * _BACKOFF_FACTOR, _MAX_BACKOFF_SECONDS)
 
         affects_all_servers = failure.code in ('too_many_requests', 'no_token')
         if affects_all_servers:
@@ -356,17 +356,17 @@ class Call:
         token_should_work = self._tokens.was_accepted and time.time() < read_expiry(self._token)
         is_node_suspect = is_invalid and token_should_work
         if is_node_suspect:
-            denials_max = _SERVED_DENIALS
+            max_denials = _SERVED_DENIALS
             self._retry_at[self.url] = now + _DENIAL_PAUSE_SECONDS
         else:
-            denials_max = _DENIALS[failure.code]
+            max_denials = _DENIALS[failure.code]
             self._retry_at[self.url] = now
 
         denying_servers = set(self._denied_by)
         healthy_servers = {url for url, until in self._servers.avoid_until.items() if until < now}
         all_agree = len(denying_servers) > 1 and healthy_servers.issubset(denying_servers)
-        self._has_given_up = all_agree or len(self._denied_by) >= denials_max
-        if self._has_given_up and is_invalid:
+        self._is_failure_final = all_agree or len(self._denied_by) >= max_denials
+        if self._is_failure_final and is_invalid:
             self._tokens.was_accepted = False
 
     def error(self) -> CarillonError:
@@ -447,11 +447,11 @@ def _describe_without_credentials(error: Exception) -> str:
 class Servers:
     """The URLs of a client, in the order in which its calls try them, and the proxy through which each is reached."""
 
-    def __init__(self, given: str | Iterable[str], attempt_timeout: float) -> None:
+    def __init__(self, urls: str | Iterable[str], attempt_timeout: float) -> None:
         """Take an iterable of URLs, or one string of URLs with commas. Raises ValueError for an invalid URL."""
-        if isinstance(given, str):
-            given = given.split(',')
-        self.urls = [url.strip().rstrip('/') for url in given]
+        if isinstance(urls, str):
+            urls = urls.split(',')
+        self.urls = [url.strip().rstrip('/') for url in urls]
         _check_urls(self.urls)
         self.proxies = {url: _find_proxy(urlsplit(url)) for url in self.urls}
         self.attempt_timeout = attempt_timeout

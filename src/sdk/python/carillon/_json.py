@@ -12,7 +12,7 @@ Dumps = Callable[[Any], Union[str, bytes]]
 default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
 
 # int() raises ValueError for a number with more digits than this.
-_INTEGER_DIGITS_MAX = 4300
+_MAX_INTEGER_DIGITS = 4300
 
 
 class Encoded(bytes):
@@ -65,7 +65,7 @@ def _refuse_constant(name: str) -> None:
 
 def _parse_integer(digits: str) -> int | float:
     """Parse an overlong integer as a float. Otherwise one message with such a number would block a subscription."""
-    if len(digits) > _INTEGER_DIGITS_MAX:
+    if len(digits) > _MAX_INTEGER_DIGITS:
         return float(digits)
     return int(digits)
 

@@ -27,7 +27,7 @@ from ._json import JsonObject
 # closed.
 STEP_SECONDS = 0.2
 # The maximum number of idle connections that are kept per server. Any further connection is closed after its request.
-_IDLE_CONNECTIONS = 64
+_MAX_IDLE_CONNECTIONS = 64
 
 # The call that the current thread or greenlet is attempting. urllib3 offers no way to pass it to a connection.
 _current_call: contextvars.ContextVar[Call] = contextvars.ContextVar('carillon_call')
@@ -90,7 +90,7 @@ class Pools:
 
     def _create_manager(self, url: str) -> urllib3.PoolManager:
         """Create the connection pool of a server, with its TLS settings, its proxy and this module's connections."""
-        options: dict[str, Any] = {'maxsize': _IDLE_CONNECTIONS}
+        options: dict[str, Any] = {'maxsize': _MAX_IDLE_CONNECTIONS}
         if url.lower().startswith('https:'):
             if not self._tls:
                 self._tls = ssl.create_default_context()
@@ -165,7 +165,7 @@ class _Connection(urllib3.connection.HTTPConnection):
         """Connect before the call counts as sent, so that a failure to connect never leaves the outcome unknown."""
         if self.sock is None:
             self.connect()
-        _current_call.get().sending()
+        _current_call.get().on_connected()
         super().request(*args, **kwargs)
 
     def send(self, data: Any) -> None:
@@ -204,7 +204,7 @@ class _Input(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         size = _transfer(self._sock, self._sock.recv_into, buffer)
-        _current_call.get().received(size)
+        _current_call.get().on_received(size)
         return size
 
     def close(self) -> None:

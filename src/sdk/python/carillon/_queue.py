@@ -19,13 +19,13 @@ logger = logging.getLogger('carillon')
 
 # The limits of the batch that waits. They keep a request below the 1 MiB that many proxies accept by default. A message
 # counts once for each of its channels, as it does in a node's limit for a batch.
-_QUEUED_MESSAGES = 100
-_QUEUED_BYTES = 256 * 1024
-_LINGER_MAX = 60
+_MAX_QUEUED_MESSAGES = 100
+_MAX_QUEUED_BYTES = 256 * 1024
+_MAX_LINGER_SECONDS = 60
 # The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
-_CAUSED_BY_ONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+_SINGLE_MESSAGE_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 # How long a queue remembers a node's size limit after a `too_large`. Meanwhile, it refuses a message that exceeds both
-# that limit and `_QUEUED_BYTES` itself. Sending it would delay later messages by a round trip.
+# that limit and `_MAX_QUEUED_BYTES` itself. Sending it would delay later messages by a round trip.
 _TOO_LARGE_SECONDS = 10
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
@@ -46,8 +46,8 @@ class Batch:
     context: contextvars.Context
 
     def __init__(self, linger: float) -> None:
-        if not 0 <= linger <= _LINGER_MAX:
-            raise ValueError(f'linger must be from 0 to {_LINGER_MAX} seconds')
+        if not 0 <= linger <= _MAX_LINGER_SECONDS:
+            raise ValueError(f'linger must be from 0 to {_MAX_LINGER_SECONDS} seconds')
         self._items: list[BatchItem] = []
         self._count = 0
         self._size = 0
@@ -60,27 +60,27 @@ class Batch:
             return 0
         return max(0, self._linger_end - time.monotonic())
 
-    def _totals_with(self, item: Queued) -> tuple[int, int]:
+    def _compute_totals_with(self, item: Queued) -> tuple[int, int]:
         """Return the message count and the size in bytes that the batch would have with `item`."""
         channels, serialized, _ = item
         channel_count = 1 if isinstance(channels, str) else len(channels)
         return self._count + channel_count, self._size + len(serialized)
 
-    def fits(self, item: Queued) -> bool:
+    def has_room_for(self, item: Queued) -> bool:
         """Return whether the batch has room for a message. An empty batch takes a message of any size."""
         if not self._items:
             return True
-        count, size = self._totals_with(item)
-        return count <= _QUEUED_MESSAGES and size <= _QUEUED_BYTES
+        count, size = self._compute_totals_with(item)
+        return count <= _MAX_QUEUED_MESSAGES and size <= _MAX_QUEUED_BYTES
 
     def add(self, item: Queued) -> None:
         """Append a message. The caller must have checked that it fits."""
         if not self._items:
             self.context = contextvars.copy_context()
         self._items.append(item)
-        self._count, self._size = self._totals_with(item)
+        self._count, self._size = self._compute_totals_with(item)
 
-    def take(self) -> list[BatchItem]:
+    def drain(self) -> list[BatchItem]:
         """Remove and return all messages."""
         items = self._items
         if items and self._linger:
@@ -97,7 +97,7 @@ def _measure_large_message(items: list[BatchItem]) -> int:
     """Return the size in bytes of a batch's message, if it is too large to share a batch. Otherwise return 0."""
     message = items[0][1]
     size = len(message) if isinstance(message, Encoded) else 0
-    return size if size > _QUEUED_BYTES else 0
+    return size if size > _MAX_QUEUED_BYTES else 0
 
 
 def _read_byte_limit(error: CarillonError) -> float:
@@ -121,8 +121,8 @@ class Refusals:
         """Refuse a batch without a request if its message is known to be too large. Returns whether it was refused."""
         if self._too_large is None:
             return False
-        size_max, error, until = self._too_large
-        if time.monotonic() >= until or _measure_large_message(items) <= size_max:
+        max_size, error, until = self._too_large
+        if time.monotonic() >= until or _measure_large_message(items) <= max_size:
             return False
         self._record(items[0], str(error), error)
         return True
@@ -132,7 +132,7 @@ class Refusals:
         self._first = self._first or error
         logger.warning('a queued message for %.200r was refused: %s', item[0], reason)
 
-    def sort_out(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
+    def split_refused(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
         """Return the batches to send in place of the refused `items`. Raises `error` if no message has caused it."""
         # A `forbidden` is final only as the error of the whole batch, because only then was a newer token tried.
         reasons = {
@@ -143,16 +143,16 @@ class Refusals:
         if not reasons:
             # A node lists no errors if a batch has only one message, and that message exceeds a quota.
             is_over_quota = len(items) == 1 and error.code == 'quota_exceeded'
-            if error.status not in _CAUSED_BY_ONE and not is_over_quota:
+            if error.status not in _SINGLE_MESSAGE_STATUSES and not is_over_quota:
                 raise error
             if len(items) > 1:
                 middle = len(items) // 2
                 return [items[:middle], items[middle:]]
             reasons = {0: str(error)}
 
-        size_max = _read_byte_limit(error)
-        if _measure_large_message(items) > size_max:
-            self._too_large = size_max, error, time.monotonic() + _TOO_LARGE_SECONDS
+        max_size = _read_byte_limit(error)
+        if _measure_large_message(items) > max_size:
+            self._too_large = max_size, error, time.monotonic() + _TOO_LARGE_SECONDS
         for index, reason in reasons.items():
             self._record(items[index], reason, error)
         if isinstance(error, PartialBatchError):
@@ -195,7 +195,7 @@ class PublishQueue:
         """
         item = copy_item(channel, message, key, self._dumps)
         with self._changed:
-            self._wait_for(lambda: self._batch.fits(item))
+            self._wait_for(lambda: self._batch.has_room_for(item))
             if not self._is_sending:
                 threading.Thread(target=self._send, name='carillon-publish', daemon=False).start()
                 self._is_sending = True
@@ -224,7 +224,7 @@ class PublishQueue:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._waiting > 0, timeout=self._batch.linger_left())
-                items = self._batch.take()
+                items = self._batch.drain()
                 context = self._batch.context
                 self._is_sending = bool(items) and not self._error
                 self._changed.notify_all()
@@ -245,7 +245,7 @@ class PublishQueue:
             try:
                 self._publish_batch(batch)
             except (RefusedError, PartialBatchError) as error:
-                batches = self._refusals.sort_out(batch, error) + batches
+                batches = self._refusals.split_refused(batch, error) + batches
 
     def __enter__(self) -> PublishQueue:
         return self

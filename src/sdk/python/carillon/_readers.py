@@ -26,9 +26,9 @@ LEAVE_SECONDS = 3
 class Reader(Generic[Item]):
     """Base class of everything that turns poll responses into items for the application."""
 
-    def __init__(self, interest: JsonObject, start: str) -> None:
+    def __init__(self, target: JsonObject, start: str) -> None:
         # The JSON fields of a poll that say what to read.
-        self._interest = interest
+        self._target = target
         # The cursor after everything that was received, from which the next poll starts.
         self._position = start
         # True while more messages may be available already, so that the next poll must return immediately.
@@ -41,7 +41,7 @@ class Reader(Generic[Item]):
         """Store the content of a poll response, and advance the position."""
         raise NotImplementedError
 
-    def _take(self) -> Item | None:
+    def _dequeue(self) -> Item | None:
         """Return the next item for the application, or None if the reader is closed or must poll first."""
         raise NotImplementedError
 
@@ -53,8 +53,8 @@ class EventReader(Reader[Event]):
     the next event.
     """
 
-    def __init__(self, interest: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
-        super().__init__(interest, start)
+    def __init__(self, target: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
+        super().__init__(target, start)
         self.cursor = start
         self._on_caught_up = on_caught_up
         self._has_started = False
@@ -92,7 +92,7 @@ class EventReader(Reader[Event]):
         if self._on_caught_up and not self._is_behind and None not in self._queue:
             self._queue.append(None)
 
-    def _take(self) -> Event | None:
+    def _dequeue(self) -> Event | None:
         """Return the next event. On the way, apply the cursors before that event, and call `on_caught_up` if due."""
         while self._queue:
             # A closed subscription returns no more events, but `cursor` still moves past the last processed event.
@@ -145,7 +145,7 @@ class OccupancyReader(Reader[OccupancyEvent]):
                     self._queue.append(OccupancyEvent(self._arrival_type, name))
             self._names_by_bucket[bucket['id']] = known.union(bucket['active']) - departed
 
-    def _take(self) -> OccupancyEvent | None:
+    def _dequeue(self) -> OccupancyEvent | None:
         if self._closed or not self._queue:
             return None
         return self._queue.popleft()
@@ -158,8 +158,8 @@ class RoomReader(Reader[Change]):
     `--max-presence-members` limit. `states` maps a member's id to its state, if the member has set one.
     """
 
-    def __init__(self, interest: JsonObject) -> None:
-        super().__init__(interest, 'last')
+    def __init__(self, target: JsonObject) -> None:
+        super().__init__(target, 'last')
         self.count = 0
         self.members: dict[str, dict[str, Any] | None] = {}
         self.states: dict[str, dict[str, Any]] = {}
@@ -200,12 +200,12 @@ class RoomReader(Reader[Change]):
             self._newest_list = {'count': 0, 'members': []}
 
         if is_first:
-            self._first_change = self._take() or Change([], [])
+            self._first_change = self._dequeue() or Change([], [])
 
     def _restore_own_state(self, member_list: JsonObject) -> None:
         """Send this member's state again if the list shows an older state, as it does after a restart of all nodes."""
         for member in member_list.get('members', ()):
-            if member['id'] != self._interest.get('member'):
+            if member['id'] != self._target.get('member'):
                 continue
             version, state = self._state
             listed_version = member.get('state_version', 0)
@@ -219,7 +219,7 @@ class RoomReader(Reader[Change]):
         """Send this member's state, and ignore a failure, because the next member list causes another attempt."""
         raise NotImplementedError
 
-    def _take(self) -> Change | None:
+    def _dequeue(self) -> Change | None:
         first_change = self._first_change
         self._first_change = None
         if self._closed:

@@ -19,9 +19,9 @@ SILENCE_CHECKS = 4
 # If no live message follows the replay for this long, a reader asks a node whether the replayed messages are old.
 QUIET_SECONDS = 1
 # The largest total length of a stream's chunks. A writer fails beyond it, and a reader assembles no larger object.
-STREAM_SIZE_MAX = 16 * 2**20
+MAX_STREAM_SIZE = 16 * 2**20
 # The largest integer that JavaScript represents exactly.
-_SEQ_MAX = 2**53 - 1
+_MAX_SEQ = 2**53 - 1
 # The reasons of a gap that say that a node has removed messages.
 _REMOVALS = ('evicted', 'purged')
 
@@ -44,7 +44,7 @@ _REMOVED_DESCRIPTION = 'was evicted or purged, at least in part: load the stored
 class StreamReader:
     """Follows the first writer of a channel, and accepts its messages only in an unbroken sequence.
 
-    While has_more(), the client passes the next event of its subscription to take(). If none arrives within
+    While has_more(), the client passes the next event of its subscription to handle_event(). If none arrives within
     time_left(), it passes the channel's newer history to check(), after the recent history if recent_start() asks.
     """
 
@@ -69,8 +69,8 @@ class StreamReader:
         # True while the writer may have died long before this reader began.
         self._may_be_old = True
 
-    def note_caught_up(self) -> None:
-        """Note that the replay has ended, so that any further message shows a living writer."""
+    def record_caught_up(self) -> None:
+        """Record that the replay has ended, so that any further message shows a living writer."""
         self._is_caught_up = True
 
     def recent_start(self) -> str | None:
@@ -93,30 +93,30 @@ class StreamReader:
         """Return the seconds until the next check() is due."""
         return max(0, self._checked_at + self._check_interval - time.monotonic())
 
-    def take(self, event: Event | None) -> list[Any]:
+    def handle_event(self, event: Event | None) -> list[Any]:
         """Return the chunks of the stream's next message, and nothing for any other event."""
         if event is None:
             raise UnreachableError('the client was closed', 'unreachable')
         if self._outcome:
             return []
         if isinstance(event, Gap):
-            self._take_gap(event)
+            self._handle_gap(event)
             return []
-        return self._take_message(event.message)
+        return self._handle_message(event.message)
 
     def _has_begun(self) -> bool:
         """Return whether the stream's first message has arrived."""
         return self._next_seq > 0
 
-    def _take_gap(self, gap: Gap) -> None:
-        """Note a gap. Once the stream has begun, the next message's `seq` shows whether anything was lost."""
+    def _handle_gap(self, gap: Gap) -> None:
+        """Record a gap. Once the stream has begun, the next message's `seq` shows whether anything was lost."""
         if self._gap_reason not in _REMOVALS:
             self._gap_reason = gap.reason
         # The channel's first messages are gone, so the next message may come from a writer that was not the first.
         if not self._has_begun() and gap.reason in _REMOVALS:
             self._outcome = 'stream_incomplete'
 
-    def _take_message(self, message: JsonObject) -> list[Any]:
+    def _handle_message(self, message: JsonObject) -> list[Any]:
         """Return the chunks of `message` if it is the writer's next one, and note whether it ends the stream."""
         if message.get('cancel') is True:
             self._outcome = 'stream_cancelled'
@@ -176,7 +176,7 @@ class StreamReader:
         if self._json is None:
             self._json = io.StringIO()
         self._json.write(text)
-        if self._json.tell() > STREAM_SIZE_MAX:
+        if self._json.tell() > MAX_STREAM_SIZE:
             self._outcome = 'stream_too_large'
             return []
         if position == 'more':
@@ -216,13 +216,13 @@ class StreamReader:
             self._silent_checks = 0
             return []
 
-        # If `newer` has the writer's next message, take() resets this count.
+        # If `newer` has the writer's next message, handle_event() resets this count.
         self._silent_checks += 1
         if newer.gap:
-            self.take(newer.gap)
+            self.handle_event(newer.gap)
         chunks = []
         for message in newer.messages:
-            chunks += self.take(message)
+            chunks += self.handle_event(message)
 
         has_died_long_ago = recent is not None and not recent.messages and not newer.messages
         is_dead = has_died_long_ago or self._silent_checks >= SILENCE_CHECKS
@@ -243,7 +243,7 @@ def _is_from_writer(message: JsonObject) -> bool:
     """Return False for a cancellation, a foreign message, and a message whose `seq` is not a whole number from 0."""
     seq: Any = message.get('seq')
     # JavaScript cannot tell 1.0 from 1, so both count. isinstance() would also accept a bool.
-    is_in_range = type(seq) in (int, float) and 0 <= seq <= _SEQ_MAX
+    is_in_range = type(seq) in (int, float) and 0 <= seq <= _MAX_SEQ
     return is_in_range and seq == int(seq) and isinstance(message.get('writer'), str)
 
 

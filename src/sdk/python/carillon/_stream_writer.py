@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Callable, List, NamedTuple, Tuple
 from ._base import describe_channels
 from ._json import Encoded, JsonObject, encode, to_utf8
 from ._readers import read_messages
-from ._stream_reader import STREAM_SIZE_MAX, create_error, find_obstacle
+from ._stream_reader import MAX_STREAM_SIZE, create_error, find_obstacle
 from ._types import CarillonError, RefusedError
 
 if TYPE_CHECKING:
@@ -30,24 +30,24 @@ CANCEL_PREFIX = 'cancel:'
 # The TTL of a cancellation, and so how long a writer that subscribes late can still find it.
 CANCELLATION_SECONDS = 60
 # How many cancellations are remembered for streams that begin after their cancellation has arrived.
-EARLY_CANCELLATIONS = 1000
+MAX_EARLY_CANCELLATIONS = 1000
 # How long the first poll for cancellations is retried before the streams fail. Later polls are retried without a limit.
 _FIRST_POLL_SECONDS = 30
 # The most content in one message, in characters of text or bytes of objects. A write waits while this much is unsent.
-MESSAGE_SIZE = 8192
+MAX_MESSAGE_SIZE = 8192
 # An object with more opening brackets than this is sent as fragments. Nodes refuse a request that is nested more than
 # 64 levels deep, which would delay the other streams in that request. Counting brackets is a cheap upper bound.
-_BRACKETS_MAX = 50
+_MAX_BRACKETS = 50
 # One request looks up the first messages of this many new streams' channels, and is retried for this long.
-_LOOKUP_CHANNELS = 100
-_LOOKUP_MESSAGES = 10
+_MAX_LOOKUP_CHANNELS = 100
+_MAX_LOOKUP_MESSAGES = 10
 _LOOKUP_SECONDS = 10
 # A request takes no further message at these limits. They keep it below the 1 MiB that many proxies accept by default.
-BATCH_MESSAGES = 1000
-BATCH_BYTES = 512 * 1024
+MAX_BATCH_MESSAGES = 1000
+MAX_BATCH_BYTES = 512 * 1024
 # The range of the option `merge`.
-MERGE_MIN_SECONDS = 0.001
-MERGE_MAX_SECONDS = 1
+MIN_MERGE_SECONDS = 0.001
+MAX_MERGE_SECONDS = 1
 # A writer that has sent nothing for this long sends a message without chunks. Failing over from a hung node can take 20
 # seconds with a large request, and readers wait for 25 seconds.
 HEARTBEAT_SECONDS = 4
@@ -60,19 +60,19 @@ class _Unsent(NamedTuple):
     """An element of a message's `chunks` that is not text: an object, or a fragment of one."""
 
     json: bytes
-    # How much of MESSAGE_SIZE the element takes.
+    # How much of MAX_MESSAGE_SIZE the element takes.
     size: int
 
 
 def _split_object(data: bytes) -> list[_Unsent]:
     """Return a serialized object as it is, or as fragments if it is too large or may be too deep for one message."""
-    if len(data) <= MESSAGE_SIZE and data.count(b'{') + data.count(b'[') <= _BRACKETS_MAX:
+    if len(data) <= MAX_MESSAGE_SIZE and data.count(b'{') + data.count(b'[') <= _MAX_BRACKETS:
         return [_Unsent(data, len(data))]
 
     text = data.decode()
     fragments = []
-    for start in range(0, len(text), MESSAGE_SIZE):
-        end = start + MESSAGE_SIZE
+    for start in range(0, len(text), MAX_MESSAGE_SIZE):
+        end = start + MAX_MESSAGE_SIZE
         position = 'last' if end >= len(text) else 'more'
         part = text[start:end]
         fragments.append(_Unsent(_encode_element([position, part]), len(part)))
@@ -84,8 +84,8 @@ def _encode_element(element: object) -> bytes:
     return to_utf8(json.dumps(element, ensure_ascii=False, separators=(',', ':')))
 
 
-def _size_of(element: str | _Unsent) -> int:
-    """Return how much of MESSAGE_SIZE an unsent element takes."""
+def _measure_element(element: str | _Unsent) -> int:
+    """Return how much of MAX_MESSAGE_SIZE an unsent element takes."""
     return len(element) if isinstance(element, str) else element.size
 
 
@@ -125,22 +125,22 @@ class StreamWriter:
         Raises the error that has stopped the stream, or TypeError or ValueError if the chunk is not text or a JSON
         object.
         """
-        while has_room := self._offer(chunk):
+        while has_room := self._append(chunk):
             has_room.result()
 
-    def _offer(self, chunk: object) -> Future[None] | None:
+    def _append(self, chunk: object) -> Future[None] | None:
         """Append the whole chunk. If too much is unsent, instead return a future after which the caller may retry."""
         content: str | bytes = chunk if isinstance(chunk, str) else encode(chunk, self._group.client._dumps)
         with self._group.changed:
             if self._end:
                 raise self._error or RuntimeError('the stream has ended: write to it only inside its `with` block')
-            if self._unsent_size >= MESSAGE_SIZE:
+            if self._unsent_size >= MAX_MESSAGE_SIZE:
                 if not self._has_room:
                     self._has_room = Future()
                 return self._has_room
 
             self._size += len(content)
-            if self._size > STREAM_SIZE_MAX:
+            if self._size > MAX_STREAM_SIZE:
                 error = create_error('stream_too_large', self._channel)
                 self._fail(error, end=b'too_large')
                 raise error
@@ -160,8 +160,8 @@ class StreamWriter:
         if self._unsent and isinstance(self._unsent[-1], str):
             text = self._unsent[-1] + text
             self._unsent.pop()
-        for start in range(0, len(text), MESSAGE_SIZE):
-            self._unsent.append(text[start : start + MESSAGE_SIZE])
+        for start in range(0, len(text), MAX_MESSAGE_SIZE):
+            self._unsent.append(text[start : start + MAX_MESSAGE_SIZE])
 
     def _close(self, is_complete: bool) -> Future[None]:
         """End the stream as done or aborted. The result completes when the last message is stored or has failed."""
@@ -190,7 +190,7 @@ class StreamWriter:
         if self._has_urgent_message():
             self._group.ready[self] = None
             self._group.changed.notify()
-        if self._has_room and self._unsent_size < MESSAGE_SIZE:
+        if self._has_room and self._unsent_size < MAX_MESSAGE_SIZE:
             self._has_room.set_result(None)
             self._has_room = None
 
@@ -199,7 +199,7 @@ class StreamWriter:
         if self._has_sent_end or self._finished.done():
             return False
         has_first_chunk = self._unsent_size > 0 and not self._has_sent_chunk
-        has_full_message = self._unsent_size >= MESSAGE_SIZE
+        has_full_message = self._unsent_size >= MAX_MESSAGE_SIZE
         return has_first_chunk or has_full_message or self._may_end()
 
     def _may_end(self) -> bool:
@@ -208,9 +208,9 @@ class StreamWriter:
             return self._group.may_finish
         return bool(self._end)
 
-    def _take_message(self) -> Encoded:
+    def _dequeue_message(self) -> Encoded:
         """Return the stream's next message. It is a heartbeat if there are neither chunks nor an end to send."""
-        chunks = self._take_chunks()
+        chunks = self._dequeue_chunks()
         self._has_sent_end = self._may_end() and not self._unsent
         self._sent_at = time.monotonic()
 
@@ -222,12 +222,12 @@ class StreamWriter:
             fields.append(b'"end":"%s"' % self._end)
         return Encoded(b'{%s}' % b','.join(fields))
 
-    def _take_chunks(self) -> list[bytes]:
+    def _dequeue_chunks(self) -> list[bytes]:
         """Remove the oldest unsent chunks that fit into one message, and return the JSON of each."""
         chunks: list[bytes] = []
-        room = MESSAGE_SIZE
+        room = MAX_MESSAGE_SIZE
         while self._unsent:
-            size = _size_of(self._unsent[0])
+            size = _measure_element(self._unsent[0])
             if size > room:
                 break
             element = self._unsent.popleft()
@@ -289,8 +289,8 @@ class WriterGroup:
 
         The caller must hold `lock` until it has opened the first stream, because a group without streams closes itself.
         """
-        if not MERGE_MIN_SECONDS <= merge <= MERGE_MAX_SECONDS:
-            raise ValueError(f'merge must be from {MERGE_MIN_SECONDS} to {MERGE_MAX_SECONDS} seconds')
+        if not MIN_MERGE_SECONDS <= merge <= MAX_MERGE_SECONDS:
+            raise ValueError(f'merge must be from {MIN_MERGE_SECONDS} to {MAX_MERGE_SECONDS} seconds')
         self.client = client
         self.changed = threading.Condition(lock)
         self._merge_seconds = merge
@@ -298,7 +298,7 @@ class WriterGroup:
         self.writers: set[StreamWriter] = set()
         # The writers that have a message to send. The dict serves as an ordered set, so that writers take turns.
         self.ready: dict[StreamWriter, None] = {}
-        self._cancelled_channels: collections.deque[str] = collections.deque(maxlen=EARLY_CANCELLATIONS)
+        self._cancelled_channels: collections.deque[str] = collections.deque(maxlen=MAX_EARLY_CANCELLATIONS)
         # No stream ends as `done` until a node has accepted the poll for cancellations. Otherwise a missing permission
         # would go unnoticed in short streams, and fail only long streams.
         self.may_finish = not cancellable
@@ -334,7 +334,7 @@ class WriterGroup:
                 if now >= self._merge_ends_at:
                     self._merge_ends_at = now + self._merge_seconds
                     self._mark_due_writers(now)
-                if batch := self._take_batch():
+                if batch := self._collect_batch():
                     return batch
             self.is_closed = True
             return []
@@ -346,14 +346,14 @@ class WriterGroup:
             if writer._unsent_size > 0 or needs_heartbeat:
                 self.ready[writer] = None
 
-    def _take_batch(self) -> _Batch:
+    def _collect_batch(self) -> _Batch:
         """Take one message from each ready writer, until the request is full."""
         batch: _Batch = []
         size = 0
-        while self.ready and len(batch) < BATCH_MESSAGES and size < BATCH_BYTES:
+        while self.ready and len(batch) < MAX_BATCH_MESSAGES and size < MAX_BATCH_BYTES:
             writer = next(iter(self.ready))
             del self.ready[writer]
-            message = writer._take_message()
+            message = writer._dequeue_message()
             batch.append((writer, message))
             size += len(message)
         return batch
@@ -411,7 +411,7 @@ class WriterGroup:
                 for index, frames in results.items():
                     self._lookups.remove(writers[index])
                     writers[index]._end_lookup(frames)
-                writers = self._lookups[:_LOOKUP_CHANNELS]
+                writers = self._lookups[:_MAX_LOOKUP_CHANNELS]
 
     def _read_channel_starts(self, writers: list[StreamWriter]) -> dict[int, list[JsonObject]]:
         """Return the first frames of each writer's channel, by index. A full response leaves out the last writers.
@@ -424,7 +424,7 @@ class WriterGroup:
         ]
         results: dict[int, list[JsonObject]] = {}
         with contextlib.suppress(Exception):
-            body = encode({'subscriptions': subscriptions, 'timeout': 0, 'limit': _LOOKUP_MESSAGES})
+            body = encode({'subscriptions': subscriptions, 'timeout': 0, 'limit': _MAX_LOOKUP_MESSAGES})
             response = self.client._run(self.client._prepare_call('/poll', body, ['frames'], _LOOKUP_SECONDS))
             for frame in response['frames']:
                 results.setdefault(frame['subscription'], []).append(frame)
@@ -433,13 +433,13 @@ class WriterGroup:
     def _watch_cancellations(self) -> None:
         """Poll for cancellations until the group closes. If polling fails for good, fail all streams."""
         # One pattern serves any number of streams. This is not a Subscription, which cannot be closed while it opens.
-        interest = describe_channels((), f'{CANCEL_PREFIX}*')
+        target = describe_channels((), f'{CANCEL_PREFIX}*')
         cursor = 'earliest'
         wait: float = 0
         try:
             while not self.is_closed:
                 timeout = math.inf if self.may_finish else _FIRST_POLL_SECONDS
-                call = self.client._prepare_poll(interest, cursor, timeout, wait)
+                call = self.client._prepare_poll(target, cursor, timeout, wait)
                 call.is_closed = lambda: self.is_closed
                 page = self.client._run(call)
                 cursor = page['cursor']

@@ -11,7 +11,7 @@ from typing import Any, AsyncGenerator, AsyncIterator, Awaitable, Callable, Coro
 
 import aiohttp
 
-from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, read_confirmation
+from ._base import MAX_PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, read_confirmation
 from ._blocking import Client
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
@@ -47,17 +47,17 @@ _Result = TypeVar('_Result')
 
 # The maximum number of concurrent publishes, so that a burst of tasks does not open one connection per task. Reads and
 # presence requests have a separate limit of the same size, so that they never wait behind publishes.
-_CONCURRENT_REQUESTS = 16
+_MAX_CONCURRENT_REQUESTS = 16
 # Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further
 # subscriptions start another poll.
-_FEED_CHANNELS = 1000
+_MAX_FEED_CHANNELS = 1000
 # A subscription with this many unprocessed poll responses stops being polled until the application has processed them.
-_PAGES_AHEAD = 32
+_MAX_PAGES_AHEAD = 32
 # A new subscription restarts the shared long poll after this delay, so that several new subscriptions cause only one
 # restart.
 _JOIN_SECONDS = 0.05
 # The longest delay of a timer. A wait without a deadline sets one timer after another.
-_TIMER_MAX_SECONDS = 3600
+_MAX_TIMER_SECONDS = 3600
 
 
 class AsyncClient(BaseClient):
@@ -138,11 +138,11 @@ class AsyncClient(BaseClient):
     async def read_stream(self, channel: str, start_timeout: float = 30) -> AsyncIterator[Any]:
         """Read a resumable stream with `async for`, like Client.read_stream()."""
         reader = StreamReader(channel, start_timeout)
-        async with self.subscribe(channel, 'earliest', on_caught_up=reader.note_caught_up) as subscription:
+        async with self.subscribe(channel, 'earliest', on_caught_up=reader.record_caught_up) as subscription:
             while reader.has_more():
                 try:
                     event = await subscription.get(reader.time_left())
-                    chunks = reader.take(event)
+                    chunks = reader.handle_event(event)
                 except TimeoutError:
                     # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
                     recent_start = reader.recent_start()
@@ -184,12 +184,12 @@ class AsyncClient(BaseClient):
         self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *, patterns: Names = ()
     ) -> History:
         """Return the retained messages of the given channels, like Client.history()."""
-        interest = describe_channels(channels, patterns)
+        target = describe_channels(channels, patterns)
         loop_state = await self._get_loop_state()
-        page = await loop_state.run(self._prepare_poll(interest, start, timeout))
+        page = await loop_state.run(self._prepare_poll(target, start, timeout))
         pages = [page]
         while page.get('more'):
-            page = await loop_state.run(self._prepare_poll(interest, page['cursor'], timeout))
+            page = await loop_state.run(self._prepare_poll(target, page['cursor'], timeout))
             pages.append(page)
         return read_history(pages)
 
@@ -298,7 +298,7 @@ class AsyncPublishQueue:
         item = copy_item(channel, message, key, self._dumps)
         async with self._lock:
             # If the sending task has ended, _drain() does not wait, but raises the task's error if there is one.
-            if self._sender.done() or not self._batch.fits(item):
+            if self._sender.done() or not self._batch.has_room_for(item):
                 await self._drain()
             self._batch.add(item)
             if self._sender.done():
@@ -324,7 +324,7 @@ class AsyncPublishQueue:
             if linger_seconds := self._batch.linger_left():
                 with contextlib.suppress(asyncio.TimeoutError):
                     await asyncio.wait_for(self._is_awaited.wait(), linger_seconds)
-            items = self._batch.take()
+            items = self._batch.drain()
             if not items:
                 return
             # A task inherits the context variables of the code that creates it, so create it in the batch's context.
@@ -344,7 +344,7 @@ class AsyncPublishQueue:
             try:
                 await self._publish_batch(batch)
             except (RefusedError, PartialBatchError) as error:
-                batches = self._refusals.sort_out(batch, error) + batches
+                batches = self._refusals.split_refused(batch, error) + batches
 
     async def __aenter__(self) -> AsyncPublishQueue:
         """Return the queue, which is flushed at the end of the `async with` block."""
@@ -365,7 +365,7 @@ class AsyncStreamWriter:
 
     async def write(self, chunk: object) -> None:
         """Append a string, or a copy of a dict. Waits only while 8,192 characters are unsent."""
-        while has_room := self._writer._offer(chunk):
+        while has_room := self._writer._append(chunk):
             await asyncio.shield(asyncio.wrap_future(has_room))
 
 
@@ -451,10 +451,10 @@ class _Iterator(Reader[Item]):
         """
         await self._open()
         deadline = math.inf if timeout is None else asyncio.get_running_loop().time() + timeout
-        item = self._take()
+        item = self._dequeue()
         while item is None and not self._closed:
             await self._wait(deadline)
-            item = self._take()
+            item = self._dequeue()
         return item
 
     def close(self) -> Awaitable[None]:
@@ -498,7 +498,7 @@ class _Iterator(Reader[Item]):
         if loop.time() >= deadline:
             raise TimeoutError('nothing has arrived within the timeout')
         self._arrived.clear()
-        delay = min(deadline - loop.time(), _TIMER_MAX_SECONDS)
+        delay = min(deadline - loop.time(), _MAX_TIMER_SECONDS)
         timer = loop.call_later(delay, self._arrived.set)
         try:
             await self._arrived.wait()
@@ -522,11 +522,11 @@ class _Iterator(Reader[Item]):
         elif source:
             source.cancel()
 
-        if 'member' in self._interest:
-            loop_state.leaving[self._interest['presence_session']] = self._interest
-            loop_state.spawn(loop_state.leave(self._interest))
+        if 'member' in self._target:
+            loop_state.leaving[self._target['presence_session']] = self._target
+            loop_state.spawn(loop_state.leave(self._target))
             # Leaving ends a presence session for good, so joining again needs a new presence session id.
-            self._interest = {**self._interest, 'presence_session': uuid.uuid4().hex}
+            self._target = {**self._target, 'presence_session': uuid.uuid4().hex}
 
     def _deliver(self, page: JsonObject) -> None:
         """Store a poll response, and wake get()."""
@@ -534,7 +534,7 @@ class _Iterator(Reader[Item]):
         self._is_open = True
         self._arrived.set()
 
-    def _lose_source(self, source: object) -> None:
+    def _on_poll_ended(self, source: object) -> None:
         """Record that the poll `source` has ended or was cancelled, and wake get() so that it starts a new poll."""
         if self._source is source:
             self._source = None
@@ -543,7 +543,7 @@ class _Iterator(Reader[Item]):
     def _poll_alone(self, loop_state: _LoopState) -> None:
         """Start a poll for this reader alone, so that its retries and token renewal do not delay other readers."""
         self._source = loop_state.spawn(self._poll_once(loop_state))
-        self._source.add_done_callback(self._lose_source)
+        self._source.add_done_callback(self._on_poll_ended)
 
     async def _poll_once(self, loop_state: _LoopState) -> None:
         """Get one poll response for this reader, and then join a shared poll. An error is stored for get()."""
@@ -551,7 +551,7 @@ class _Iterator(Reader[Item]):
         is_caught_up = self._is_open and not self._is_behind
         wait = self._client._poll_timeout if is_caught_up else 0
         try:
-            call = self._client._prepare_poll(self._interest, self._position, timeout, wait)
+            call = self._client._prepare_poll(self._target, self._position, timeout, wait)
             page = await loop_state.run(call)
             self._deliver(page)
             # A watcher polls only when the application asks for an event.
@@ -602,7 +602,7 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
 
         `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
-        call = self._client._prepare_state(self._interest, state, timeout)
+        call = self._client._prepare_state(self._target, state, timeout)
         loop_state = await self._client._get_loop_state()
         response = await loop_state.run(call)
         version = response['versions'][0]
@@ -610,7 +610,7 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
 
     def _resend_state(self, state: object, version: int) -> None:
         if loop_state := self._loop_state:
-            call = self._client._prepare_state(self._interest, state, LEAVE_SECONDS, version)
+            call = self._client._prepare_state(self._target, state, LEAVE_SECONDS, version)
             loop_state.spawn(loop_state.run(call))
 
 
@@ -639,7 +639,7 @@ class _Body:
         body = self._unread
         if body is None:
             raise StopAsyncIteration
-        self._call.sending()
+        self._call.on_connected()
         self._unread = None
         return body
 
@@ -652,9 +652,9 @@ class _LoopState:
         self.loop = asyncio.get_running_loop()
         self.http = _create_session(client)
         self._token_lock = asyncio.Lock()
-        self.publish_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
-        self._other_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
-        self.lifetime = self._live()
+        self.publish_slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
+        self._other_slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
+        self.lifetime = self._release_on_close()
         self._is_closed = False
 
         # The presence rooms that this client still has to leave, by presence session id.
@@ -681,7 +681,7 @@ class _LoopState:
         future = asyncio.run_coroutine_threadsafe(self._fetch_token(), self.loop)
         return future.result(self.client._servers.attempt_timeout)
 
-    async def _live(self) -> AsyncGenerator[None, None]:
+    async def _release_on_close(self) -> AsyncGenerator[None, None]:
         """Release everything that this object owns when this generator is closed.
 
         asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for
@@ -782,7 +782,7 @@ class _LoopState:
         chunks = []
         async with request as response:
             async for chunk in response.content.iter_any():
-                call.received(len(chunk))
+                call.on_received(len(chunk))
                 chunks.append(chunk)
         return response, b''.join(chunks)
 
@@ -795,7 +795,7 @@ class _LoopState:
         if not reader._is_open or isinstance(reader, AsyncWatcher):
             reader._poll_alone(self)
             return
-        size = len(reader._interest['channels']) + len(reader._interest.get('patterns', ()))
+        size = len(reader._target['channels']) + len(reader._target.get('patterns', ()))
         feed = self._find_feed(size)
         reader._source = feed
         feed.add(reader, size)
@@ -803,7 +803,7 @@ class _LoopState:
     def _find_feed(self, size: int) -> _Feed:
         """Return the first shared poll with capacity for `size` more channels and patterns, or start a new one."""
         for feed in self.feeds:
-            if sum(feed.sizes.values()) + size <= _FEED_CHANNELS:
+            if sum(feed.sizes.values()) + size <= _MAX_FEED_CHANNELS:
                 return feed
         return _Feed(self)
 
@@ -865,7 +865,7 @@ class _Feed:
         del self.sizes[reader]
         if self._poll and not self.sizes:
             self._poll.cancel()
-        elif 'member' in reader._interest:
+        elif 'member' in reader._target:
             # Restart the poll, because it keeps this member in its room for as long as it is open.
             self._replace_poll(0)
 
@@ -895,8 +895,8 @@ class _Feed:
         wait = client._poll_timeout if self._is_long_poll else 0
         subscriptions = []
         for index, reader in enumerate(readers):
-            subscriptions.append({**reader._interest, 'subscription': index, 'from': reader._position})
-        body = encode({'subscriptions': subscriptions, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
+            subscriptions.append({**reader._target, 'subscription': index, 'from': reader._position})
+        body = encode({'subscriptions': subscriptions, 'timeout': wait, 'limit': MAX_PAGE_MESSAGES, 'compact': 1})
         return client._prepare_call('/poll', body, ['frames'], math.inf, wait=wait)
 
     def _end(self, task: asyncio.Task[None]) -> None:
@@ -908,7 +908,7 @@ class _Feed:
         for reader in self.sizes:
             if task.cancelled():
                 # The loop may be shutting down, so start nothing until the application asks.
-                reader._lose_source(self)
+                reader._on_poll_ended(self)
             else:
                 # Let each reader poll alone, so that only the readers at fault receive an error.
                 reader._poll_alone(self._loop_state)
@@ -942,7 +942,7 @@ class _Feed:
         """Pass a reader its page, and stop polling for the reader if the application has fallen too far behind."""
         reader._deliver(page)
         size = self.sizes.pop(reader)
-        if reader._pages_ahead >= _PAGES_AHEAD:
+        if reader._pages_ahead >= _MAX_PAGES_AHEAD:
             reader._source = None
         else:
             # Put the reader at the end of the polling order, because a full response leaves out the last readers.
