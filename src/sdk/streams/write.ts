@@ -55,7 +55,7 @@ const isWorkerd = (): boolean => {
 class Sink implements Writer {
   readonly aborter = new AbortController()
   readonly #id = createWriterId()
-  #pending = new PendingChunks()
+  readonly #pending = new PendingChunks()
   #seq = 0
   /** The total length of all chunks so far. */
   #size = 0
@@ -129,10 +129,15 @@ class Sink implements Writer {
     if (isDue && this.#maySend) this.#send()
   }
 
-  fail(reason?: unknown): void {
+  /**
+   * Ends the stream as aborted. If a node has refused the message with the number `refusedSeq`, the abort takes that
+   * message's place, so that readers report `stream_aborted` instead of a missing message.
+   */
+  fail(reason?: unknown, refusedSeq?: number): void {
     if (this.#isStored || this.aborter.signal.aborted) return
     // The reason is not published, because it may hold details that readers must not see.
-    this.#send('aborted')
+    if (refusedSeq === undefined) this.#send('aborted')
+    else this.#publish(refusedSeq, '', 'aborted')
     this.group.remove(this)
     this.aborter.abort(reason)
     this.#wake()
@@ -167,7 +172,11 @@ class Sink implements Writer {
   #send(end?: StreamMessage['end']): void {
     if (this.#hasEnded) return
     const seq = this.#seq++
-    const chunks = this.#pending.dequeue(writerLimits.messageSize)
+    this.#publish(seq, this.#pending.dequeue(writerLimits.messageSize), end)
+  }
+
+  /** Publishes one message. `chunks` has the elements of a JSON array, and may be empty. */
+  #publish(seq: number, chunks: string, end: StreamMessage['end']): void {
     let fields = `"writer":"${this.#id}","seq":${seq}`
     if (chunks !== '') {
       fields += `,"chunks":[${chunks}]`
@@ -209,14 +218,8 @@ class Sink implements Writer {
 
   /** Fails the stream, because the message with the number `seq` could not be published. */
   #onPublishFailed(seq: number, error: Error): void {
-    // Make `fail` send its abort with the `seq` of the refused message. Readers then report `stream_aborted`, instead
-    // of a missing message.
-    if (error.name === 'RefusedError' && !this.aborter.signal.aborted) {
-      this.#seq = seq
-      this.#pending = new PendingChunks()
-      this.#hasEnded = false
-    }
-    this.fail(error)
+    const refusedSeq = error.name === 'RefusedError' ? seq : undefined
+    this.fail(error, refusedSeq)
     this.#onPublishSettled()
   }
 
@@ -250,7 +253,8 @@ export const writeStream = <Item extends Chunk = Chunk>(
 
   const group = WriterGroup.getOrCreate(bus, mergeMs, cancellable)
   const sink = new Sink(bus, channel, group)
-  return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail: sink.fail.bind(sink) })
+  const fail = (reason?: unknown): void => sink.fail(reason)
+  return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail })
 }
 
 /**
