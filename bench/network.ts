@@ -13,6 +13,7 @@ import {
   subprotocol,
 } from '../src/sdk/client/io.js'
 import { describeNetworkError } from '../src/sdk/client/node-errors.js'
+import type { ByteString } from '../src/shared/byte-string.js'
 
 /**
  * A failed request or push connection. If a node refused it because of a limit, `limit` is the name of that limit.
@@ -44,11 +45,11 @@ interface OpenRequest {
   readonly effect: FetchEffect | ConnectEffect
   readonly emit: Emit
   /** The response's status line and headers. Empty until they have been received completely. */
-  head: string
+  head: ByteString
   status: number
   /** The length of the response body in bytes, or undefined with chunked transfer encoding. */
   length: number | undefined
-  body: string
+  body: ByteString
 }
 
 /** All sockets read into this buffer, which saves an allocation for each read. */
@@ -74,8 +75,8 @@ const frameHeaderBytes = (shortLength: number): number => {
 /** An HTTP/1.1 connection that carries one request at a time, an SSE response, or a WebSocket. */
 class LeanConnection {
   readonly #socket: Socket
-  /** Received bytes that are not processed yet, one character for each byte. */
-  #input = ''
+  /** Received bytes that are not processed yet. */
+  #input: ByteString = ''
   #exchange: OpenRequest | undefined
 
   /** Connects to `server`. Between requests, the connection waits in the pool `idle` to be reused. */
@@ -118,7 +119,7 @@ class LeanConnection {
   /**
    * Processes received bytes: first the response's headers, and then its body or, after an upgrade, WebSocket frames.
    */
-  #read(bytes: string): void {
+  #read(bytes: ByteString): void {
     const exchange = this.#exchange
     this.#input += bytes
     if (!exchange) return
@@ -181,7 +182,7 @@ class LeanConnection {
 
   /** Reads WebSocket frames (RFC 6455, section 5.2). A node neither masks nor fragments them. */
   #readFrames(exchange: OpenRequest): void {
-    const texts: string[] = []
+    const texts: ByteString[] = []
     let isClosed = false
     while (this.#input.length >= 2) {
       const opcode = this.#input.charCodeAt(0) & opcodeBits
@@ -205,7 +206,7 @@ class LeanConnection {
   /**
    * Passes received WebSocket frames or SSE events to the client. An error among them is also reported to `onFailure`.
    */
-  #emitFrames(exchange: OpenRequest, texts: readonly string[]): void {
+  #emitFrames(exchange: OpenRequest, texts: readonly ByteString[]): void {
     // Only the last frame can be an error, because an error ends the connection's only subscription.
     const last = texts.at(-1)
     if (last?.includes('"error":{')) this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
@@ -224,7 +225,7 @@ class LeanConnection {
    * Returns `size` bytes of the input, starting at `start`. Discards the input up to their end, plus `trailing` more
    * bytes.
    */
-  #consume(start: number, size: number, trailing = 0): string {
+  #consume(start: number, size: number, trailing = 0): ByteString {
     const part = this.#input.slice(start, start + size)
     this.#input = this.#input.slice(start + size + trailing)
     return part

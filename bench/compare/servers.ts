@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { freePort } from '../../src/server/runtime/listening.js'
+import type { ByteString } from '../../src/shared/byte-string.js'
 import { secondsParser } from '../../src/tools/cli/flags.js'
 import { host, startCluster } from '../../src/tools/cli/local-nodes.js'
 import { formatTable } from '../../src/tools/cli/terminal.js'
@@ -219,10 +220,14 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   const sockets = new Set<Socket>()
   const counts = { published: 0, delivered: 0 }
 
-  const open = (first: string, isComplete: (text: string) => boolean, onResponse: (text: string) => string): Socket => {
+  const open = (
+    first: string,
+    isComplete: (text: ByteString) => boolean,
+    onResponse: (text: ByteString) => string,
+  ): Socket => {
     const socket = connect({ port, host, noDelay: true }).setEncoding('latin1')
-    let received = ''
-    socket.on('data', (text: string) => {
+    let received: ByteString = ''
+    socket.on('data', (text: ByteString) => {
       received += text
       if (!isComplete(received)) return
       const next = onResponse(received)

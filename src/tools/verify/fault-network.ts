@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { formatUserAgent } from '../../server/cluster/mesh/dial.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
 import { sleep } from './context.js'
 
@@ -263,7 +264,7 @@ class FaultProxy {
    * then reset if that node is refused, and otherwise forwarded.
    */
   #identify(incoming: Socket): void {
-    let head = ''
+    let head: ByteString = ''
     incoming.on('error', () => {})
     const onData = (bytes: Buffer): void => {
       head += bytes.toString('latin1')
