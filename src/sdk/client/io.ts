@@ -1,7 +1,7 @@
 // Performs the network I/O that the client's state machine asks for, with `fetch` and WebSockets, in browsers and in
 // Node.js.
 import type { Failure, HttpReply } from './core/failure.js'
-import type { ClientEffect, NetworkInput } from './core/network.js'
+import { type ClientEffect, type NetworkInput, noToken } from './core/network.js'
 
 /** A WebSocket of a browser or of the package `ws`. */
 export interface WebSocketLike {
@@ -48,7 +48,7 @@ export const subprotocol = 'carillon.v1'
  */
 const listSubprotocols = (token: string): string[] => {
   const encoded = btoa(token).replace(/\+/g, '-').replace(/\//g, '_').replace(/=/g, '')
-  return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
+  return token === noToken ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
 }
 
 /** The WebSocket close code for a message that exceeds the receiver's size limit (RFC 6455, section 7.4.1). */

@@ -60,7 +60,7 @@ export class Peers {
   readonly #requests = new Map<string, Request>()
   readonly #timers: readonly NodeJS.Timeout[]
   /** The wall-clock time at which this server last read one of its own batches back from the log. */
-  #readBackAt = 0
+  #readBackAt: number | undefined
   #isClosed = false
 
   /** Sends the first heartbeat, and starts the timers that send further heartbeats and remove silent servers. */
@@ -79,6 +79,7 @@ export class Peers {
    * does not mean that they are dead.
    */
   get #isStalled(): boolean {
+    if (this.#readBackAt === undefined) return true
     return Date.now() - this.#readBackAt > peerLimits.heartbeatMs + peerLimits.greetingMs
   }
 
@@ -188,7 +189,7 @@ export class Peers {
    */
   #recordOwnBatch(): void {
     if (this.#isStalled) {
-      const isStartUp = this.#readBackAt === 0
+      const isStartUp = this.#readBackAt === undefined
       const greetingEndsAt = Date.now() + peerLimits.greetingMs
       for (const peer of this.#peers.values()) {
         if (isStartUp) peer.deadAt = Math.min(peer.deadAt, greetingEndsAt)

@@ -39,14 +39,14 @@ class Source<Item extends Chunk> {
   #subscription: Subscription<StreamEvent> | undefined
   #events: AsyncIterator<StreamEvent> | undefined
   #timer: ReturnType<typeof setInterval> | undefined
-  /** Since when the application has been waiting without a message of the writer. Infinity while it is not waiting. */
-  #waitingSinceMs = Number.POSITIVE_INFINITY
-  /** When the grace period ends, or Infinity while the reader is offline. */
-  #graceEndMs = 0
+  /** Since when the application has been waiting without a message of the writer, if it is waiting. */
+  #waitingSinceMs: number | undefined
+  /** When the grace period ends. It has no end while the reader is offline. */
+  #graceEndMs: number | 'offline' = 0
   #isProbing = false
   #isCaughtUp = false
-  /** When the reader may next ask whether the replayed messages are old. Infinity once a live message has arrived. */
-  #nextAgeCheckMs = 0
+  /** When the reader may next ask whether the replayed messages are old: never, once a live message has arrived. */
+  #nextAgeCheckMs: number | 'never' = 0
 
   constructor(
     private readonly bus: Bus,
@@ -73,7 +73,7 @@ class Source<Item extends Chunk> {
       if (done) throw Object.assign(new Error('the client is closed'), { code: 'closed' })
       chunks = this.#handleEvent(event)
     }
-    this.#waitingSinceMs = Number.POSITIVE_INFINITY
+    this.#waitingSinceMs = undefined
     for (const chunk of chunks) controller.enqueue(chunk as Item)
 
     if (sequence.outcome === 'done') {
@@ -95,7 +95,7 @@ class Source<Item extends Chunk> {
     const chunks = this.#sequence.handleMessage(event.message)
     if (!chunks) return []
     this.#waitingSinceMs = performance.now()
-    if (this.#isCaughtUp) this.#nextAgeCheckMs = Number.POSITIVE_INFINITY
+    if (this.#isCaughtUp) this.#nextAgeCheckMs = 'never'
     return chunks
   }
 
@@ -122,12 +122,13 @@ class Source<Item extends Chunk> {
   /** Suspends the check for silence while the subscription is offline, and for a grace period after it reconnects. */
   #onStatus({ type }: SubscriptionStatus): void {
     if (type === 'ended') clearInterval(this.#timer)
-    else if (type === 'waiting') this.#graceEndMs = Number.POSITIVE_INFINITY
-    else this.#graceEndMs = Math.min(this.#graceEndMs, performance.now() + readerLimits.graceMs)
+    else if (type === 'waiting') this.#graceEndMs = 'offline'
+    else if (this.#graceEndMs === 'offline') this.#graceEndMs = performance.now() + readerLimits.graceMs
   }
 
   /** Returns true if the application has waited this long for a message, and no grace period is running. */
   #hasWaited(durationMs: number): boolean {
+    if (this.#waitingSinceMs === undefined || this.#graceEndMs === 'offline') return false
     return performance.now() >= Math.max(this.#waitingSinceMs + durationMs, this.#graceEndMs)
   }
 
@@ -139,7 +140,8 @@ class Source<Item extends Chunk> {
     const { hasBegun } = this.#sequence
     const { silenceMs, quietMs } = readerLimits
     const limitMs = hasBegun ? silenceMs : this.startTimeoutMs
-    const mayBeOld = hasBegun && performance.now() >= this.#nextAgeCheckMs && this.#hasWaited(quietMs)
+    const isAgeCheckDue = this.#nextAgeCheckMs !== 'never' && performance.now() >= this.#nextAgeCheckMs
+    const mayBeOld = hasBegun && isAgeCheckDue && this.#hasWaited(quietMs)
 
     this.#isProbing = true
     if (this.#hasWaited(limitMs)) await this.#confirmSilence(limitMs)
@@ -170,7 +172,7 @@ class Source<Item extends Chunk> {
     const newer = await this.#lookUp(this.#subscription?.cursor)
     if (!newer) {
       // No node has responded, so this reader is offline, and the silence says nothing about the writer.
-      this.#graceEndMs = Math.max(this.#graceEndMs, performance.now() + readerLimits.graceMs)
+      if (this.#graceEndMs !== 'offline') this.#graceEndMs = performance.now() + readerLimits.graceMs
     } else if (newer.messages.length === 0 && this.#hasWaited(durationMs)) {
       this.cancel(this.#sequence.createError(this.#sequence.silence, this.channel))
     }

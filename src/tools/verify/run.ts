@@ -83,7 +83,7 @@ class Verification {
   readonly #room: CheckedRoom | undefined
   readonly #random: Prng
   #phase: RunProgress['phase'] = 'starting'
-  #runningSinceMs = 0
+  #runningSinceMs: number | undefined
   #faults: FaultInjector | undefined
   /** The last output of the first node that crashed. */
   #crash: string | undefined
@@ -177,7 +177,9 @@ class Verification {
   get #progress(): RunProgress {
     const { published, delivered } = this.#load
     const share =
-      this.#runningSinceMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningSinceMs) / this.options.durationMs)
+      this.#runningSinceMs === undefined
+        ? 0
+        : Math.min(1, (performance.now() - this.#runningSinceMs) / this.options.durationMs)
     return { phase: this.#phase, share, published, delivered, faults: this.#faults?.injected ?? 0 }
   }
 

@@ -71,7 +71,7 @@ export class ViewMonitor {
       .map(({ name }) => {
         const { view, members, ready } = this.#reported.get(name) ?? noResponse
         if (view.startsWith(interrupted)) return `${name} is not up to date with a stream of NATS`
-        if (view === '') return `${name} is unreachable`
+        if (view === noResponse.view) return `${name} is unreachable`
         return `${name} ${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`
       })
       .join('; ')

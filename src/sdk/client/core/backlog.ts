@@ -33,10 +33,10 @@ export class Backlog {
   #first = 0
   #size = 0
   /**
-   * How many replayed events the application must still process before it has caught up. Infinity until the node has
+   * How many replayed events the application must still process before it has caught up. Undefined until the node has
    * signalled that the replay is complete.
    */
-  #replayedLeft = Number.POSITIVE_INFINITY
+  #replayedLeft: number | undefined
 
   constructor(
     from: string,
@@ -61,12 +61,12 @@ export class Backlog {
    * accepted the subscription.
    */
   get hasReplayEnded(): boolean {
-    return this.#replayedLeft !== Number.POSITIVE_INFINITY
+    return this.#replayedLeft !== undefined
   }
 
   /** True once the application has processed all replayed (historical) events, so that only live events remain. */
   get isCaughtUp(): boolean {
-    return this.#replayedLeft <= 0
+    return this.#replayedLeft === 0
   }
 
   /**
@@ -101,7 +101,7 @@ export class Backlog {
     if (!entry) return
     this.cursor = entry.cursor
     this.#size -= entry.size
-    this.#replayedLeft--
+    if (this.#replayedLeft) this.#replayedLeft--
     this.#first++
 
     // Remove processed entries in bulk, because `Array.shift` for each entry would be slow.

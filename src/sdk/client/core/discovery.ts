@@ -5,7 +5,7 @@ import { parseJson } from '../../../shared/parse-json.js'
 import type { Failure } from './failure.js'
 import type { Feed } from './feed.js'
 import { responseTimeoutMs } from './feed-connection.js'
-import type { Attempt, Exchange, Network } from './network.js'
+import { type Attempt, type Exchange, type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
 
 /**
@@ -38,7 +38,7 @@ export class Discovery {
 
     // Probe each discovered node before using it, because its address may be unreachable from this client.
     for (const server of pool.toProbe) {
-      this.#sendRequest({ server, token: '' }, '/readyz', (_, failure) => {
+      this.#sendRequest({ server, token: noToken }, '/readyz', (_, failure) => {
         if (!failure) pool.recordSuccess(server)
       })
     }

@@ -1,5 +1,7 @@
-import { parseJson } from '../../../shared/parse-json.js' // Classifies the failure of one attempt at a request: whether a node or a proxy responded, whether a retry can help,
+// Classifies the failure of one attempt at a request: whether a node or a proxy responded, whether a retry can help,
 // and whether the request may have been executed.
+
+import { parseJson } from '../../../shared/parse-json.js'
 
 /**
  * Why one attempt at a request has failed. Unless `isRefusal` is set, a retry may succeed, at another server or later

@@ -10,7 +10,7 @@ import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLim
 import { FeedConnection } from './feed-connection.js'
 import { FeedEntry, type FeedSubscriber, isMember } from './feed-entry.js'
 import { FeedLiveness, feedLimits } from './feed-liveness.js'
-import type { Network } from './network.js'
+import { type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
 import { TransportChoice } from './transport-choice.js'
 
@@ -190,7 +190,7 @@ export class Feed {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#collectWanted()
     const connection = this.#connection
-    const hasTokenFunctionFailed = token === undefined && this.tokens.reason !== ''
+    const hasTokenFunctionFailed = token === undefined && this.tokens.hasFailed
     if (hasTokenFunctionFailed) this.#reportTokenFailure(wanted)
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
@@ -389,7 +389,7 @@ export class Feed {
     const isBusy = code === 'overloaded' || code === rateLimitCode
     // Check whether the connection is a WebSocket that authenticates by cookie. A WebSocket sends cookies only in its
     // handshake, so it must be reopened to pick up a login that has happened since.
-    const hasOldCookies = connection.transport === 'ws' && connection.token === ''
+    const hasOldCookies = connection.transport === 'ws' && connection.token === noToken
     const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
     const isForbidden = code === 'forbidden'
     const mayGetNewerCredentials = (tokens.canRenew || hasOldCookies) && !entry.hasRenewed
@@ -474,7 +474,7 @@ export class Feed {
     if (isRefusalRetried) return
 
     // An expired token was sent only to learn of a ban, so the subscriptions really wait for the token function.
-    const awaitsTokenFunction = tokens.reason !== '' && !tokens.isLive(token)
+    const awaitsTokenFunction = tokens.hasFailed && !tokens.isLive(token)
     if (awaitsTokenFunction && !refusal) {
       this.#reportTokenFailure(this.#entries.values())
       return

@@ -72,6 +72,9 @@ interface FetchRequest {
   readonly body?: string
 }
 
+/** The token of a client that has none, and of a request that needs none. No credentials are sent for it. */
+export const noToken = ''
+
 /** The server and the token for one attempt at a request. If `token` is empty, no token is sent. */
 export interface Attempt {
   readonly server: string
@@ -230,7 +233,7 @@ export class Network {
     const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
-      ...(token !== '' && { authorization: `Bearer ${token}` }),
+      ...(token !== noToken && { authorization: `Bearer ${token}` }),
       ...(body !== undefined && { 'content-type': 'application/json' }),
     }
     const isStream = listener.onFrames !== undefined

@@ -212,8 +212,8 @@ export class Outbox {
   #size = 0
   /** The requests in flight, oldest first. There are at most two. */
   #requests: PublishRequest[] = []
-  /** This client's producer id, and its next sequence number. The id is empty until the first message is sent. */
-  #producer = { id: '', next: 0 }
+  /** This client's producer id, and its next sequence number. The id is created when the first message is sent. */
+  #producer: { id: string | undefined; next: number } = { id: undefined, next: 0 }
   /**
    * Whether a second request may be pipelined behind a request in flight. After a failure, pipelining is off until a
    * request succeeds and the batch size limit is back at its maximum.
@@ -418,7 +418,7 @@ export class Outbox {
 
     const sequence = batch.find(isNumbered)?.number
     if (sequence !== undefined) {
-      producer.id ||= this.#createProducerId()
+      producer.id ??= this.#createProducerId()
       const ackedBelow = previous?.batch.find(isNumbered)?.number
       parts.push(encodeFields({ producer: producer.id, sequence, acked_below: ackedBelow }))
     }
@@ -749,7 +749,7 @@ export class Outbox {
       if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
       item.number = undefined
     }
-    this.#producer = { id: '', next: 0 }
+    this.#producer = { id: undefined, next: 0 }
   }
 }
 

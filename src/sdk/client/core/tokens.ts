@@ -4,7 +4,7 @@
 import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError } from './errors.js'
 import { getErrorMessage } from './failure.js'
-import type { Network } from './network.js'
+import { type Network, noToken } from './network.js'
 
 /**
  * The earliest that a token is renewed, as the time before its expiry. A token is normally renewed when a quarter of
@@ -96,7 +96,7 @@ export class Tokens {
   retryMs = 0
 
   constructor(private readonly network: Network) {
-    const token = network.options.token ?? ''
+    const token = network.options.token ?? noToken
     this.canRenew = typeof token === 'function'
     if (typeof token === 'function') return
     this.#token = typeof token === 'string' ? token.trim() : undefined
@@ -124,7 +124,12 @@ export class Tokens {
    */
   getForAttempt(): string | undefined {
     const token = this.get()
-    return this.#failures > 0 ? this.#token : token
+    return this.hasFailed ? this.#token : token
+  }
+
+  /** True if the token function has failed since it last returned a token. `reason` then says why. */
+  get hasFailed(): boolean {
+    return this.#failures > 0
   }
 
   /** True if the given token is the client's current token and has not expired. */
@@ -219,7 +224,7 @@ export class Tokens {
     this.settledCall = call
     this.#token ??= this.#discarded
     this.reason = `the token function failed: ${getErrorMessage(cause)}`
-    if (this.#failures === 0)
+    if (!this.hasFailed)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
     this.retryMs = network.now.ms + network.computeBackoffMs(this.#failures)
     this.#failures++
