@@ -1,22 +1,24 @@
+// The command `npm run simulate`. README.md in this folder explains how to use it.
 import { parseArgs } from 'node:util'
-import { type Done, runAll, tasksFor } from './jobs.js'
+import { meanings } from './checkers/violation.js'
+import { runAll, type TaskResult, tasksFor } from './jobs.js'
 import { loadSubject } from './load-subject.js'
 import { mutants } from './mutants/index.js'
 import { profiles } from './settings.js'
 import type { Verdict } from './simulate.js'
-import { faultText } from './world/faults.js'
+import { formatFault } from './world/faults.js'
 
-const usage = `Runs seeded clusters in virtual time, and checks every promise.
+const usage = `Runs seeded clusters in virtual time, and checks the guarantees.
 
   npm run simulate -- --seeds 1000              a thousand seeds, from --from (1)
-  npm run simulate -- --seed 42 --trace         one seed, with all that happens
-  npm run simulate -- --mutant possession       without one of the rules: it must fail
+  npm run simulate -- --seed 42 --trace         one seed, with every event
+  npm run simulate -- --mutant possession       a core without one of its rules, which must fail
 
   --profile NAME   ${Object.keys(profiles).join(', ')}; or all
   --mutant NAME    ${Object.keys(mutants).join(', ')}
-  --jobs N         threads (one a processor)
+  --jobs N         the number of threads (one for each CPU)
   --keep-going     don't stop at the first failure
-  --no-minimize    don't cut the faults of a failure down
+  --no-minimize    don't search for the fewest faults that cause a failure
 `
 
 const { values } = parseArgs({
@@ -34,35 +36,36 @@ const { values } = parseArgs({
   },
 })
 
-const say = (line: string): void => {
+const print = (line: string): void => {
   process.stdout.write(`${line}\n`)
 }
 
 const { simulate, minimize } = await loadSubject(values.mutant)
 
-const sum = (verdict: Verdict): string => {
-  const { seed, profile, atMs, acknowledged, answers, gaps, installs, split, hash } = verdict
-  const what = `${acknowledged} acknowledged, ${answers} answers, ${gaps} gaps, ${installs} views${split ? ', split' : ''}`
+const summarize = (verdict: Verdict): string => {
+  const { seed, profile, atMs, acknowledged, deliveries, gaps, installs, wasPartitioned, hash } = verdict
+  const what = `${acknowledged} acknowledged, ${deliveries} deliveries, ${gaps} gaps, ${installs} views${wasPartitioned ? ', partitioned' : ''}`
   return `${profile} ${seed}: ${(atMs / 1000).toFixed(1)} s, ${what}, ${hash.toString(16)}`
 }
 
 const explain = ({ seed, profile, rule, message }: Verdict): void => {
-  say(`\nFAILED profile ${profile} seed ${seed}: ${message}`)
+  print(`\nFAILED profile ${profile} seed ${seed}: ${message}`)
+  if (rule !== undefined) print(`"${rule}" means that ${meanings[rule]}`)
   const extra = values.mutant ? ` --mutant ${values.mutant}` : ''
-  const again = `--profile ${profile} --seed ${seed}${extra}`
-  say(`again: npm run simulate -- ${again} --trace`)
+  const flags = `--profile ${profile} --seed ${seed}${extra}`
+  print(`to repeat it: npm run simulate -- ${flags} --trace`)
   if (values['no-minimize'] || rule === undefined) return
   const { faults, verdict } = minimize({ seed, profile }, rule)
-  say(`the fewest faults that do it (${faults.length}):`)
-  for (const fault of faults) say(`  ${faultText(fault)}`)
-  if (verdict) say(`with these: ${verdict.message}`)
+  print(`the fewest faults that fail the same check (${faults.length}):`)
+  for (const fault of faults) print(`  ${formatFault(fault)}`)
+  if (verdict) print(`with these: ${verdict.message}`)
 }
 
 const runOne = (seed: number): boolean => {
   const verdict = simulate({ seed, profile: values.profile, verbose: values.trace })
-  for (const line of verdict.lines) say(line)
+  for (const line of verdict.lines) print(line)
   if (verdict.rule !== undefined) explain(verdict)
-  else say(sum(verdict))
+  else print(summarize(verdict))
   return verdict.rule === undefined
 }
 
@@ -74,33 +77,33 @@ const runMany = async (from: number, count: number): Promise<boolean> => {
   const failed: Verdict[] = []
   const startMs = performance.now()
   let runs = 0
-  let toldMs = startMs
+  let reportedMs = startMs
   const fail = (verdict: Verdict): void => {
     failed.push(verdict)
-    say(`failed: ${verdict.profile} ${verdict.seed}: ${verdict.message}`)
+    print(`failed: ${verdict.profile} ${verdict.seed}: ${verdict.message}`)
   }
-  const on = ({ verdict, unsteady }: Done): 'enough' | undefined => {
+  const onResult = ({ verdict, isNondeterministic }: TaskResult): 'stop' | undefined => {
     runs++
-    if (unsteady) fail({ ...verdict, rule: 'unsteady', message: 'the same seed went two ways' })
+    if (isNondeterministic) fail({ ...verdict, rule: 'nondeterministic', message: meanings.nondeterministic })
     else if (verdict.rule !== undefined) fail(verdict)
     const nowMs = performance.now()
-    if (nowMs - toldMs > progressMs) {
-      toldMs = nowMs
+    if (nowMs - reportedMs > progressMs) {
+      reportedMs = nowMs
       const rate = (runs * 1000) / (nowMs - startMs)
-      say(`${runs} of ${tasks.length}, ${failed.length} failed, ${rate.toFixed(1)} a second`)
+      print(`${runs} of ${tasks.length}, ${failed.length} failed, ${rate.toFixed(1)} a second`)
     }
-    return failed.length > 0 && !values['keep-going'] ? 'enough' : undefined
+    return failed.length > 0 && !values['keep-going'] ? 'stop' : undefined
   }
-  await runAll(tasks, on, ...(values.jobs ? [Number(values.jobs)] : []))
+  await runAll(tasks, onResult, ...(values.jobs ? [Number(values.jobs)] : []))
   const seconds = (performance.now() - startMs) / 1000
   for (const verdict of failed) explain(verdict)
-  say(`${runs} runs in ${seconds.toFixed(1)} s, ${failed.length} failed`)
+  print(`${runs} runs in ${seconds.toFixed(1)} s, ${failed.length} failed`)
   return failed.length === 0
 }
 
-if (values.help) say(usage)
+if (values.help) print(usage)
 else {
   const one = values.seed === undefined ? undefined : Number(values.seed)
-  const well = one === undefined ? await runMany(Number(values.from), Number(values.seeds)) : runOne(one)
-  process.exitCode = well ? 0 : 1
+  const hasPassed = one === undefined ? await runMany(Number(values.from), Number(values.seeds)) : runOne(one)
+  process.exitCode = hasPassed ? 0 : 1
 }

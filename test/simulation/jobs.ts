@@ -1,52 +1,53 @@
+// Runs many seeds in parallel, in worker threads.
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import type { Options, Verdict } from './simulate.js'
 
 export interface Task extends Pick<Options, 'seed' | 'profile'> {
   readonly mutant?: string | undefined
-  /** Run it a second time, and compare. */
+  /** True if the seed runs twice, to check that both runs are the same. */
   readonly twice: boolean
 }
 
-export interface Done {
+export interface TaskResult {
   readonly verdict: Verdict
   readonly mutant: string | undefined
-  /** The second run went another way. */
-  readonly unsteady: boolean
+  /** True if the second run differed from the first. */
+  readonly isNondeterministic: boolean
 }
 
 const worker = new URL('./worker.js', import.meta.url)
 
-/** One run in twenty is repeated: a difference means that something besides the seed has a say. */
+/** Returns tasks for consecutive seeds. One in twenty runs twice, to detect any influence other than the seed. */
 export const tasksFor = (profile: string, from: number, count: number, mutant?: string): Task[] =>
   Array.from({ length: count }, (_, i) => ({ mutant, seed: from + i, profile, twice: (from + i) % 20 === 0 }))
 
-/** Works tasks off in several threads, as fast as they come free, until `on` says that it is enough. */
+/** Runs the tasks in `jobs` threads, until all are done or `onResult` returns `stop`. */
 export const runAll = async (
   tasks: Iterable<Task>,
-  on: (done: Done) => unknown,
+  onResult: (done: TaskResult) => unknown,
   jobs = availableParallelism(),
 ): Promise<void> => {
   const queue = tasks[Symbol.iterator]()
-  let enough = false
+  let isStopped = false
   const next = (): Task | undefined => {
     const { value, done } = queue.next()
-    return done || enough ? undefined : value
+    return done || isStopped ? undefined : value
   }
-  const one = (): Promise<void> =>
+  const runThread = (): Promise<void> =>
     new Promise((resolve, reject) => {
       const thread = new Worker(worker)
-      const give = (): void => {
+      const sendNext = (): void => {
         const task = next()
         if (task) thread.postMessage(task)
         else void thread.terminate().then(() => resolve())
       }
-      thread.on('message', (done: Done) => {
-        if (!enough) enough = on(done) === 'enough'
-        give()
+      thread.on('message', (done: TaskResult) => {
+        if (!isStopped) isStopped = onResult(done) === 'stop'
+        sendNext()
       })
       thread.on('error', reject)
-      give()
+      sendNext()
     })
-  await Promise.all(Array.from({ length: jobs }, one))
+  await Promise.all(Array.from({ length: jobs }, runThread))
 }

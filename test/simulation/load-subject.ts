@@ -1,3 +1,4 @@
+// Loads the code under test, either intact or as a bundle with the edits of one mutant.
 import { randomUUID } from 'node:crypto'
 import { renameSync } from 'node:fs'
 import { basename } from 'node:path'

@@ -1,19 +1,19 @@
-import { scenarioOf } from './settings.js'
+// Shrinks a failed run to the fewest faults that still fail the same check.
+
+import type { Rule } from './checkers/violation.js'
+import { drawSettings } from './settings.js'
 import { type Options, simulate, type Verdict } from './simulate.js'
 import type { Fault } from './world/faults.js'
 
-/** Maximum runs, so that the result comes soon. */
+/** Limits the time of the search. */
 const maxRuns = 400
 
 /**
- * Delta debugging: leaves out as many faults as it can while the run still breaks the same rule. The prng of all else
- * depend on their names only, so a fault less changes nothing but what it did.
+ * Omits ever smaller groups of faults (delta debugging). Each part of a run has its own random generator, so omitting a
+ * fault changes nothing but the effects of that fault.
  */
-export const minimize = (
-  options: Options,
-  rule: string,
-): { faults: readonly Fault[]; verdict: Verdict | undefined } => {
-  let faults = scenarioOf(options.seed, options.profile).faults
+export const minimize = (options: Options, rule: Rule): { faults: readonly Fault[]; verdict: Verdict | undefined } => {
+  let faults = drawSettings(options.seed, options.profile).faults
   let verdict: Verdict | undefined
   let runs = 0
   for (

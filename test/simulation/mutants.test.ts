@@ -1,11 +1,15 @@
+// Checks that each mutant is caught by the scenario or the seed that it names, and that these pass without it.
 import { test } from 'tap'
 import { createTypeCheck } from '../mutation/type-errors.js'
 import { fromRoot } from '../support/paths.js'
-import { type Done, runAll, type Task, tasksFor } from './jobs.js'
+import { runAll, type Task, type TaskResult, tasksFor } from './jobs.js'
 import { loadSubject, mutatedSources } from './load-subject.js'
 import { mutants } from './mutants/index.js'
 
-/** A change of the simulator or the core makes another run of each seed. This many seeds are then tried instead. */
+/**
+ * A change to the simulator or the core changes the run of each seed. If a mutant's seed no longer catches it, this
+ * many other seeds are tried.
+ */
 const searchedSeeds = 200
 
 const all = Object.entries(mutants)
@@ -42,16 +46,16 @@ test('no mutant is caught merely because of a typing error', (t) => {
   t.end()
 })
 
-/** True if this run has broken the very rule that its mutant names. */
-const isCaught = ({ mutant, verdict }: Done): boolean =>
+/** True if this run has failed the check that its mutant names. */
+const isCaught = ({ mutant, verdict }: TaskResult): boolean =>
   all.some(([name, { caughtBy }]) => name === mutant && verdict.rule === caughtBy[2])
 
 /** Returns the first of these runs that catches its mutant. */
-const search = async (tasks: readonly Task[]): Promise<Done | undefined> => {
-  let found: Done | undefined
+const search = async (tasks: readonly Task[]): Promise<TaskResult | undefined> => {
+  let found: TaskResult | undefined
   await runAll(tasks, (done) => {
     if (isCaught(done)) found = done
-    return found && 'enough'
+    return found && 'stop'
   })
   return found
 }
@@ -60,7 +64,7 @@ test('seeds catch their mutants, and pass without them', async (t) => {
   const named = all.flatMap(([mutant, { caughtBy }]) =>
     typeof caughtBy === 'string' ? [] : [{ mutant, profile: caughtBy[0], seed: caughtBy[1], twice: false }],
   )
-  const caught = new Map<string | undefined, Done>()
+  const caught = new Map<string | undefined, TaskResult>()
   await runAll(named, (done) => {
     if (isCaught(done)) caught.set(done.mutant, done)
   })

@@ -1,28 +1,30 @@
+// Checks that a brief network outage of one node is harmless. It scripts a `World` by hand, because it needs the
+// simulator's model of TCP retransmissions and redialling.
 import { test } from 'tap'
 import { message } from '../support/single-node.js'
-import { scenarioOf } from './settings.js'
+import { drawSettings } from './settings.js'
 import { Trace } from './world/trace.js'
 import { World } from './world/world.js'
 
 const publishEveryMs = 50
-/** After its return a node takes part again within this time. */
+/** After the outage, messages must flow again within this time. */
 const resumeMs = 600
 
 /** One of three nodes has no network for a while. Returns what went wrong. */
 const outage = (seed: number, away: number, forMs: number): string | undefined => {
   const conditions = { baseMs: 0.5, jitterMs: 0.5, pingTimeoutMs: 6000, drop: 0, duplicate: 0, reorder: 0 }
-  const scenario = { ...scenarioOf(seed, 'calm'), hosts: 3, founder: true, core: {}, conditions }
-  const world = new World(scenario, new Trace(false))
+  const settings = { ...drawSettings(seed, 'calm'), hosts: 3, founder: true, core: {}, conditions }
+  const world = new World(settings, new Trace(false))
   const { schedule, hosts, network } = world
   const waiting = new Set<object>()
   let refusals = 0
   const ignore = (): void => undefined
-  world.witness = {
-    stepped: ignore,
-    started: ignore,
-    died: ignore,
-    changed: ignore,
-    done: (_, effect) => {
+  world.listener = {
+    onStep: ignore,
+    onStart: ignore,
+    onExit: ignore,
+    onChange: ignore,
+    onEffect: (_, effect) => {
       if (effect.type !== 'published') return
       waiting.delete(effect.publisher)
       if (!effect.outcome.ok || effect.outcome.replicas !== hosts.length) refusals++

@@ -1,3 +1,4 @@
+// `Run` assembles one seed's world, clients, checkers and faults, and passes the world's events to the checkers.
 import { patternName } from '../../src/core/channels/names.js'
 import { splitAll } from '../../src/core/log/block.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
@@ -5,13 +6,13 @@ import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/tools/verify/prng.js'
-import type { Given, Issued, RunFacts } from './checkers/cursor-chain.js'
-import { differs } from './checkers/direct-push.js'
-import { type Attempt, isChecked, Key, Truth, vectorOf } from './checkers/model.js'
+import type { IssuedCursor, NodeSnapshot, RunFacts } from './checkers/cursor-chain.js'
+import { directPushDiffers } from './checkers/direct-push.js'
+import { type Attempt, isChecked, Key, Model, parsePosition } from './checkers/model.js'
 import { watchReadiness } from './checkers/readiness.js'
 import { Views } from './checkers/views.js'
-import { Violation } from './checkers/violation.js'
-import { WeakHostRules } from './checkers/weak-host.js'
+import { createInvariantViolation, Violation } from './checkers/violation.js'
+import { WeakHostChecker } from './checkers/weak-host.js'
 import { CentrifugoClient } from './clients/centrifugo.js'
 import { Crowding } from './clients/crowding.js'
 import { Features } from './clients/features.js'
@@ -20,212 +21,220 @@ import { LongLived } from './clients/long-lived.js'
 import { Occupants } from './clients/occupancy.js'
 import { Presence } from './clients/presence.js'
 import { Publisher } from './clients/publisher.js'
-import { Follower } from './clients/push-subscriber.js'
+import { PushSubscriber } from './clients/push-subscriber.js'
 import { Request } from './clients/request.js'
 import { StateFiles } from './clients/state-files.js'
 import { Subscriber } from './clients/subscriber.js'
 import { Subscription } from './clients/subscription.js'
-import type { Scenario } from './settings.js'
-import { Inject } from './world/fault-injector.js'
+import type { Settings } from './settings.js'
+import { FaultInjector } from './world/fault-injector.js'
 import type { Incarnation } from './world/incarnation.js'
 import { copiedRecords } from './world/network.js'
 import type { Trace } from './world/trace.js'
 import { World } from './world/world.js'
 
-export interface Kept {
+/** A message that a node retains. */
+export interface RetainedMessage {
   readonly attempt: Attempt
-  /** As read from the beginning. */
+  /** Its id in a read from `earliest`. */
   readonly id: string
 }
 
-/** Asks an engine directly, besides all clients, and leaves no trace. */
+/** The subscriber of a checker's own read. Such a read bypasses the network, and is not in the trace. */
 class Probe {
   subscription?: object | undefined
   delivery: Delivery | undefined
 }
 
-/** Keys are looked through now and then, not at the very moment at which they expire. */
+/** Dedup keys expire in periodic sweeps, and so up to this much later than they are due. */
 const keySlackMs = 500
 
-/** One seed's world with its clients and its truth. */
+/** The state of one run. `simulate.ts` drives it through its phases. */
 export class Run {
-  readonly truth: Truth
+  readonly model: Model
   readonly world: World
   readonly views: Views
   readonly prng: Prng
   readonly channels: readonly string[]
-  /** Keys that all publishers use again and again; none: each message has its own. */
+  /** The dedup keys that all publishers reuse. If there are none, each message has its own key. */
   readonly keys: readonly Key[]
   /** The key for which publishers race at present, if the load has conflicts. */
   contested: Key | undefined
   readonly publishers: readonly Publisher[]
   readonly subscribers: readonly Subscriber[]
-  readonly followers: readonly (Follower | CentrifugoClient)[]
+  readonly pushSubscriberCount: readonly (PushSubscriber | CentrifugoClient)[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
   readonly occupants: Occupants | undefined
   readonly lastValue: LastValue | undefined
   readonly stateFiles: StateFiles | undefined
   readonly longLived: LongLived | undefined
-  readonly inject: Inject
+  readonly faultInjector: FaultInjector
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
-  readonly cursors: Issued[] = []
+  readonly cursors: IssuedCursor[] = []
   publishing = true
-  /** Publishers that wait for an answer. */
-  underWay = 0
+  /** The number of publishes that wait for a response. */
+  pendingPublishes = 0
   acknowledged = 0
   /** For each observer, the member whose log it last began to follow, directly or through other observers. */
   readonly #followed = new Map<NodeId, NodeId>()
   readonly #retentionMs: number
-  readonly #weakHostRules: WeakHostRules | undefined
+  readonly #weakHostChecker: WeakHostChecker | undefined
 
   constructor(
-    readonly scenario: Scenario,
+    readonly settings: Settings,
     readonly trace: Trace,
   ) {
-    this.world = new World(scenario, trace)
+    this.world = new World(settings, trace)
     this.views = new Views(this.world)
-    this.prng = new Prng(`clients:${scenario.profile}:${scenario.seed}`)
-    this.channels = Array.from({ length: scenario.load.channels }, (_, i) => `c${i}`)
+    this.prng = new Prng(`clients:${settings.profile}:${settings.seed}`)
+    this.channels = Array.from({ length: settings.load.channels }, (_, i) => `c${i}`)
     this.keys = Array.from(
-      { length: scenario.load.keys },
+      { length: settings.load.keys },
       (_, i) => new Key(`key ${i}`, this.channels[i % this.channels.length] ?? ''),
     )
-    const { retentionMs, publishTimeoutMs, maxCursorOrigins } = { ...coreDefaults, ...scenario.core }
+    const { retentionMs, publishTimeoutMs, maxCursorOrigins } = { ...coreDefaults, ...settings.core }
     this.#retentionMs = retentionMs
-    this.truth = new Truth(1.1 * retentionMs * scenario.longerRetention + publishTimeoutMs + keySlackMs)
+    this.model = new Model(1.1 * retentionMs * settings.longerRetention + publishTimeoutMs + keySlackMs)
     this.facts = {
-      truth: this.truth,
-      splitSince: (ms) => this.views.splitSince(ms),
-      mayLose: (ms) => this.views.splitSince(ms) || this.views.amnesiaMs >= ms,
+      model: this.model,
+      wasPartitionedSince: (ms) => this.views.wasPartitionedSince(ms),
+      mayHaveLostSince: (ms) => this.views.wasPartitionedSince(ms) || this.views.totalLossMs >= ms,
       isOnOtherSide: (observer, origin) => {
         const [followed, node] = [this.#followed.get(observer), this.world.members.find(({ id }) => id === origin)]
         return followed !== undefined && node !== undefined && !this.views.of(node).members.includes(followed)
       },
-      amnesiaMs: () => this.views.amnesiaMs,
-      isUnknownToSurvivor: ({ origin, states }) =>
-        origin !== undefined && this.views.hasSurvivorOutside(origin, states),
+      totalLossMs: () => this.views.totalLossMs,
+      isUnknownToSurvivor: ({ origin, replicaSets }) =>
+        origin !== undefined && this.views.hasSurvivorOutside(origin, replicaSets),
       lossTime: () => this.views.lossTime,
-      former: this.views.former,
-      isShared: scenario.load.hasFeatures === true || scenario.load.hasLastValues === true,
-      mustRepeat: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
+      formerMembers: this.views.formerMembers,
+      hasOtherTenants: settings.load.hasFeatures === true || settings.load.hasLastValues === true,
+      mustDeduplicate: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
-      quorum: scenario.core.quorum ?? 1,
+      quorum: settings.core.quorum ?? 1,
       isCrowdedOut: ({ origin, time, sentMs }) => {
-        // The other side of a partition knows only what this origin said before it.
-        const last = this.views.splitSince(sentMs) ? time : ((origin && this.truth.lastOf(origin)?.time) ?? time)
-        return this.truth.laterThan(last) >= Math.floor(maxCursorOrigins / 4)
+        // The other side of a partition knows only the records of this origin from before the partition.
+        const last = this.views.wasPartitionedSince(sentMs)
+          ? time
+          : ((origin && this.model.lastOf(origin)?.time) ?? time)
+        return this.model.countOriginsAfter(last) >= Math.floor(maxCursorOrigins / 4)
       },
       removalsBefore: (node, dead) => this.views.removalsBefore(node, dead),
-      isCrowded: () => this.truth.laterThan(0) > maxCursorOrigins,
-      evicts: () => evicts(scenario) || this.truth.payloads.length >= 1000,
+      isCrowded: () => this.model.countOriginsAfter(0) > maxCursorOrigins,
+      mayEvict: () => evicts(settings) || this.model.payloads.length >= 1000,
     }
-    this.world.witness = {
-      started: (incarnation) => {
-        this.stateFiles?.started(incarnation)
-        this.views.started(incarnation)
+    this.world.listener = {
+      onStart: (incarnation) => {
+        this.stateFiles?.onStart(incarnation)
+        this.views.onStart(incarnation)
       },
-      died: (incarnation) => {
-        this.views.died(incarnation)
-        for (const follower of this.followers) follower.died(incarnation)
-        this.features?.died(incarnation)
-        this.stateFiles?.died(incarnation)
-        this.presence?.died(incarnation)
+      onExit: (incarnation) => {
+        this.views.onExit(incarnation)
+        for (const subscriber of this.pushSubscriberCount) subscriber.onExit(incarnation)
+        this.features?.onExit(incarnation)
+        this.stateFiles?.onExit(incarnation)
+        this.presence?.onExit(incarnation)
       },
-      stepped: (incarnation, effects, input) => {
-        this.longLived?.stepped(incarnation, input)
-        if (input.type === 'received') this.#forwarded(incarnation, input.message)
+      onStep: (incarnation, effects, input) => {
+        this.longLived?.onStep(incarnation, input)
+        if (input.type === 'received') this.#recordForwarded(incarnation, input.message)
         if (input.type === 'received' && input.message.type === 'following')
           this.#followed.set(incarnation.id, input.message.memberHeartbeat.member)
-        this.truth.learn(incarnation.id, effects)
-        this.views.stepped(incarnation, effects)
-        this.stateFiles?.stepped(incarnation)
-        this.#weakHostRules?.stepped(incarnation, effects, input)
-        if (scenario.observers > 0 && !incarnation.host.isObserver) this.#state(incarnation, effects)
+        this.model.recordSentFrames(incarnation.id, effects)
+        this.views.onStep(incarnation, effects)
+        this.stateFiles?.onStep(incarnation)
+        this.#weakHostChecker?.onStep(incarnation, effects, input)
+        if (settings.observers > 0 && !incarnation.host.isObserver) this.#recordSentToObservers(incarnation, effects)
       },
-      changed: () => this.views.reach.changed(),
-      done: (incarnation, effect) => this.#done(incarnation, effect),
+      onChange: () => this.views.connectivity.onChange(),
+      onEffect: (incarnation, effect) => this.#onEffect(incarnation, effect),
     }
     const start = this.prng.fork('start')
     for (const host of this.world.hosts)
       this.world.schedule.at(start.chance(0.7) ? start.logUniform(1, 200) : start.logUniform(1, 3000), () =>
         this.world.start(host),
       )
-    this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
-    this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
-    const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').integer(1, 2) : 0
-    this.followers = scenario.load.hasCentrifugo
+    this.publishers = Array.from({ length: settings.load.publishers }, (_, i) => new Publisher(this, i))
+    this.subscribers = Array.from({ length: settings.load.subscribers }, (_, i) => new Subscriber(this, i))
+    const pushSubscriberCount = settings.load.subscribers > 0 ? this.prng.fork('followers').integer(1, 2) : 0
+    this.pushSubscriberCount = settings.load.hasCentrifugo
       ? Array.from({ length: 4 }, (_, i) => new CentrifugoClient(this, i))
-      : Array.from({ length: followers }, (_, i) => new Follower(this, i))
-    if (scenario.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
-    const { hasFeatures, hasPresence } = scenario.load
+      : Array.from({ length: pushSubscriberCount }, (_, i) => new PushSubscriber(this, i))
+    if (settings.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
+    const { hasFeatures, hasPresence } = settings.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
-    this.lastValue = scenario.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
-    this.stateFiles = scenario.load.hasStateFiles && new StateFiles(this, this.prng.fork('state files'))
-    const { ageSeconds } = scenario.load
+    this.lastValue = settings.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
+    this.stateFiles = settings.load.hasStateFiles && new StateFiles(this, this.prng.fork('state files'))
+    const { ageSeconds } = settings.load
     this.longLived = ageSeconds ? new LongLived(this, this.prng.fork('aged'), 1000 * ageSeconds) : undefined
     this.presence =
-      hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
-    if (scenario.core.trackUsers) this.occupants = new Occupants(this.world, this.prng.fork('users'), scenario.healMs)
-    this.inject = new Inject(this.world, scenario.faults)
+      hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), settings.healMs + 5000)
+    if (settings.core.trackUsers) this.occupants = new Occupants(this.world, this.prng.fork('users'), settings.healMs)
+    this.faultInjector = new FaultInjector(this.world, settings.faults)
     watchReadiness(this)
-    if (scenario.weakHost !== undefined) this.#weakHostRules = new WeakHostRules(this, scenario.weakHost)
+    if (settings.weakHost !== undefined) this.#weakHostChecker = new WeakHostChecker(this, settings.weakHost)
   }
 
-  /** Returns what a subscriber of these channels asks for: their names, or patterns that match the same. */
+  /** Returns what a subscriber of these channels requests: their names, or patterns that match the same. */
   namesFor(channels: readonly string[], prng: Prng): readonly string[] {
-    if (!this.scenario.load.hasFeatures) return channels
+    if (!this.settings.load.hasFeatures) return channels
     if (channels.length === this.channels.length) return [patternName(prng.pick(['*', 'c*']))]
     return channels.map((name) => prng.pick([name, patternName(`${name}*`), patternName(name.replace('c', '*'))]))
   }
 
   /**
-   * The first has a key that every node must know when the second comes: acknowledged, young, and no partition since.
+   * True if every node must know the first attempt's key when the second arrives: the first was acknowledged, its key
+   * has not expired, and nothing may have been lost since.
    */
   mustKnow(first: Attempt, second: Attempt): boolean {
     if (first.acknowledgedMs > second.sentMs) return false
-    return this.isYoung(first) && !this.facts.mayLose(first.sentMs)
+    return this.isYoung(first) && !this.facts.mayHaveLostSince(first.sentMs)
   }
 
-  /** A member takes what an observer passes on. */
-  #forwarded(incarnation: Incarnation, message: PeerMessage): void {
+  /** Records the member that accepts the messages that an observer forwards. */
+  #recordForwarded(incarnation: Incarnation, message: PeerMessage): void {
     if (message.type !== 'forward' || incarnation.host.isObserver) return
     for (const newMessage of splitAll(message.messages))
-      if (isChecked(newMessage)) this.truth.of(newMessage).by = incarnation.id
+      if (isChecked(newMessage)) this.model.getAttempt(newMessage).acceptedBy = incarnation.id
   }
 
-  /** What a member tells observers is held by all members of its view (promise 4). */
-  #state(incarnation: Incarnation, effects: readonly Effect[]): void {
+  /**
+   * Records that all members of the view must have the records that a member sends to an observer, by the guarantee "a
+   * message is replicated before it is delivered".
+   */
+  #recordSentToObservers(incarnation: Incarnation, effects: readonly Effect[]): void {
     const { members } = this.views.of(incarnation)
     const observers = this.world.incarnations.filter(({ host }) => host.isObserver)
     for (const effect of effects) {
       if (effect.type !== 'send' || !observers.some(({ id }) => effect.to.includes(id))) continue
       const { message } = effect
       const records = copiedRecords(message)
-      for (const record of splitAll(records)) if (isChecked(record)) this.truth.of(record).state(members)
+      for (const record of splitAll(records))
+        if (isChecked(record)) this.model.getAttempt(record).recordReplicas(members)
     }
   }
 
-  /** Its key can't have expired yet. */
+  /** True if this attempt's dedup key cannot have expired yet. */
   isYoung({ sentMs }: Attempt): boolean {
     return this.world.nowMs - sentMs < 0.9 * this.#retentionMs
   }
 
   /**
-   * The first had its key for so long that it was free again when the second came. Nodes hold keys by their monotonic
+   * True if the first attempt's key must have expired when the second arrived. Nodes expire keys by their monotonic
    * clocks, which stop while a machine is suspended.
    */
   isExpired(first: Attempt, second: Attempt): boolean {
     const { hosts, nowMs } = this.world
     const suspendedMs = hosts.reduce((sum, host) => sum + nowMs - host.monotonic(nowMs), 0)
-    const ageMs = second.sentMs - Math.min(first.acknowledgedMs, ...first.shownBy.values()) - suspendedMs
-    const longestMs = this.#retentionMs * this.scenario.longerRetention
-    return ageMs > 1.1 * longestMs + keySlackMs && second.knew(first)
+    const ageMs = second.sentMs - Math.min(first.acknowledgedMs, ...first.deliveredBy.values()) - suspendedMs
+    const longestMs = this.#retentionMs * this.settings.longerRetention
+    return ageMs > 1.1 * longestMs + keySlackMs && second.followsCommitOf(first)
   }
 
-  #done(incarnation: Incarnation, effect: Effect): void {
+  #onEffect(incarnation: Incarnation, effect: Effect): void {
     switch (effect.type) {
       case 'page':
         for (const subscriber of effect.subscribers)
@@ -246,73 +255,79 @@ export class Run {
         if (effect.publisher instanceof Request) effect.publisher.emit(incarnation, effect)
         break
       case 'report':
-        if (effect.report.event === 'view_installed') this.presence?.troubled()
+        if (effect.report.event === 'view_installed') this.presence?.recordDisruption()
         if (effect.report.event === 'request_failed') {
           const error = String(effect.report.detail?.error)
-          throw new Violation(error.includes(differs) ? 'direct' : 'throw', `${incarnation.host.name}: ${error}`)
+          throw new Violation(
+            error.includes(directPushDiffers) ? 'direct push' : 'exception',
+            `${incarnation.host.name}: ${error}`,
+          )
         }
-        if (effect.report.event === 'invariant_broken') {
-          const [rule = '', detail] = String(effect.report.detail?.invariant).split(': ')
-          throw new Violation(rule, `${incarnation.host.name}: ${detail}`)
-        }
+        if (effect.report.event === 'invariant_broken')
+          throw createInvariantViolation(incarnation.host.name, String(effect.report.detail?.invariant))
         break
     }
   }
 
-  /** Checks that every member of the view holds each delivered message (promise 4). */
-  vouch(incarnation: Incarnation, delivery: Delivery): Given {
+  /**
+   * Records a delivery in the model, and returns the node's state for the subscriber's checks. All members of the view
+   * must have the delivered messages, by the guarantee "a message is replicated before it is delivered".
+   */
+  recordDelivery(incarnation: Incarnation, delivery: Delivery): NodeSnapshot {
     const { members } = this.views.of(incarnation)
     for (const delivered of delivery.messages) {
-      const attempt = this.truth.of(delivered)
+      const attempt = this.model.getAttempt(delivered)
       if (attempt.origin === undefined) this.locate(incarnation, attempt)
-      if (!incarnation.host.isObserver) attempt.state(members)
-      this.truth.show(attempt, incarnation.id, this.world.nowMs)
+      if (!incarnation.host.isObserver) attempt.recordReplicas(members)
+      this.model.recordDelivery(attempt, incarnation.id, this.world.nowMs)
     }
-    const given = { by: incarnation.id, atMs: this.world.nowMs }
-    if (!delivery.gap && !vectorOf(delivery.cursor).hasHash) return given
-    // A stopping node answers waiting requests and accepts no new ones.
-    if (!['ready', 'frozen'].includes(incarnation.engine.status(incarnation.now(this.world.nowMs)).state)) return given
+    const snapshot = { by: incarnation.id, atMs: this.world.nowMs }
+    if (!delivery.gap && !parsePosition(delivery.cursor).hasHash) return snapshot
+    // A stopping node responds to waiting requests, but accepts no new ones.
+    if (!['ready', 'frozen'].includes(incarnation.engine.status(incarnation.now(this.world.nowMs)).state))
+      return snapshot
     return {
-      ...given,
-      tip: vectorOf(this.tip(incarnation)).vector,
-      kept: new Set(this.kept(incarnation).map(({ attempt }) => attempt)),
+      ...snapshot,
+      tip: parsePosition(this.tip(incarnation)).vector,
+      retained: new Set(this.readRetained(incarnation).map(({ attempt }) => attempt)),
     }
   }
 
-  /** The cursor of all that this life has shown. */
+  /** Returns the cursor at the end of what this incarnation has committed. */
   tip(incarnation: Incarnation): string {
-    return this.ask(incarnation, 'now', 1).cursor
+    return this.probe(incarnation, 'now', 1).cursor
   }
 
-  /** All that a node keeps, in the order it gives it. */
-  kept(incarnation: Incarnation): Kept[] {
-    const kept: Kept[] = []
-    let delivery = this.ask(incarnation, 'earliest', 1_000_000)
+  /** Returns all messages that a node retains, in the order of delivery. */
+  readRetained(incarnation: Incarnation): RetainedMessage[] {
+    const retained: RetainedMessage[] = []
+    let delivery = this.probe(incarnation, 'earliest', 1_000_000)
     while (delivery.messages.length > 0) {
-      for (const delivered of delivery.messages) kept.push({ attempt: this.truth.of(delivered), id: delivered.id })
-      delivery = this.ask(incarnation, { cursor: delivery.cursor }, 1_000_000)
+      for (const delivered of delivery.messages)
+        retained.push({ attempt: this.model.getAttempt(delivered), id: delivered.id })
+      delivery = this.probe(incarnation, { cursor: delivery.cursor }, 1_000_000)
     }
-    return kept
+    return retained
   }
 
-  /** Finds out where a message was stamped that has never been on a wire, from its id. */
+  /** Records the position of a message that no frame has carried, by reading its id from the node. */
   locate(incarnation: Incarnation, attempt: Attempt): void {
-    const id = this.kept(incarnation).find((each) => each.attempt === attempt)?.id
+    const id = this.readRetained(incarnation).find((each) => each.attempt === attempt)?.id
     if (id === undefined) return
-    const { vector, time } = vectorOf(id)
-    this.truth.place(attempt, attempt.by, vector.get(attempt.by) ?? 0, time)
+    const { vector, time } = parsePosition(id)
+    this.model.recordPosition(attempt, attempt.acceptedBy, vector.get(attempt.acceptedBy) ?? 0, time)
   }
 
-  ask(incarnation: Incarnation, from: From, limit: number): Delivery {
+  probe(incarnation: Incarnation, from: From, limit: number): Delivery {
     const subscriber = new Probe()
     const { channels, world } = this
     const poll = { type: 'subscribe', subscriber, tenant: 'd', channels, from, limit, waitMs: 0 } as const
     for (const effect of incarnation.engine.step(poll, incarnation.now(world.nowMs)))
       if (effect.type === 'page') subscriber.delivery = effect.delivery
-    if (!subscriber.delivery) throw new Violation('C7', `${incarnation.host.name} does not answer`)
+    if (!subscriber.delivery) throw new Violation('stuck', `${incarnation.host.name} does not respond to a poll`)
     return subscriber.delivery
   }
 }
 
-const evicts = ({ core }: Scenario): boolean =>
+const evicts = ({ core }: Settings): boolean =>
   (core.retentionCount ?? 1000) < 1000 || (core.retentionMs ?? 300_000) < 300_000 || core.retentionBytes !== undefined

@@ -1,3 +1,5 @@
+// The profiles, and the random settings of a run. A profile, such as `crashes`, says from which ranges a seed draws the
+// size of the cluster, the options of the core, the load and the faults.
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/tools/verify/prng.js'
 import { longLivedRules } from './clients/long-lived.js'
@@ -5,20 +7,21 @@ import {
   type Fault,
   type FaultKind,
   faultKinds,
-  manyIncarnations,
-  pausesInARow,
+  planCrashLoop,
   planFaults,
-  weakIncarnation,
+  planRepeatedPauses,
+  planWeakHost,
 } from './world/faults.js'
 
 /** Delays and faults of the network. */
 export interface Conditions {
-  /** One way. */
+  /** The minimum one-way latency. */
   readonly baseMs: number
+  /** The mean of the random delay that is added to each frame. */
   readonly jitterMs: number
-  /** A connection over which nothing came for about so long is given up by its ends. */
+  /** The ends of a connection close it after about this much silence. */
   readonly pingTimeoutMs: number
-  /** Of each message apart; none with FIFO connections, which is what nodes really have. */
+  /** The probabilities that a frame is dropped, duplicated or reordered. Real nodes use TCP, where all three are 0. */
   readonly drop: number
   readonly duplicate: number
   readonly reorder: number
@@ -30,15 +33,19 @@ export interface Load {
   readonly publishers: number
   readonly subscribers: number
   readonly publishEveryMs: number
-  /** Share of responses that get lost between node and client. */
-  readonly lostAnswers: number
+  /** The fraction of responses that are lost between node and client. */
+  readonly responseLossRate: number
   /** Number of idempotency keys that publishers reuse. With 0 each message has its own. */
   readonly keys: number
   /** True if publishers reuse keys for other content, and race for each new key. */
   readonly hasConflicts?: boolean
+  /** True if some publishes use `ack: 'local'`. */
   readonly localAck: boolean
+  /** True if some publishes require two replicas. */
   readonly twoReplicas: boolean
+  /** True if some publishes have several messages. */
   readonly batches: boolean
+  /** The most bytes by which a message is padded. */
   readonly maxPadding: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
   readonly hasFeatures?: true
@@ -46,7 +53,7 @@ export interface Load {
   readonly hasCrowding?: true
   /** Publishers number their messages, as the libraries do. */
   readonly hasProducers?: true
-  /** Members come and go. See `Presence`. */
+  /** Further clients join and leave a presence room. See `Presence`. */
   readonly hasPresence?: true
   /** Further clients write and read last values. See `LastValue`. */
   readonly hasLastValues?: true
@@ -60,53 +67,61 @@ export interface Load {
   readonly ageSeconds?: number
 }
 
-/** Everything that a run is made of; all of it follows from the seed and the profile. */
-export interface Scenario {
+/** All parameters of a run. They follow from the seed and the profile. */
+export interface Settings {
   readonly seed: number
   readonly profile: string
+  /** The number of members. */
   readonly hosts: number
-  /** Nodes that follow the others. */
+  /** The number of observers. */
   readonly observers: number
   /** True if the first host starts without `--join`. */
   readonly founder: boolean
-  /** All nodes join by one name, which leads to some of the hosts at a time. Nodes learn of refusals in such runs only. */
+  /**
+   * True if all nodes join by one DNS name, which resolves to some of the hosts at a time. Only then do nodes learn
+   * that they are refused.
+   */
   readonly isNamed: boolean
   readonly core: Partial<CoreOptions>
-  /** Every second host keeps messages and keys this many times as long: as while an option is changed node by node. */
+  /** Every second host retains messages and keys this many times as long, as during a rolling change of that option. */
   readonly longerRetention: number
   readonly conditions: Conditions
-  /** Wall clocks are apart by up to twice so much at the start, and all of them ahead by `aheadMs`. */
+  /** At the start, each wall clock is off by up to `skewMs` in either direction, and all are ahead by `aheadMs`. */
   readonly skewMs: number
   readonly aheadMs: number
-  /** May a host start again with a wall clock that shows less than at its former start? */
+  /** True if a host may restart with a wall clock that is behind its previous start. */
   readonly clockBack: boolean
   readonly load: Load
   /** When all faults end. */
   readonly healMs: number
-  /** Hosts that are down then and stay so. */
+  /** The most members that stay down if they are down at `healMs`. */
   readonly abandon: number
   readonly faults: readonly Fault[]
-  /** The index of the one host that has faults, if all others are healthy. See `WeakHostRules`. */
+  /** The index of the one host that has faults, if all others are healthy. See `WeakHostChecker`. */
   readonly weakHost: number | undefined
 }
 
-interface Tuning {
+/** How a profile draws the settings of a run. `drawSettings` has the default for each optional field. */
+interface Profile {
   readonly kinds: (prng: Prng) => readonly FaultKind[]
   readonly hosts: (prng: Prng) => number
   readonly observers?: (prng: Prng) => number
   readonly core?: (prng: Prng) => Partial<CoreOptions>
   readonly conditions?: (prng: Prng) => Partial<Conditions>
   readonly load?: (prng: Prng) => Partial<Load>
+  /** The mean time from one fault to the next. */
   readonly everyMs?: (prng: Prng) => number
+  /** The longest duration of a fault. */
   readonly longestMs?: (prng: Prng) => number
+  /** The length of the period with faults. */
   readonly faultyMs?: (prng: Prng) => number
-  /** Besides what follows from the kinds. */
+  /** Planned faults, in addition to the random ones of `kinds`. */
   readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
   readonly longerRetention?: (prng: Prng) => number
   readonly maxJumpMs?: number
   /** A view needs more than half of the hosts. */
   readonly hasMajority?: true
-  /** Instead of up to a minute: how far wall clocks are off at the start. */
+  /** How far wall clocks are off at the start. By default, that is up to a minute. */
   readonly skewMs?: (prng: Prng) => number
   readonly aheadMs?: (prng: Prng) => number
   readonly clockBack?: true
@@ -123,7 +138,7 @@ const lossy = (prng: Prng): Partial<Conditions> => ({
 })
 const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.integer(3, 30) })
 const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.logUniform(300, 3000) })
-const smallCaps = (prng: Prng): Partial<CoreOptions> => ({
+const smallLimits = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.integer(2000, 20_000) } : {}),
   ...(prng.chance(0.4) ? { maxUnacknowledgedBytes: prng.integer(1500, 6000) } : {}),
   ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
@@ -140,20 +155,21 @@ const lightLoad = (prng: Prng): Partial<Load> => ({
   publishEveryMs: prng.logUniform(60, 400),
 })
 
-/** One thing at a time, for as long as it takes. */
-const seldom: Partial<Tuning> = {
+/** Faults that are rare and long, so that they seldom overlap. */
+const seldom: Partial<Profile> = {
   everyMs: (prng) => prng.between(4000, 12_000),
   longestMs: () => 12_000,
   faultyMs: (prng) => prng.between(10_000, 40_000),
   load: lightLoad,
 }
 
-/** Members with nodes that follow them, or follow each other. */
-const withObservers: Tuning = {
+/** Members with observers, which follow the members or each other. */
+const withObservers: Profile = {
   kinds: swarm,
   hosts: (prng) => prng.pick([1, 2, 3, 3, 3]),
   observers: (prng) => prng.pick([1, 2, 2, 4]),
-  // An observer learns of a new member late, and then tells it from one that is long dead by its clock.
+  // Clocks differ little, because an observer that learns of a new member late can distinguish it from a long-dead one
+  // only by its start time.
   skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(1, 10_000) : 0),
   faultyMs: (prng) => prng.between(3000, 10_000),
   core: (prng) => ({
@@ -165,7 +181,7 @@ const withObservers: Tuning = {
   load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.logUniform(30, 200) }),
 }
 
-const withCentrifugo: Tuning = {
+const withCentrifugo: Profile = {
   ...withObservers,
   hosts: (prng) => prng.pick([2, 3, 3, 5]),
   observers: (prng) => prng.pick([0, 0, 1]),
@@ -176,14 +192,14 @@ const withCentrifugo: Tuning = {
   load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.logUniform(10, 400), hasCentrifugo: true }),
 }
 
-const withOccupancy: Tuning = {
+const withOccupancy: Profile = {
   ...withObservers,
   observers: (prng) => prng.pick([0, 1]),
   core: () => ({ maxObserverLagMs: 4000, trackUsers: true, presenceTimeoutMs: 8000, presenceGraceMs: 2000 }),
   load: () => ({ subscribers: 2, publishers: 1, publishEveryMs: 600 }),
 }
 
-const withFeatures: Tuning = {
+const withFeatures: Profile = {
   ...withObservers,
   // The age of a message does not grow while its machine is suspended.
   kinds: (prng) => swarm(prng).filter((kind) => kind !== 'suspend'),
@@ -198,7 +214,7 @@ const withFeatures: Tuning = {
 }
 
 /** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
-const withLastValues: Tuning = {
+const withLastValues: Profile = {
   ...withObservers,
   kinds: (prng) => [
     'crash',
@@ -220,8 +236,8 @@ const withLastValues: Tuning = {
   load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLastValues: true }),
 }
 
-/** All nodes stop again and again, and their clocks may go back meanwhile. */
-const withStateFiles: Tuning = {
+/** All nodes stop repeatedly, and their clocks may go back meanwhile. */
+const withStateFiles: Profile = {
   ...withLastValues,
   kinds: (prng) => [
     'blackout',
@@ -238,7 +254,7 @@ const withStateFiles: Tuning = {
 }
 
 /** Dead origins are retired within seconds. With a short age they are also forgotten while further faults happen. */
-const withAge = (ageSeconds: number): Tuning => ({
+const withAge = (ageSeconds: number): Profile => ({
   ...withLastValues,
   core: (prng) => ({
     ...withLastValues.core?.(prng),
@@ -247,7 +263,7 @@ const withAge = (ageSeconds: number): Tuning => ({
   load: () => ({ publishers: 1, subscribers: 2, publishEveryMs: 400, hasLastValues: true, ageSeconds }),
 })
 
-const withPresence: Tuning = {
+const withPresence: Profile = {
   kinds: () => ['crash', 'leave', 'pause'],
   hosts: () => 3,
   observers: (prng) => prng.pick([0, 0, 1]),
@@ -272,7 +288,7 @@ const heavyLoad = (prng: Prng): Partial<Load> => ({
   maxPadding: 3000,
 })
 
-const withWeakHost: Tuning = {
+const withWeakHost: Profile = {
   kinds: () => [],
   hosts: (prng) => prng.pick([3, 3, 4]),
   hasWeakHost: true,
@@ -281,15 +297,15 @@ const withWeakHost: Tuning = {
   load: heavyLoad,
 }
 
-/** Every profile draws its own mix for each seed; `swarm` may draw anything. */
-export const profiles: { readonly [name: string]: Tuning } = {
+/** The profiles by name. In `swarm`, each seed enables a random subset of the kinds of faults ("swarm testing"). */
+export const profiles: { readonly [name: string]: Profile } = {
   swarm: {
     kinds: swarm,
     hosts: usualHosts,
     core: (prng) => ({
       ...(prng.chance(0.3) ? tinyRings(prng) : {}),
       ...(prng.chance(0.15) ? shortRetention(prng) : {}),
-      ...(prng.chance(0.2) ? smallCaps(prng) : {}),
+      ...(prng.chance(0.2) ? smallLimits(prng) : {}),
     }),
     conditions: (prng) => (prng.chance(0.25) ? lossy(prng) : {}),
   },
@@ -309,9 +325,9 @@ export const profiles: { readonly [name: string]: Tuning } = {
     hosts: (prng) => prng.integer(2, 5),
     isNamed: true,
   },
-  /** Machines that sleep or are moved, for longer than messages are kept. */
+  /** Machines are suspended or migrated, for longer than messages are retained. */
   suspend: { kinds: () => ['suspend', 'crash'], hosts: (prng) => prng.integer(2, 4), core: shortRetention, ...seldom },
-  /** Few keys, used again around the time for which they are known. */
+  /** There are few dedup keys, and they are reused around the time at which they expire. */
   keys: {
     kinds: () => ['crash', 'partition', 'leave'],
     hosts: (prng) => prng.integer(1, 3),
@@ -330,7 +346,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   /** A node restarts more often than a cursor can name. */
   lives: {
     kinds: () => [],
-    faults: (hosts, prng) => manyIncarnations(hosts, 70, prng),
+    faults: (hosts, prng) => planCrashLoop(hosts, 70, prng),
     hosts: (prng) => prng.integer(2, 4),
     core: (prng) => ({
       bootstrapMs: 300,
@@ -341,7 +357,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     faultyMs: () => 100_000,
     load: (prng) => ({ ...lightLoad(prng), publishers: 4, publishEveryMs: 100 }),
   },
-  /** Nodes die while they send many records together. */
+  /** Nodes crash while they send many records together. */
   batches: {
     kinds: () => ['crash'],
     hosts: (prng) => prng.integer(2, 4),
@@ -352,7 +368,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   messages: { kinds: swarm, hosts: (prng) => prng.integer(2, 5), conditions: lossy },
   clocks: { kinds: () => ['jump', 'crash', 'twice', 'pause', 'cut'], hosts: (prng) => prng.integer(2, 4) },
   clocksback: { kinds: () => ['jump', 'crash', 'leave'], hosts: (prng) => prng.integer(2, 3), clockBack: true },
-  /** Clocks that are hours off, as with a battery that is empty or a time zone in the hardware clock; NTP sets them right. */
+  /** Clocks are hours off, as with an empty battery or local time in the hardware clock, until NTP corrects them. */
   hours: {
     kinds: () => ['jump', 'ntp', 'crash', 'leave'],
     hosts: (prng) => prng.integer(2, 4),
@@ -367,7 +383,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   tiny: {
     kinds: swarm,
     hosts: (prng) => prng.integer(2, 5),
-    core: (prng) => ({ ...tinyRings(prng), ...smallCaps(prng) }),
+    core: (prng) => ({ ...tinyRings(prng), ...smallLimits(prng) }),
   },
   retention: {
     kinds: swarm,
@@ -378,7 +394,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   observers: withObservers,
   manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.integer(5, 20) },
-  /** No member dies, so there is one order, and no message is late. */
+  /** No member crashes, so there is one order, and no message is late. */
   majority: {
     ...withObservers,
     kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'],
@@ -393,7 +409,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     observers: (prng) => prng.pick([0, 0, 1, 2]),
     hasMajority: true,
   },
-  /** Members restart while others are cut off. A restarted member must not complete a majority. */
+  /** Members restart while others are partitioned. A restarted member must not complete a majority. */
   majorityrestarts: {
     ...withObservers,
     kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
@@ -417,7 +433,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   lasting: withLastValues,
   /**
    * Partitions outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that
-   * live.
+   * are still running.
    */
   lastingsplits: {
     ...withLastValues,
@@ -467,7 +483,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   ghosts: {
     ...withPresence,
     kinds: (prng) => prng.pick([['pause'], ['partition'], ['pause', 'partition', 'crash', 'leave']] as const),
-    faults: (hosts, prng) => pausesInARow(hosts, 45_000, prng),
+    faults: (hosts, prng) => planRepeatedPauses(hosts, 45_000, prng),
     hosts: (prng) => prng.pick([1, 2, 3, 3]),
     observers: (prng) => prng.pick([0, 1]),
     everyMs: (prng) => prng.between(12_000, 40_000),
@@ -478,7 +494,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
   weak: withWeakHost,
   weakmajority: { ...withWeakHost, hasMajority: true },
-  /** Copies take long, and all other faults meet them. */
+  /** Transfers take long, so that all other faults happen during them. */
   weakswarm: {
     ...withObservers,
     kinds: (prng) => ['weak', 'weak', ...swarm(prng)],
@@ -496,20 +512,20 @@ export const profiles: { readonly [name: string]: Tuning } = {
   },
 }
 
-export const scenarioOf = (seed: number, profile: string): Scenario => {
-  const tuning = profiles[profile]
-  if (!tuning) throw new RangeError(`no profile ${profile}; there are: ${Object.keys(profiles).join(', ')}`)
-  const prng = new Prng(`${profile}:${seed}`)
-  const hosts = tuning.hosts(prng.fork('hosts'))
-  const majority = tuning.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
-  const core = { ...coreOf(tuning, prng.fork('core')), ...majority }
+export const drawSettings = (seed: number, profileName: string): Settings => {
+  const profile = profiles[profileName]
+  if (!profile) throw new RangeError(`no profile ${profileName}; there are: ${Object.keys(profiles).join(', ')}`)
+  const prng = new Prng(`${profileName}:${seed}`)
+  const hosts = profile.hosts(prng.fork('hosts'))
+  const majority = profile.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
+  const core = { ...coreOf(profile, prng.fork('core')), ...majority }
   const settleMs = 3000
-  const healMs = settleMs + (tuning.faultyMs?.(prng.fork('length')) ?? prng.fork('length').logUniform(4000, 15_000))
+  const healMs = settleMs + (profile.faultyMs?.(prng.fork('length')) ?? prng.fork('length').logUniform(4000, 15_000))
   const faults = prng.fork('faults')
-  const everyMs = tuning.everyMs?.(faults) ?? faults.logUniform(250, 4000)
-  const longestMs = tuning.longestMs?.(faults) ?? faults.logUniform(500, 9000)
-  const maxJumpMs = tuning.maxJumpMs ?? 120_000
-  const observers = tuning.observers?.(prng.fork('observers')) ?? 0
+  const everyMs = profile.everyMs?.(faults) ?? faults.logUniform(250, 4000)
+  const longestMs = profile.longestMs?.(faults) ?? faults.logUniform(500, 9000)
+  const maxJumpMs = profile.maxJumpMs ?? 120_000
+  const observers = profile.observers?.(prng.fork('observers')) ?? 0
   const plan = {
     hosts: hosts + observers,
     everyMs,
@@ -518,33 +534,33 @@ export const scenarioOf = (seed: number, profile: string): Scenario => {
     fromMs: faults.chance(0.3) ? 0 : settleMs,
     untilMs: healMs,
   }
-  const weakHost = tuning.hasWeakHost && prng.fork('weak').below(hosts)
+  const weakHost = profile.hasWeakHost && prng.fork('weak').below(hosts)
   return {
     seed,
     weakHost,
-    profile,
+    profile: profileName,
     hosts,
     observers,
     core,
-    longerRetention: tuning.longerRetention?.(prng.fork('longer')) ?? 1,
+    longerRetention: profile.longerRetention?.(prng.fork('longer')) ?? 1,
     healMs,
     founder: prng.fork('founder').chance(0.5),
-    isNamed: tuning.isNamed === true,
-    skewMs: (tuning.skewMs ?? usualSkew)(prng.fork('skew')),
-    aheadMs: tuning.aheadMs?.(prng.fork('ahead')) ?? 0,
-    clockBack: tuning.clockBack === true,
+    isNamed: profile.isNamed === true,
+    skewMs: (profile.skewMs ?? usualSkew)(prng.fork('skew')),
+    aheadMs: profile.aheadMs?.(prng.fork('ahead')) ?? 0,
+    clockBack: profile.clockBack === true,
     abandon: prng.fork('abandon').chance(0.3) ? prng.fork('abandon').below(hosts) : 0,
-    conditions: { ...conditionsOf(prng.fork('conditions')), ...tuning.conditions?.(prng.fork('lossy')) },
-    load: { ...loadOf(prng.fork('load')), ...tuning.load?.(prng.fork('load')) },
+    conditions: { ...conditionsOf(prng.fork('conditions')), ...profile.conditions?.(prng.fork('lossy')) },
+    load: { ...loadOf(prng.fork('load')), ...profile.load?.(prng.fork('load')) },
     faults: [
-      ...(tuning.faults?.(hosts, prng.fork('plan')) ?? []),
-      ...(weakHost === undefined ? [] : weakIncarnation(weakHost, healMs, prng.fork('weak life'))),
-      ...planFaults({ kinds: tuning.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
+      ...(profile.faults?.(hosts, prng.fork('plan')) ?? []),
+      ...(weakHost === undefined ? [] : planWeakHost(weakHost, healMs, prng.fork('weak life'))),
+      ...planFaults({ kinds: profile.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
     ],
   }
 }
 
-const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
+const coreOf = (profile: Profile, prng: Prng): Partial<CoreOptions> => ({
   bootstrapMs: prng.logUniform(300, 2000),
   heartbeatMs: prng.pick([100, 250, 250]),
   suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
@@ -554,7 +570,7 @@ const coreOf = (tuning: Tuning, prng: Prng): Partial<CoreOptions> => ({
   publishTimeoutMs: prng.pick([1500, 4000, 10_000]),
   retentionCount: 1000,
   retentionMs: 300_000,
-  ...tuning.core?.(prng),
+  ...profile.core?.(prng),
 })
 
 const conditionsOf = (prng: Prng): Conditions => ({
@@ -571,7 +587,7 @@ const loadOf = (prng: Prng): Load => ({
   publishers: prng.integer(1, 4),
   subscribers: prng.integer(2, 7),
   publishEveryMs: prng.logUniform(15, 200),
-  lostAnswers: prng.chance(0.4) ? prng.logUniform(0.005, 0.1) : 0,
+  responseLossRate: prng.chance(0.4) ? prng.logUniform(0.005, 0.1) : 0,
   keys: 0,
   localAck: prng.chance(0.1),
   twoReplicas: prng.chance(0.15),

@@ -1,6 +1,7 @@
+// Runs a fixed number of seeds of the profiles, beginning with `CARILLON_TEST_SEED`, and some seeds that once failed.
 import { test } from 'tap'
 import { seed as firstSeed } from '../support/seed.js'
-import { type Done, runAll, type Task, tasksFor } from './jobs.js'
+import { runAll, type Task, type TaskResult, tasksFor } from './jobs.js'
 
 /** How many consecutive seeds run with each profile. */
 const shares: readonly (readonly [profile: string, count: number])[] = [
@@ -61,17 +62,17 @@ test('no seed violates a guarantee', async (t) => {
   tasks.push(...tasksFor('lives', 9_600_004, 1))
   // A joining node gives up on a view change that a weak member has delayed.
   tasks.push(...tasksFor('weakmajority', 9_700_008, 1))
-  // A node evicts a retry in the step that accepts it. The first try went to a paused node.
+  // A node evicts a retry in the step that accepts it. The first attempt went to a paused node.
   tasks.push(...tasksFor('weakswarm', 920_004, 1))
-  // All ready nodes die, but a member that was paused before it became ready lives on.
+  // All ready nodes crash, but a member that was paused before it became ready survives.
   tasks.push(...tasksFor('producers', 930_006, 1))
   let runs = 0
-  const on = ({ verdict, unsteady }: Done): undefined => {
+  const on = ({ verdict, isNondeterministic }: TaskResult): undefined => {
     runs++
     const { profile, seed, message } = verdict
     const again = `npm run simulate -- --profile ${profile} --seed ${seed} --trace`
     if (message !== undefined) t.fail(`${message} (${again})`)
-    if (unsteady) t.fail(`the same seed went two ways (${again})`)
+    if (isNondeterministic) t.fail(`two runs of the same seed differ (${again})`)
   }
   await runAll(tasks, on, 2)
   t.equal(runs, tasks.length, `${runs} seeds were run`)

@@ -1,4 +1,5 @@
-// Everything that tests use of a mutant. A mutant is a bundle of this file.
+// The code under test, with the simulator and the scenarios that run it. `load-subject.ts` bundles this file once for
+// each mutant.
 import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'

@@ -1,11 +1,11 @@
+// A worker thread of `jobs.ts`. It receives a task, runs its seed, and sends the verdict back.
 import { parentPort } from 'node:worker_threads'
-import type { Done, Task } from './jobs.js'
+import type { Task, TaskResult } from './jobs.js'
 import { loadSubject } from './load-subject.js'
 
-/** One thread: a task in, its verdict out. */
 parentPort?.on('message', async ({ twice, mutant, ...options }: Task) => {
   const { simulate } = await loadSubject(mutant)
   const verdict = simulate(options)
-  const unsteady = twice && simulate(options).hash !== verdict.hash
-  parentPort?.postMessage({ verdict, mutant, unsteady } satisfies Done)
+  const isNondeterministic = twice && simulate(options).hash !== verdict.hash
+  parentPort?.postMessage({ verdict, mutant, isNondeterministic } satisfies TaskResult)
 })

@@ -1,3 +1,4 @@
+// Checks that no view excludes a running node while the network still connects all members.
 import type { Host, Incarnation } from '../world/incarnation.js'
 import { minPingTimeout } from '../world/network.js'
 import type { World } from '../world/world.js'
@@ -8,45 +9,51 @@ interface View {
   readonly members: readonly string[]
 }
 
-/** After a fault nodes look for each other, and for ways around, for so long at the most. */
+/** After a fault, nodes need at most this long to reconnect, or to find a relay. */
 const searchMs = 1000
 
-/** A shorter suspicion time leaves no time to try another way first: heartbeats and TCP's patience are too long for it. */
+/**
+ * With a shorter suspect timeout, the check is off. Heartbeats and TCP's retransmissions then leave no time to try
+ * another route.
+ */
 const minSuspectMs = 2000
 
 /**
- * A whole view stays whole: once all nodes are in one view, and as long as each can talk to each other, directly or
- * over one neighbour, no view may leave a live node out. One cut link of three is no excuse, nor is an outage of less
- * than half the suspicion time, unless it lasts until connections time out.
+ * Once all members are in one view, no later view may exclude a running node, as long as each member can reach every
+ * other one, directly or through one relay. So one cut link of three does not justify an exclusion. Nor does an outage
+ * of less than half the suspect timeout, unless it lasts until connections time out.
  */
-export class Reach {
+export class ConnectivityChecker {
   readonly #world: World
   readonly #viewOf: (incarnation: Incarnation) => View
-  /** When a way was last cut or opened, or a node came, went or woke. */
+  /** When a route was last cut or restored, or a node started, stopped or resumed. */
   #changedMs = 0
-  /** Between these a live node may be left out. */
-  #excusedFromMs = 0
-  #excusedToMs = 0
+  /** The period in which a view may exclude a running node. */
+  #mayExcludeFromMs = 0
+  #mayExcludeToMs = 0
 
   constructor(world: World, viewOf: (incarnation: Incarnation) => View) {
     this.#world = world
     this.#viewOf = viewOf
   }
 
-  /** A fault has begun or ended, or a node has come or gone. */
-  changed(): void {
-    const { nowMs, scenario } = this.#world
-    const { suspectTimeoutMs = 3000 } = scenario.core
-    const restMs = searchMs + suspectTimeoutMs
-    const briefMs = Math.min(suspectTimeoutMs / 2, minPingTimeout * scenario.conditions.pingTimeoutMs)
-    const isOutage = this.#excusedToMs === Number.POSITIVE_INFINITY
-    const talk = this.#allTalk()
-    if (!this.#isExcused) {
-      // The end of a brief outage; or a new fault, which is an excuse only if it lasts, or follows soon after another.
-      if (isOutage && talk) this.#excusedFromMs = this.#needsNewLink() ? nowMs : Number.POSITIVE_INFINITY
-      else this.#excusedFromMs = nowMs < this.#changedMs + restMs ? nowMs : nowMs + (talk ? restMs : briefMs)
+  /** Called when a fault begins or ends, and when a node starts or stops. */
+  onChange(): void {
+    const { nowMs, settings } = this.#world
+    const { suspectTimeoutMs = 3000 } = settings.core
+    const recoveryMs = searchMs + suspectTimeoutMs
+    const briefMs = Math.min(suspectTimeoutMs / 2, minPingTimeout * settings.conditions.pingTimeoutMs)
+    const isOutage = this.#mayExcludeToMs === Number.POSITIVE_INFINITY
+    const isConnected = this.#areAllConnected()
+    if (!this.#mayExclude) {
+      // Either a brief outage ends, or a new fault begins. A new fault justifies an exclusion only if it lasts, or if
+      // it follows soon after another one.
+      if (isOutage && isConnected) this.#mayExcludeFromMs = this.#needsNewLink() ? nowMs : Number.POSITIVE_INFINITY
+      else
+        this.#mayExcludeFromMs =
+          nowMs < this.#changedMs + recoveryMs ? nowMs : nowMs + (isConnected ? recoveryMs : briefMs)
     }
-    this.#excusedToMs = talk ? nowMs + restMs : Number.POSITIVE_INFINITY
+    this.#mayExcludeToMs = isConnected ? nowMs + recoveryMs : Number.POSITIVE_INFINITY
     this.#changedMs = nowMs
   }
 
@@ -56,24 +63,25 @@ export class Reach {
     return members.some(({ links }) => [...links.values()].every((link) => network.isCut(link)))
   }
 
-  get #isExcused(): boolean {
+  get #mayExclude(): boolean {
     const { nowMs } = this.#world
-    return nowMs >= this.#excusedFromMs && nowMs < this.#excusedToMs
+    return nowMs >= this.#mayExcludeFromMs && nowMs < this.#mayExcludeToMs
   }
 
-  /** A life is about to be in a view of these members. */
-  installs(incarnation: Incarnation, members: readonly string[]): void {
-    const { members: incarnations, scenario } = this.#world
-    if ((scenario.core.suspectTimeoutMs ?? minSuspectMs) < minSuspectMs) return
-    const left = incarnations.find(({ id, leaving }) => !leaving && !members.includes(id))
-    if (!left || this.#isExcused || !this.isWhole) return
+  /** Throws if this new view excludes a node that all members can reach. */
+  checkNewView(incarnation: Incarnation, members: readonly string[]): void {
+    const { members: incarnations, settings } = this.#world
+    if ((settings.core.suspectTimeoutMs ?? minSuspectMs) < minSuspectMs) return
+    const excluded = incarnations.find(({ id, leaving }) => !leaving && !members.includes(id))
+    if (!excluded || this.#mayExclude || !this.isOneView) return
     throw new Violation(
-      'whole',
-      `${incarnation.host.name} leaves out ${left.host.name}, which all can reach, at ${Math.round(this.#world.nowMs)} ms`,
+      'needless exclusion',
+      `${incarnation.host.name} excludes ${excluded.host.name}, which all members can reach, at ${Math.round(this.#world.nowMs)} ms`,
     )
   }
 
-  get isWhole(): boolean {
+  /** True if all running members are in the same view, and that view has no other members. */
+  get isOneView(): boolean {
     const { members: incarnations } = this.#world
     const [first] = incarnations
     if (!first) return false
@@ -84,14 +92,16 @@ export class Reach {
     )
   }
 
-  #allTalk(): boolean {
+  #areAllConnected(): boolean {
     const { network } = this.#world
     const hosts = this.#world.hosts.filter(({ isObserver }) => !isObserver)
-    if (!network.isSound) return false
-    return hosts.every((a) => a.abandoned || (this.#runs(a) && hosts.every((b) => b.abandoned || this.#talk(a, b))))
+    if (!network.isReliable) return false
+    return hosts.every(
+      (a) => a.abandoned || (this.#isHealthy(a) && hosts.every((b) => b.abandoned || this.#areConnected(a, b))),
+    )
   }
 
-  #runs(host: Host): boolean {
+  #isHealthy(host: Host): boolean {
     return (
       host.incarnation?.leaving === false &&
       host.slowMs === 0 &&
@@ -100,10 +110,11 @@ export class Reach {
     )
   }
 
-  #talk(a: Host, b: Host): boolean {
+  /** True if the hosts have a route in both directions, directly or through one relay. */
+  #areConnected(a: Host, b: Host): boolean {
     const { network } = this.#world
     const hosts = this.#world.hosts.filter(({ isObserver }) => !isObserver)
-    const isOpen = (from: Host, to: Host): boolean => !network.blocked(from, to) && !network.blocked(to, from)
+    const isOpen = (from: Host, to: Host): boolean => !network.isBlocked(from, to) && !network.isBlocked(to, from)
     return a === b || isOpen(a, b) || hosts.some((via) => via.incarnation && isOpen(a, via) && isOpen(via, b))
   }
 }

@@ -1,100 +1,108 @@
+// Checks everything that one subscriber receives: each message once or a gap, in order, and with cursors that only
+// advance. Most of the file decides whether a partition, a restart or an eviction permits an exception.
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Delivery } from '../../../src/core/step.js'
-import { type Attempt, precedes, type Truth, type Vector, vectorOf } from './model.js'
-import { Violation } from './violation.js'
+import { type Attempt, type Model, parsePosition, precedes, type Vector } from './model.js'
+import { type Rule, Violation } from './violation.js'
 
-/** A cursor, and when a node gave it. */
-export interface Issued {
+/** A cursor, and the time at which a node issued it. */
+export interface IssuedCursor {
   readonly text: string
   readonly atMs: number
 }
 
-/** The node and time of an answer. With a gap or a hash of floors, also the messages that the node kept. */
-export interface Given {
+/** The state of a node at the moment when it emitted a delivery. */
+export interface NodeSnapshot {
   readonly by: NodeId
   readonly atMs: number
-  readonly kept?: ReadonlySet<Attempt>
-  /** How far the node had committed, if `kept` is given. */
+  /** The messages that the node retained. Only set if the delivery has a gap, or its cursor has a hash of floors. */
+  readonly retained?: ReadonlySet<Attempt>
+  /** How far the node had committed. Set together with `retained`. */
   readonly tip?: Vector
 }
 
-/** Of an answer, the first `taken` messages were processed, and this cursor is kept. */
-interface Taken extends Given {
-  readonly taken: number
+/** A client may disconnect in the middle of a delivery, and then resume from the id of its last processed message. */
+interface ProcessedDelivery extends NodeSnapshot {
+  readonly processedCount: number
   readonly cursor: string
 }
 
-/** What a chain needs to know of the run. */
+/** What the checkers need to know about the run. */
 export interface RunFacts {
-  readonly truth: Truth
-  /** Was the cluster partitioned at this moment, or at any time after it? */
-  readonly splitSince: (ms: number) => boolean
-  /** The same, or all ready nodes have died since then. */
-  readonly mayLose: (ms: number) => boolean
+  readonly model: Model
+  /** True if the cluster was partitioned at this time, or at any time after it. */
+  readonly wasPartitionedSince: (ms: number) => boolean
+  /** True if messages may have been lost since this time, in a partition or because all ready nodes have crashed. */
+  readonly mayHaveLostSince: (ms: number) => boolean
   /** True if this is an observer, and the member that it last began to follow is not in a view with this live origin. */
   readonly isOnOtherSide: (observer: NodeId, origin: NodeId) => boolean
-  /** Two tries with one key of which only one may come, whatever the clocks say. */
-  readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
-  /** When the last of all members died. */
-  readonly amnesiaMs: () => number
+  /** True if these attempts have the same dedup key, and the later one must be recognized as a duplicate. */
+  readonly mustDeduplicate: (one: Attempt, other: Attempt) => boolean
+  /** See `Views.totalLossMs`. */
+  readonly totalLossMs: () => number
   /** See `Views.hasSurvivorOutside`. */
   readonly isUnknownToSurvivor: (attempt: Attempt) => boolean
   /** See `Views.lossTime`. */
   readonly lossTime: () => number
-  /** The members that had died by then. */
-  readonly former: ReadonlySet<NodeId>
-  /** True if other tenants have messages. Their old floors count for all channels. */
-  readonly isShared: boolean
+  /** See `Views.formerMembers`. */
+  readonly formerMembers: ReadonlySet<NodeId>
+  /** True if other tenants have messages. The floors that their old messages leave apply to all channels. */
+  readonly hasOtherTenants: boolean
   readonly nowMs: () => number
   readonly retentionMs: number
   readonly quorum: number
-  /** Can it be that anything was evicted? */
-  readonly evicts: () => boolean
-  /** May this origin be forgotten early, since many others have said something later? */
+  /** True if the retention settings allow any message of this run to be evicted. */
+  readonly mayEvict: () => boolean
+  /** True if this attempt's origin may be forgotten early, because many other origins have later records. */
   readonly isCrowdedOut: (attempt: Attempt) => boolean
   /** See `Views.removalsBefore`. */
   readonly removalsBefore: (node: NodeId, dead: NodeId) => ReadonlyMap<NodeId, number>
-  /** Have there been more origins than a cursor can name? */
+  /** True if there have been more origins than a cursor can name. */
   readonly isCrowded: () => boolean
 }
 
 /**
- * One cursor chain, and what it has been given. Every answer must account for every record between the cursor that was
- * sent and the one that came back: given, or behind a gap that was told (C2); in order (C3, C4); cursors only grow (C5).
+ * The deliveries of one subscriber that always resumes from its last cursor. Each delivery must account for every
+ * record between the previous cursor and the new one: the record is delivered, or a gap is reported.
  */
-export class Chain {
+export class CursorChain {
   cursor: string | undefined
   gaps = 0
-  answers = 0
+  deliveries = 0
   readonly seen = new Set<Attempt>()
   #unknownGaps = 0
   readonly #facts: RunFacts
   readonly #channels: ReadonlySet<string>
+  /** The highest sequence number of each origin that the subscriber's cursors have named. */
   readonly #vector = new Map<NodeId, number>()
-  /** The chain owes no messages before this position. */
+  /** The subscriber is owed no messages up to this position. */
   #start: Vector = new Map()
-  /** Everything after `#start` is accounted for; not so while it has no cursor. */
-  #based = false
+  /** True once `#start` is known. From then on, every record must be accounted for. */
+  #hasStart = false
+  /** The latest delivered message in the total order. */
   #last: Attempt | undefined
-  /** When its cursor was given. */
+  /** When the current cursor was issued. */
   #issuedMs = 0
-  /** The Lamport time of its cursor, and when a node first gave it. */
+  /** The Lamport time of the cursor, and when any node first issued a cursor with that time. */
   #time = 0
   #timeMs = Number.POSITIVE_INFINITY
-  /** The chain must get all messages that are sent from this time on. */
-  #basedMs = Number.POSITIVE_INFINITY
-  /** When it was last told of a gap. */
+  /** The subscriber must receive all messages that are sent from this time on. */
+  #startMs = Number.POSITIVE_INFINITY
+  /** When the last gap was reported. */
   #gapMs = Number.NEGATIVE_INFINITY
-  /** A gap has told it of the losses up to here, and its cursor remembers that. */
+  /** The losses up to this position have been reported as a gap, and the cursor records that. */
   #reported: Vector = new Map()
   #horizon = 0
   /** What the node had already evicted when this chain began without a cursor. Any later eviction needs a gap. */
-  #goneAtStart: ReadonlySet<Attempt> = new Set()
-  /** Origins that are no longer in its cursor. */
-  readonly #leftOut = new Set<NodeId>()
-  /** Skipped, as they repeat a key: then the one that has it must come. */
-  readonly #repeats: Attempt[] = []
-  /** Skipped behind a gap, because the node had evicted them. The other side of a partition may still keep them. */
+  #evictedAtStart: ReadonlySet<Attempt> = new Set()
+  /** Origins that were dropped from the cursor for lack of space. */
+  readonly #omittedOrigins = new Set<NodeId>()
+  /** Messages that were skipped as duplicates. Another attempt with the same dedup key must be delivered instead. */
+  readonly #skippedDuplicates: Attempt[] = []
+  /**
+   * Messages that were reported as a gap, because the node had evicted them. The other side of a partition may still
+   * retain them.
+   */
   readonly #evicted = new Set<Attempt>()
 
   constructor(
@@ -106,102 +114,106 @@ export class Chain {
     this.#channels = new Set(channels)
   }
 
-  /** Starts at a cursor, or where the node is. */
-  base(cursor: string, atMs: number): void {
+  /** Sets the position after which the subscriber must miss nothing. */
+  startAt(cursor: string, atMs: number): void {
     this.#issuedMs = atMs
-    const { vector, time, reported, horizon } = vectorOf(cursor)
+    const { vector, time, reported, horizon } = parsePosition(cursor)
     this.#reported = reported
     this.#horizon = horizon
-    this.#reach(time, atMs)
+    this.#advanceTime(time, atMs)
     this.#vector.clear()
     for (const [origin, seq] of vector) this.#vector.set(origin, seq)
     this.#start = vector
-    this.#based = true
-    this.#basedMs = atMs
+    this.#hasStart = true
+    this.#startMs = atMs
   }
 
-  accept(delivery: Delivery, { taken, cursor, by, atMs, kept, tip }: Taken): void {
-    this.answers++
-    const { vector, time, reported, horizon } = vectorOf(cursor)
-    if (this.#based && !delivery.gap && horizon > Math.max(time, this.#horizon))
-      this.#fail('gap', 'passes losses of forgotten origins without a gap')
+  /** Checks a delivery, and advances the chain to its cursor. */
+  accept(delivery: Delivery, { processedCount, cursor, by, atMs, retained, tip }: ProcessedDelivery): void {
+    this.deliveries++
+    const { vector, time, reported, horizon } = parsePosition(cursor)
+    if (this.#hasStart && !delivery.gap && horizon > Math.max(time, this.#horizon))
+      this.#fail('unreported gap', 'passes losses of forgotten origins without a gap')
     for (const [origin, seq] of reported)
-      if (this.#based && !delivery.gap && seq > (this.#reported.get(origin) ?? 0))
-        this.#fail('gap', `passes losses of ${origin} without a gap`)
-    const given = delivery.messages
-      .slice(0, taken)
-      .map((delivered) => ({ delivered, attempt: this.#facts.truth.of(delivered) }))
-    if (delivery.gap) this.#gap(delivery.gap.reason, by, atMs, kept)
-    if (delivery.gap && kept) this.#noteEvicted(vector, kept)
-    const fresh = new Set(given.map(({ attempt }) => attempt))
-    for (const { delivered, attempt } of given) {
+      if (this.#hasStart && !delivery.gap && seq > (this.#reported.get(origin) ?? 0))
+        this.#fail('unreported gap', `passes losses of ${origin} without a gap`)
+    const processed = delivery.messages
+      .slice(0, processedCount)
+      .map((delivered) => ({ delivered, attempt: this.#facts.model.getAttempt(delivered) }))
+    if (delivery.gap) this.#checkGap(delivery.gap.reason, by, atMs, retained)
+    if (delivery.gap && retained) this.#recordEvicted(vector, retained)
+    const fresh = new Set(processed.map(({ attempt }) => attempt))
+    for (const { delivered, attempt } of processed) {
       if (!this.#channels.has(delivered.channel) || attempt.payload.channel !== delivered.channel)
-        this.#fail('C2', `${attempt} on ${delivered.channel}`)
-      // After a restart of all nodes with clocks that were set back, the cursor says that its gap is about to come.
+        this.#fail('bad response', `receives ${attempt} on the wrong channel ${delivered.channel}`)
+      // After all nodes have restarted with clocks that were set back, `~~` in the cursor says that a gap is pending.
       const hasGap = this.gaps > 0 || cursor.includes('~~')
       if (this.#facts.quorum > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
-        this.#fail('majority', `is given ${attempt} after ${this.#last}, without a gap`)
-      this.#give(attempt, delivered.late, delivery.gap !== undefined)
+        this.#fail('quorum', `receives ${attempt} after ${this.#last}, without a gap`)
+      this.#checkMessage(attempt, delivered.late, delivery.gap !== undefined)
     }
-    this.#grow(vector, fresh, delivery.gap !== undefined)
-    if (this.#based && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
-      this.#forgotten(vector, by, atMs)
+    this.#advanceVector(vector, fresh, delivery.gap !== undefined)
+    if (this.#hasStart && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
+      this.#checkNoneForgotten(vector, by, atMs)
     this.#reported = reported
     this.#horizon = horizon
     this.cursor = cursor
     this.#issuedMs = atMs
-    this.#reach(time, atMs)
-    if (this.#based) return
-    const isGone = (attempt: Attempt): boolean =>
-      attempt.seq <= (tip?.get(attempt.origin as NodeId) ?? 0) && !kept?.has(attempt)
-    if (vectorOf(cursor).hasHash) this.#goneAtStart = new Set(this.#facts.truth.stamped().filter(isGone))
-    this.#rebase()
+    this.#advanceTime(time, atMs)
+    if (this.#hasStart) return
+    const isEvicted = (attempt: Attempt): boolean =>
+      attempt.seq <= (tip?.get(attempt.origin as NodeId) ?? 0) && !retained?.has(attempt)
+    if (parsePosition(cursor).hasHash)
+      this.#evictedAtStart = new Set(this.#facts.model.orderedAttempts().filter(isEvicted))
+    this.#startAtCurrentCursor()
   }
 
-  #noteEvicted(vector: Vector, kept: ReadonlySet<Attempt>): void {
+  #recordEvicted(vector: Vector, retained: ReadonlySet<Attempt>): void {
     for (const [origin, to] of vector)
       for (let seq = (this.#vector.get(origin) ?? 0) + 1; seq <= to; seq++) {
-        const attempt = this.#facts.truth.at(origin, seq)
-        if (attempt && !kept.has(attempt)) this.#evicted.add(attempt)
+        const attempt = this.#facts.model.at(origin, seq)
+        if (attempt && !retained.has(attempt)) this.#evicted.add(attempt)
       }
   }
 
-  #reach(time: number, atMs: number): void {
+  #advanceTime(time: number, atMs: number): void {
     if (time <= this.#time) return
     this.#time = time
-    this.#timeMs = this.#facts.truth.firstGiven(time, atMs)
+    this.#timeMs = this.#facts.model.recordCursorTime(time, atMs)
   }
 
-  #fail(rule: string, detail: string): never {
+  #fail(rule: Rule, detail: string): never {
     throw new Violation(rule, `${this.name} ${detail}; cursor ${this.cursor}`)
   }
 
   /**
-   * Behind a gap something is missing: a record that its cursor does not cover, and that the node has not kept. Where all
-   * that knew an origin are out of reach, or dead, nobody can tell whether the subscriber has had all of it.
+   * Checks that a gap is justified: there must be a record that the cursor does not cover, and that the node does not
+   * retain. A gap is also allowed if all nodes that knew an origin are unreachable or have crashed, because no node can
+   * then know whether the subscriber has received all of its records.
    */
-  #gap(reason: string, by: NodeId, atMs: number, kept: ReadonlySet<Attempt> = new Set()): void {
+  #checkGap(reason: string, by: NodeId, atMs: number, retained: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
     if (reason === 'unknown_cursor') this.#unknownGaps++
     this.#gapMs = atMs
-    const { truth, mayLose, splitSince, isCrowdedOut } = this.#facts
-    if (!this.#based) return
-    // A borrowed cursor may owe its subscriber a gap from before.
-    const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
-    if (reason === 'unknown_cursor' && mayLose(sinceMs)) return
-    // An observer served it the former cluster for a moment. The new one cannot know whether that was all. If that
-    // cluster had no messages yet, only the cursor names it.
-    const named = [...this.#vector.keys(), ...(this.cursor ? vectorOf(this.cursor).vector.keys() : [])]
-    if (reason === 'unknown_cursor' && named.some((id) => this.#facts.former.has(id)) && this.#unknownGaps === 1) return
-    // After a majority has lost its memory, nobody can tell what is missing, so everyone gets a gap.
+    const { model, mayHaveLostSince, wasPartitionedSince, isCrowdedOut } = this.#facts
+    if (!this.#hasStart) return
+    // A cursor that was copied from another subscriber may have a pending gap for an earlier loss.
+    const sinceMs = this.cursor?.includes('~~') ? 0 : this.#startMs
+    if (reason === 'unknown_cursor' && mayHaveLostSince(sinceMs)) return
+    // An observer briefly served this subscriber the messages of the former cluster. The new cluster cannot know
+    // whether those were all. If the former cluster had no messages yet, only the cursor's text names one of its nodes.
+    const named = [...this.#vector.keys(), ...(this.cursor ? parsePosition(this.cursor).vector.keys() : [])]
+    if (reason === 'unknown_cursor' && named.some((id) => this.#facts.formerMembers.has(id)) && this.#unknownGaps === 1)
+      return
+    // After a majority has lost its state, no node can know what is missing, so every subscriber receives a gap.
     if (this.#time < this.#facts.lossTime()) return
-    if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
-    if (this.#facts.isShared && this.#facts.nowMs() > this.#facts.retentionMs) return
-    for (const origin of truth.origins)
-      for (const attempt of truth.after(origin, this.#vector.get(origin) ?? 0))
-        if (attempt ? !kept.has(attempt) : truth.mayHide(origin)) return
-    if (reason === 'evicted' && this.#isBelowCopiedFloor(by, kept)) return
-    this.#fail('gap', `is told of a gap (${reason}), and nothing is missing`)
+    if (wasPartitionedSince(this.#startMs) && model.orderedAttempts().some(isCrowdedOut)) return
+    if (this.#facts.hasOtherTenants && this.#facts.nowMs() > this.#facts.retentionMs) return
+    for (const origin of model.origins)
+      for (const attempt of model.after(origin, this.#vector.get(origin) ?? 0))
+        if (attempt ? !retained.has(attempt) : model.mayHaveUnknownMessage(origin)) return
+    if (reason === 'evicted' && this.#isBelowCopiedFloor(by, retained)) return
+    this.#fail('false gap', `receives a gap (${reason}), although nothing is missing`)
   }
 
   /**
@@ -209,209 +221,240 @@ export class Chain {
    * that joins later copies the floor without the name of the log (see `Floors.addProxy`). So it cannot tell
    * whether a cursor below that record has read the whole log.
    */
-  #isBelowCopiedFloor(by: NodeId, kept: ReadonlySet<Attempt>): boolean {
-    const { truth, isCrowdedOut, removalsBefore } = this.#facts
-    return [...truth.origins].some((dead) => {
-      const last = truth.lastOf(dead)
-      if (!last || kept.has(last) || !isCrowdedOut(last)) return false
+  #isBelowCopiedFloor(by: NodeId, retained: ReadonlySet<Attempt>): boolean {
+    const { model, isCrowdedOut, removalsBefore } = this.#facts
+    return [...model.origins].some((dead) => {
+      const last = model.lastOf(dead)
+      if (!last || retained.has(last) || !isCrowdedOut(last)) return false
       return [...removalsBefore(by, dead)].some(([member, removedMs]) => {
-        const first = truth.after(member, 0).find((attempt) => attempt && attempt.sentMs >= removedMs)
+        const first = model.after(member, 0).find((attempt) => attempt && attempt.sentMs >= removedMs)
         return first !== undefined && first.seq > (this.#vector.get(member) ?? 0)
       })
     })
   }
 
-  #give(attempt: Attempt, late: boolean, gap: boolean): void {
+  #checkMessage(attempt: Attempt, late: boolean, gap: boolean): void {
     const { origin, seq } = attempt
     attempt.seen = true
-    if (attempt.refused) this.#fail('C6', `is given ${attempt}, which was refused`)
-    if (origin === undefined) this.#fail('C6', `is given ${attempt}, which was never stamped`)
-    if (!this.#mayReturn(attempt, origin)) {
-      if (this.seen.has(attempt)) this.#fail('C2', `is given ${attempt} twice`)
-      if (seq <= (this.#vector.get(origin) ?? 0)) this.#fail('C4', `is given ${attempt}, which its cursor covers`)
+    if (attempt.refused) this.#fail('phantom', `receives ${attempt}, which was refused`)
+    if (origin === undefined) this.#fail('phantom', `receives ${attempt}, which no node has accepted`)
+    if (!this.#mayBeRedelivered(attempt, origin)) {
+      if (this.seen.has(attempt)) this.#fail('duplicated', `receives ${attempt} twice`)
+      if (seq <= (this.#vector.get(origin) ?? 0))
+        this.#fail('behind cursor', `receives ${attempt}, which its cursor covers`)
     }
-    this.#order(attempt, late)
-    if (this.#based && !gap) this.#causes(attempt)
-    this.#once(attempt)
+    this.#checkOrder(attempt, late)
+    if (this.#hasStart && !gap) this.#checkCauses(attempt)
+    this.#checkStoredOnce(attempt)
     this.seen.add(attempt)
   }
 
-  #order(attempt: Attempt, late: boolean): void {
+  #checkOrder(attempt: Attempt, late: boolean): void {
     const last = this.#last
     const behind = last !== undefined && precedes(attempt, last)
     if (!behind) this.#last = attempt
-    if (this.#facts.splitSince(Math.min(attempt.sentMs, last?.sentMs ?? attempt.sentMs))) {
-      if (behind && !late && attempt.time < last.time) this.#fail('C3', `gets ${attempt} late, unmarked`)
-    } else if (behind) this.#fail('C3', `is given ${attempt} after ${last}`)
-    else if (late && !this.#facts.splitSince(this.#timeMs) && !this.#beginsInOldOrder)
-      this.#fail('C3', `is told that ${attempt} is late, without a partition`)
+    if (this.#facts.wasPartitionedSince(Math.min(attempt.sentMs, last?.sentMs ?? attempt.sentMs))) {
+      if (behind && !late && attempt.time < last.time)
+        this.#fail('out of order', `receives ${attempt} late, without the late flag`)
+    } else if (behind) this.#fail('out of order', `receives ${attempt} after ${last}`)
+    else if (late && !this.#facts.wasPartitionedSince(this.#timeMs) && !this.#beginsInOldOrder)
+      this.#fail('out of order', `receives ${attempt} with the late flag, although there was no partition`)
   }
 
-  /** A subscriber without a cursor waits at the time of its observer. New members may have an earlier clock. */
+  /**
+   * True if this subscriber may have started at an observer of a former cluster. It then waits at that observer's
+   * Lamport time, and the clock of the new members may be earlier.
+   */
   get #beginsInOldOrder(): boolean {
-    return this.cursor === undefined && this.#facts.amnesiaMs() > 0
+    return this.cursor === undefined && this.#facts.totalLossMs() > 0
   }
 
-  /** C4: what the node had shown when it took this has come before. */
-  #causes(attempt: Attempt): void {
+  /** Checks that the subscriber already has every message that the accepting node had committed before this one. */
+  #checkCauses(attempt: Attempt): void {
     for (const [origin, seq] of attempt.deps ?? [])
       for (let i = (this.#vector.get(origin) ?? 0) + 1; i <= seq; i++) {
-        const cause = this.#facts.truth.at(origin, i)
+        const cause = this.#facts.model.at(origin, i)
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
         // An observer may have come from the other side of a partition, or all members have restarted.
-        if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
-        if (i <= (this.#reported.get(origin) ?? 0) || this.#goneAtStart.has(cause)) continue
-        if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
-          this.#fail('C4', `is given ${attempt} before ${cause}, which caused it`)
+        if (attempt.isForwarded && this.#facts.mayHaveLostSince(cause.sentMs)) continue
+        if (i <= (this.#reported.get(origin) ?? 0) || this.#evictedAtStart.has(cause)) continue
+        if (!this.#mayBeDuplicate(cause) && !this.#mayForget(origin, i) && !this.#assumeDiscarded(cause))
+          this.#fail('causality', `receives ${attempt} before ${cause}, which caused it`)
       }
   }
 
-  /** Of several tries with one key it is given one. */
-  #once(attempt: Attempt): void {
+  /** Checks that at most one of the attempts with the same dedup key is delivered. */
+  #checkStoredOnce(attempt: Attempt): void {
     for (const other of attempt.rivals)
-      if (this.seen.has(other) && this.#facts.mustRepeat(attempt, other))
-        this.#fail('C10', `is given ${attempt} and ${other}, which have one key`)
+      if (this.seen.has(other) && this.#facts.mustDeduplicate(attempt, other))
+        this.#fail('stored twice', `receives ${attempt} and ${other}, which have the same key`)
   }
 
-  #excused(attempt: Attempt): boolean {
+  #mayBeDuplicate(attempt: Attempt): boolean {
     return attempt.rivals.length > 0
   }
 
-  /** A majority drops what a node accepted while it was cut off. Then nobody may ever get it, or be told that it is stored. */
-  #isDropped(attempt: Attempt): boolean {
-    const isKnown = attempt.seen || attempt.shownBy.size > 0 || attempt.states.length > 0
+  /**
+   * With a quorum, the majority discards what a node has accepted while it was partitioned. Returns true if that may
+   * have happened to this attempt, and then marks it as refused, so that it must never be delivered or acknowledged.
+   */
+  #assumeDiscarded(attempt: Attempt): boolean {
+    const isKnown = attempt.seen || attempt.deliveredBy.size > 0 || attempt.replicaSets.length > 0
     attempt.refused ||= this.#facts.quorum > 1 && !isKnown
     return attempt.refused
   }
 
-  #grow(vector: Vector, fresh: ReadonlySet<Attempt>, gap: boolean): void {
+  /** Checks that the cursor has only advanced, and that it has skipped no message without a gap. */
+  #advanceVector(vector: Vector, fresh: ReadonlySet<Attempt>, gap: boolean): void {
     for (const [origin, seq] of this.#vector) {
       const now = vector.get(origin)
-      if (now === undefined && this.#mayLeaveOut()) this.#leftOut.add(origin)
+      if (now === undefined && this.#mayOmitOrigins()) this.#omittedOrigins.add(origin)
       else if ((now ?? 0) < seq && !this.#mayForget(origin, seq))
-        this.#fail('C5', `goes back from ${seq} to ${now} in ${origin}`)
+        this.#fail('bad cursor', `goes back from ${seq} to ${now} in ${origin}`)
     }
     for (const [origin, seq] of vector) {
       const from = this.#vector.get(origin) ?? 0
-      if (this.#based && !gap) this.#account(origin, from, seq, fresh)
+      if (this.#hasStart && !gap) this.#checkNoneSkipped(origin, from, seq, fresh)
       if (seq > from) this.#vector.set(origin, seq)
     }
     for (const attempt of fresh)
       if ((this.#vector.get(attempt.origin ?? ('' as NodeId)) ?? 0) < attempt.seq)
-        this.#fail('C5', `has a cursor that does not cover ${attempt}`)
+        this.#fail('bad cursor', `has a cursor that does not cover ${attempt}`)
   }
 
   /** True if this origin has been silent long enough to be forgotten. */
   #mayForget(origin: NodeId, seq: number): boolean {
-    const { truth, nowMs, retentionMs, isCrowdedOut } = this.#facts
-    const last = truth.at(origin, seq)
+    const { model, nowMs, retentionMs, isCrowdedOut } = this.#facts
+    const last = model.at(origin, seq)
     return !last || nowMs() - last.sentMs > 4 * retentionMs * 0.999 || isCrowdedOut(last)
   }
 
-  /** After a gap, a cursor without space for all origins leaves out those that the subscriber was told of. */
-  #mayLeaveOut(): boolean {
-    return this.gaps > 0 && this.#facts.isCrowded() && this.#facts.splitSince(this.#basedMs)
+  /** After a gap, a cursor that has no space for all origins may omit those whose losses were reported. */
+  #mayOmitOrigins(): boolean {
+    return this.gaps > 0 && this.#facts.isCrowded() && this.#facts.wasPartitionedSince(this.#startMs)
   }
 
   /**
-   * One side of a partition had to forget this origin early, because cursors have no space for so many restarts. The
-   * other side has kept it, so its messages may come again.
+   * True if this message may be delivered again. One side of a partition had to forget its origin early, because
+   * cursors have no space for so many restarts, but the other side has retained it.
    */
-  #mayReturn(attempt: Attempt, origin: NodeId): boolean {
-    return this.#leftOut.has(origin) || (this.#facts.splitSince(attempt.sentMs) && this.#facts.isCrowdedOut(attempt))
+  #mayBeRedelivered(attempt: Attempt, origin: NodeId): boolean {
+    return (
+      this.#omittedOrigins.has(origin) ||
+      (this.#facts.wasPartitionedSince(attempt.sentMs) && this.#facts.isCrowdedOut(attempt))
+    )
   }
 
-  #account(origin: NodeId, from: number, to: number, fresh: ReadonlySet<Attempt>): void {
+  /** Checks that each record that the cursor has just passed is among the `fresh` ones, or may be skipped. */
+  #checkNoneSkipped(origin: NodeId, from: number, to: number, fresh: ReadonlySet<Attempt>): void {
     for (let seq = from + 1; seq <= to; seq++) {
-      const attempt = this.#facts.truth.at(origin, seq)
+      const attempt = this.#facts.model.at(origin, seq)
       if (!attempt || !this.#channels.has(attempt.payload.channel) || fresh.has(attempt)) continue
       // The id of a later message may name a forgotten origin, after the subscriber has received that gap.
-      if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
+      if (this.#gapMs > attempt.sentMs && this.#mayBeRedelivered(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
-      if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
+      if (from === 0 && this.#startMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
       const isForgotten = attempt.time <= this.#horizon && this.#mayForget(origin, seq)
-      if (isForgotten || this.#goneAtStart.has(attempt) || seq <= (this.#reported.get(origin) ?? 0))
+      if (isForgotten || this.#evictedAtStart.has(attempt) || seq <= (this.#reported.get(origin) ?? 0))
         this.#evicted.add(attempt)
-      else if (this.#excused(attempt)) this.#repeats.push(attempt)
-      else if (!this.#isDropped(attempt)) this.#fail('C2', `has lost ${attempt} without a word`)
+      else if (this.#mayBeDuplicate(attempt)) this.#skippedDuplicates.push(attempt)
+      else if (!this.#assumeDiscarded(attempt)) this.#fail('unreported gap', `has missed ${attempt} without a gap`)
     }
   }
 
-  /** An empty answer: what the node has shown since this cursor was given must be accounted for, forgotten or not. */
-  #forgotten(vector: Vector, by: NodeId, atMs: number): void {
-    for (const attempt of this.#facts.truth.shownBetween(by, this.#issuedMs, atMs)) {
+  /**
+   * Checks an empty delivery. The subscriber must have every message that this node has delivered to anyone since the
+   * previous cursor, even if the node has forgotten that message's origin.
+   */
+  #checkNoneForgotten(vector: Vector, by: NodeId, atMs: number): void {
+    for (const attempt of this.#facts.model.deliveredBetween(by, this.#issuedMs, atMs)) {
       const { origin, seq, payload } = attempt
-      if (!origin || !this.#channels.has(payload.channel) || this.seen.has(attempt) || this.#excused(attempt)) continue
+      if (!origin || !this.#channels.has(payload.channel) || this.seen.has(attempt) || this.#mayBeDuplicate(attempt))
+        continue
       if (seq <= (vector.get(origin) ?? 0) || seq <= (this.#vector.get(origin) ?? 0)) continue
       // An observer that changes sides in a partition drops its copy. The cursor is still before this message, so
-      // `#account` and `finishAll` demand the message or a gap once the partition has healed.
-      if (this.#facts.splitSince(attempt.sentMs) && this.#facts.isOnOtherSide(by, origin)) continue
-      this.#fail('C2', `has lost ${attempt}, which ${by} has forgotten`)
+      // `#checkNoneSkipped` and `checkNoneMissed` demand the message or a gap once the partition has healed.
+      if (this.#facts.wasPartitionedSince(attempt.sentMs) && this.#facts.isOnOtherSide(by, origin)) continue
+      this.#fail('unreported gap', `has missed ${attempt}, which ${by} has forgotten`)
     }
   }
 
-  #rebase(): void {
+  #startAtCurrentCursor(): void {
     this.#start = new Map(this.#vector)
-    this.#based = true
-    this.#basedMs = this.#issuedMs
+    this.#hasStart = true
+    this.#startMs = this.#issuedMs
   }
 
-  /** Does its cursor account for all of this? */
-  reaches(vector: Vector): boolean {
+  /** True if the cursor has reached this position. */
+  hasReached(vector: Vector): boolean {
     for (const [origin, seq] of vector) if ((this.#vector.get(origin) ?? 0) < seq) return false
-    // Such a cursor is still owed a gap.
+    // A cursor with `~~` has a pending gap.
     return !this.cursor?.includes('~~')
   }
 
-  /** Has it been given all of these that are its business? All that a subscriber without cursors in empty answers can reach. */
-  has(kept: readonly Attempt[]): boolean {
-    return this.misses(kept) === undefined
+  /**
+   * True if the subscriber has received all of these messages that it is owed. This replaces `hasReached` for a
+   * subscriber that gets no cursor from an empty response.
+   */
+  hasReceivedAll(retained: readonly Attempt[]): boolean {
+    return this.findMissing(retained) === undefined
   }
 
-  misses(kept: readonly Attempt[]): Attempt | undefined {
-    return this.#based ? kept.find((attempt) => !this.#settled(attempt)) : undefined
+  findMissing(retained: readonly Attempt[]): Attempt | undefined {
+    return this.#hasStart ? retained.find((attempt) => !this.#isAccountedFor(attempt)) : undefined
   }
 
-  #settled(attempt: Attempt): boolean {
+  #isAccountedFor(attempt: Attempt): boolean {
     if (!this.#channels.has(attempt.payload.channel) || this.seen.has(attempt)) return true
-    return this.#isBefore(attempt) || this.#hasRepeat(attempt)
+    return this.#isBeforeStart(attempt) || this.#hasSeenRival(attempt)
   }
 
-  /** At the end: what is still kept on its channels must have been given to it, gap or no gap. */
-  finish(kept: readonly Attempt[], earliest: boolean): void {
-    for (const attempt of kept) {
+  /** Checks at the end of a run that every message that is still retained was delivered, even if a gap was reported. */
+  checkRetainedDelivered(retained: readonly Attempt[], earliest: boolean): void {
+    for (const attempt of retained) {
       if (!this.#channels.has(attempt.payload.channel) || this.seen.has(attempt)) continue
-      if (this.#hasRepeat(attempt) || (this.#evicted.has(attempt) && this.#facts.splitSince(attempt.sentMs))) continue
-      if (earliest || (this.#based && !this.#isBefore(attempt))) this.#fail('C2', `never got ${attempt}, which is kept`)
+      if (
+        this.#hasSeenRival(attempt) ||
+        (this.#evicted.has(attempt) && this.#facts.wasPartitionedSince(attempt.sentMs))
+      )
+        continue
+      if (earliest || (this.#hasStart && !this.#isBeforeStart(attempt)))
+        this.#fail('unreported gap', `never received ${attempt}, which is retained`)
     }
     if (this.gaps > 0) return
-    for (const attempt of this.#repeats)
-      if (!attempt.rivals.some((other) => this.seen.has(other) || this.#isBefore(other)))
+    for (const attempt of this.#skippedDuplicates)
+      if (!attempt.rivals.some((other) => this.seen.has(other) || this.#isBeforeStart(other)))
         for (const each of [attempt, ...attempt.rivals])
-          if (!this.#isDropped(each)) this.#fail('C2', `got neither ${attempt} nor any other with its key`)
+          if (!this.#assumeDiscarded(each))
+            this.#fail('unreported gap', `received neither ${attempt} nor any other attempt with its key`)
   }
 
-  /** At the end: it was given all that a living node holds, and all that died with the whole cluster, or told of a gap. */
-  finishAll(alive: ReadonlySet<NodeId>): void {
-    const fromMs = Math.max(this.#basedMs, this.#gapMs)
-    for (const attempt of this.#facts.truth.stamped()) {
-      const isMine = attempt.sentMs > fromMs && this.#channels.has(attempt.payload.channel)
-      if (!isMine || this.seen.has(attempt) || this.#excused(attempt)) continue
-      if (attempt.states.some((members) => members.some((id) => alive.has(id))))
-        this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
+  /**
+   * Checks at the end of a run that a message was delivered or reported as a gap if a surviving node has had it, or if
+   * it was lost with the whole cluster.
+   */
+  checkNoneMissed(alive: ReadonlySet<NodeId>): void {
+    const fromMs = Math.max(this.#startMs, this.#gapMs)
+    for (const attempt of this.#facts.model.orderedAttempts()) {
+      const isOwed = attempt.sentMs > fromMs && this.#channels.has(attempt.payload.channel)
+      if (!isOwed || this.seen.has(attempt) || this.#mayBeDuplicate(attempt)) continue
+      if (attempt.replicaSets.some((members) => members.some((id) => alive.has(id))))
+        this.#fail('never delivered', `received neither ${attempt} nor a gap`)
       if (this.#facts.quorum > 1 && Number.isFinite(attempt.acknowledgedMs))
-        this.#fail('majority', `was never given ${attempt}, which was acknowledged, nor told of a gap`)
-      if (attempt.acknowledgedMs <= this.#facts.amnesiaMs() && !this.#facts.isUnknownToSurvivor(attempt))
-        this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)
+        this.#fail('quorum', `received neither ${attempt}, which was acknowledged, nor a gap`)
+      if (attempt.acknowledgedMs <= this.#facts.totalLossMs() && !this.#facts.isUnknownToSurvivor(attempt))
+        this.#fail('unreported restart', `received neither ${attempt}, which was lost with all members, nor a gap`)
     }
   }
 
-  /** Both sides of a partition may accept one key. A subscriber that got one message may skip the other. */
-  #hasRepeat(attempt: Attempt): boolean {
-    return this.#facts.splitSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
+  /**
+   * Both sides of a partition may accept the same key. A subscriber that has received one message may skip the other.
+   */
+  #hasSeenRival(attempt: Attempt): boolean {
+    return this.#facts.wasPartitionedSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
   }
 
-  #isBefore({ origin, seq }: Attempt): boolean {
+  #isBeforeStart({ origin, seq }: Attempt): boolean {
     return origin !== undefined && seq <= (this.#start.get(origin) ?? 0)
   }
 }

@@ -1,9 +1,10 @@
-// Compares each answer of the direct push with the one that the general way builds from all channels of the subscriber.
-// Importing this file turns the comparison on for the whole process. A difference fails the subscriber's request.
+// Checks the fast path of delivery: each response of `DirectPush` must equal the one that the general path builds from
+// all channels of the subscriber. Importing this file turns the comparison on for the whole process. A difference fails
+// the subscriber's request.
 import { deepStrictEqual } from 'node:assert'
 import { DirectPush } from '../../../src/core/delivery/direct-push.js'
 
-export const differs = 'the direct push differs from the general way'
+export const directPushDiffers = 'the direct push differs from the general path'
 
 const { build } = DirectPush.prototype
 
@@ -16,7 +17,7 @@ DirectPush.prototype.build = function (channel) {
     const general = isPush
       ? [...builder.buildPages(subscription, channels, before)]
       : builder.buildForPoll(subscription, channels, before)
-    deepStrictEqual([direct], general, differs)
+    deepStrictEqual([direct], general, directPushDiffers)
   }
   builder.context.results.work = work
   return direct

@@ -1,20 +1,23 @@
+// The checks at the end of a run, when all faults have ended: the cluster converges, and all nodes retain the same
+// messages.
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Run } from '../run.js'
 import type { Incarnation } from '../world/incarnation.js'
-import { type Attempt, precedes, vectorOf } from './model.js'
+import { type Attempt, parsePosition, precedes } from './model.js'
 import { Violation } from './violation.js'
 
 /** Decides whether a retention limit may have evicted a message. */
-class Eviction {
+class EvictionLimits {
   readonly #run: Run
+  /** For each message: how many later messages its channel has, and the bytes of all messages from this one on. */
   readonly #after = new Map<Attempt, { count: number; bytes: number }>()
 
   constructor(run: Run) {
     this.#run = run
     const counts = new Map<string, number>()
     let bytes = 0
-    const stamped = run.truth.stamped().sort((a, b) => (precedes(a, b) ? 1 : -1))
-    for (const attempt of stamped) {
+    const newestFirst = run.model.orderedAttempts().sort((a, b) => (precedes(a, b) ? 1 : -1))
+    for (const attempt of newestFirst) {
       const { channel } = attempt.payload
       const count = counts.get(channel) ?? 0
       bytes += attempt.size
@@ -23,24 +26,24 @@ class Eviction {
     }
   }
 
-  may(attempt: Attempt): boolean {
-    const { core } = this.#run.scenario
+  allowsEviction(attempt: Attempt): boolean {
+    const { core } = this.#run.settings
     if (attempt.origin && this.#run.facts.isCrowdedOut(attempt)) return true
     const after = this.#after.get(attempt)
-    // Its position is unknown, so it was evicted in the step that showed it.
-    if (!after) return attempt.origin === undefined && this.#run.facts.evicts()
+    // The position is unknown, so the message was evicted in the step that committed it.
+    if (!after) return attempt.origin === undefined && this.#run.facts.mayEvict()
     const { retentionCount = 1000, retentionMs = 300_000, retentionBytes = Number.POSITIVE_INFINITY } = core
     const ageMs = this.#run.world.nowMs - attempt.sentMs
     return after.count >= retentionCount || after.bytes > retentionBytes || ageMs > retentionMs * 0.999
   }
 }
 
-/** Why the cluster is not yet one again; undefined when it is (C7). */
-export const unsettled = (run: Run): string | undefined => {
+/** Returns why the cluster has not converged yet, or undefined if it has. */
+export const findDivergence = (run: Run): string | undefined => {
   const { world, views } = run
   const { incarnations, members } = world
   const missing = world.hosts.find((host) => !host.incarnation && !host.abandoned)
-  if (run.underWay > 0) return 'publishers wait for an answer'
+  if (run.pendingPublishes > 0) return 'publishers wait for a response'
   if (missing) return `${missing.name} is not up`
   for (const incarnation of incarnations) {
     const { ready, state, view, gauges } = incarnation.engine.status(incarnation.now(world.nowMs))
@@ -48,124 +51,131 @@ export const unsettled = (run: Run): string | undefined => {
     if (!incarnation.host.isObserver && views.of(incarnation).members.length !== members.length)
       return `${incarnation.host.name} is in a view of ${view.members}`
     if (gauges['unacknowledged_bytes'] || gauges['publishing'])
-      return `${incarnation.host.name} has publishes under way`
+      return `${incarnation.host.name} has publishes in flight`
   }
   const [first] = incarnations
   const apart = members.find((incarnation) => first && views.of(incarnation).text !== views.of(first).text)
   if (apart && first) return `${first.host.name} and ${apart.host.name} are in different views`
-  const tips = members.map((incarnation) => JSON.stringify([...vectorOf(run.tip(incarnation)).vector].sort()))
+  const tips = members.map((incarnation) => JSON.stringify([...parsePosition(run.tip(incarnation)).vector].sort()))
   const odd = tips.findIndex((tip) => tip !== tips[0])
-  if (odd > 0) return `${members[odd]?.host.name} has shown ${tips[odd]}, ${first?.host.name} ${tips[0]}`
+  if (odd > 0) return `${members[odd]?.host.name} has committed ${tips[odd]}, ${first?.host.name} ${tips[0]}`
   const behind = incarnations.find((incarnation) => incarnation.host.isObserver && !hasAll(run, incarnation))
-  return behind && `${behind.host.name} has shown ${run.tip(behind)}, ${first?.host.name} ${tips[0]}`
+  return behind && `${behind.host.name} has committed ${run.tip(behind)}, ${first?.host.name} ${tips[0]}`
 }
 
-/** An observer has what members have, and perhaps records of members that are all dead. */
+/** True if an observer has all records of the members. It may have more, from members that have all crashed. */
 const hasAll = (run: Run, observer: Incarnation): boolean => {
-  const { vector } = vectorOf(run.tip(observer))
+  const { vector } = parsePosition(run.tip(observer))
   const [member] = run.world.members
-  return !member || [...vectorOf(run.tip(member)).vector].every(([id, seq]) => (vector.get(id) ?? 0) >= seq)
+  return !member || [...parsePosition(run.tip(member)).vector].every(([id, seq]) => (vector.get(id) ?? 0) >= seq)
 }
 
-interface Kept {
+/** The messages that one node retains. */
+interface RetainedAtNode {
   readonly name: string
-  /** In the order it is given. */
-  readonly kept: ReadonlySet<Attempt>
+  /** In the order of delivery. */
+  readonly retained: ReadonlySet<Attempt>
 }
 
-const ringsOf = (run: Run): Kept[] =>
+const readAllNodes = (run: Run): RetainedAtNode[] =>
   run.world.incarnations.map((incarnation) => ({
     name: incarnation.host.name,
-    kept: new Set(run.kept(incarnation).map(({ attempt }) => attempt)),
+    retained: new Set(run.readRetained(incarnation).map(({ attempt }) => attempt)),
   }))
 
 /**
- * All nodes keep the same, each once, in canonical order; but that limits of bytes and age are reached at one node
- * sooner than at another.
+ * Checks that all nodes retain the same messages, each once and in the total order. A message may be missing if a limit
+ * of bytes or age allows that, because one node reaches such a limit sooner than another.
  */
-const sameRings = (run: Run): void => {
-  const eviction = new Eviction(run)
-  const rings = ringsOf(run)
-  for (const { name, kept } of rings) inOrder(name, [...kept])
-  for (const one of rings)
-    for (const other of rings)
-      for (const attempt of one.kept)
+const checkSameMessages = (run: Run): void => {
+  const eviction = new EvictionLimits(run)
+  const nodes = readAllNodes(run)
+  for (const { name, retained } of nodes) checkOrder(name, [...retained])
+  for (const one of nodes)
+    for (const other of nodes)
+      for (const attempt of one.retained)
         if (
-          !other.kept.has(attempt) &&
-          !eviction.may(attempt) &&
-          !isRepeat(run, attempt, (each) => other.kept.has(each) || eviction.may(each))
+          !other.retained.has(attempt) &&
+          !eviction.allowsEviction(attempt) &&
+          !mayBeDuplicate(run, attempt, (each) => other.retained.has(each) || eviction.allowsEviction(each))
         )
-          throw new Violation('C7', `${one.name} keeps ${attempt}, ${other.name} does not`)
+          throw new Violation('diverged', `${one.name} retains ${attempt}, ${other.name} does not`)
 }
 
-/** A message has one id. After a partition, the id that a subscriber gets also covers what it has read before. */
-const sameIds = (run: Run): void => {
-  if (run.views.splitSince(0)) return
+/**
+ * Checks that a message has the same id at all nodes. That does not hold after a partition, when an id also covers what
+ * its subscriber has read before.
+ */
+const checkSameIds = (run: Run): void => {
+  if (run.views.wasPartitionedSince(0)) return
   const ids = new Map<Attempt, string>()
-  for (const { attempt, id } of run.world.incarnations.flatMap((incarnation) => run.kept(incarnation))) {
+  for (const { attempt, id } of run.world.incarnations.flatMap((incarnation) => run.readRetained(incarnation))) {
     const other = ids.get(attempt) ?? id
-    if (id !== other) throw new Violation('ids', `${attempt} has the ids ${id} and ${other}`)
+    if (id !== other) throw new Violation('id mismatch', `${attempt} has the ids ${id} and ${other}`)
     ids.set(attempt, id)
   }
 }
 
-const inOrder = (name: string, kept: readonly Attempt[]): void => {
-  for (let i = 1; i < kept.length; i++) {
-    const [a, b] = [kept[i - 1], kept[i]]
-    if (a && b && !precedes(a, b)) throw new Violation('I9', `${name} keeps ${a} before ${b}`)
+const checkOrder = (name: string, retained: readonly Attempt[]): void => {
+  for (let i = 1; i < retained.length; i++) {
+    const [a, b] = [retained[i - 1], retained[i]]
+    if (a && b && !precedes(a, b)) throw new Violation('corrupt ring', `${name} retains ${a} before ${b}`)
   }
 }
 
 /**
- * On two sides of a partition the same key may have been free and taken: then each keeps what it has shown, or has kept
- * it until it was evicted.
+ * True if this attempt may be missing as a duplicate. Both sides of a partition may accept the same key, and each side
+ * then retains its own attempt.
  */
-const isRepeat = ({ views }: Run, attempt: Attempt, wasKept: (other: Attempt) => boolean): boolean =>
-  views.splitSince(attempt.sentMs) && attempt.rivals.some((other) => other.origin !== undefined && wasKept(other))
+const mayBeDuplicate = ({ views }: Run, attempt: Attempt, wasRetained: (other: Attempt) => boolean): boolean =>
+  views.wasPartitionedSince(attempt.sentMs) &&
+  attempt.rivals.some((other) => other.origin !== undefined && wasRetained(other))
 
-/** What no node has evicted by now. */
-export const stillKept = (run: Run): readonly Attempt[] => {
-  const [first, ...others] = ringsOf(run)
-  return [...(first?.kept ?? [])].filter((attempt) => others.every(({ kept }) => kept.has(attempt)))
+/** Returns the messages that no node has evicted yet. */
+export const retainedByAll = (run: Run): readonly Attempt[] => {
+  const [first, ...others] = readAllNodes(run)
+  return [...(first?.retained ?? [])].filter((attempt) => others.every(({ retained }) => retained.has(attempt)))
 }
 
 /**
- * C1, C6: what was acknowledged or shown is kept by every node, as long as one of those that held it then has lived on;
- * of a keyed one any try will do.
+ * Checks that every node retains each acknowledged or delivered message, provided that one of its replicas has
+ * survived. Any attempt with the same dedup key counts.
  */
-const nothingLost = (run: Run): void => {
-  const eviction = new Eviction(run)
+const checkNothingLost = (run: Run): void => {
+  const eviction = new EvictionLimits(run)
   const alive = new Set<NodeId>(run.world.incarnations.map(({ id }) => id))
-  const rings = ringsOf(run)
-  for (const { attempts } of run.truth.payloads)
+  const nodes = readAllNodes(run)
+  for (const { attempts } of run.model.payloads)
     for (const attempt of attempts) {
       const any = [attempt, ...attempt.rivals]
-      if (rings.every(({ kept }) => any.some((each) => kept.has(each)))) continue
-      const holders = attempt.states.find((members) => members.some((id) => alive.has(id)))
-      if (isRepeat(run, attempt, (each) => eviction.may(each))) continue
-      if (holders && !eviction.may(attempt)) throw new Violation('C1', `${attempt} is gone; ${holders} had it`)
+      if (nodes.every(({ retained }) => any.some((each) => retained.has(each)))) continue
+      const holders = attempt.replicaSets.find((members) => members.some((id) => alive.has(id)))
+      if (mayBeDuplicate(run, attempt, (each) => eviction.allowsEviction(each))) continue
+      if (holders && !eviction.allowsEviction(attempt))
+        throw new Violation('lost', `${attempt} is lost, although ${holders} had it`)
     }
 }
 
-/** Nodes keep a batch whole or not at all. */
-const wholeBatches = (run: Run): void => {
-  const eviction = new Eviction(run)
-  const rings = ringsOf(run)
-  const isKept = (attempt: Attempt): boolean => rings.some(({ kept }) => kept.has(attempt))
-  const isGone = (attempt: Attempt): boolean =>
-    !attempt.seen && !isKept(attempt) && attempt.rivals.length === 0 && !eviction.may(attempt)
-  for (const batch of run.truth.batches) {
-    const gone = batch.find(isGone)
-    if (gone && batch.some(isKept)) throw new Violation('batch', `of a batch of ${batch.length} ${gone} is gone`)
+/** Checks that a batch is stored completely or not at all. */
+const checkWholeBatches = (run: Run): void => {
+  const eviction = new EvictionLimits(run)
+  const nodes = readAllNodes(run)
+  const isRetained = (attempt: Attempt): boolean => nodes.some(({ retained }) => retained.has(attempt))
+  const isMissing = (attempt: Attempt): boolean =>
+    !attempt.seen && !isRetained(attempt) && attempt.rivals.length === 0 && !eviction.allowsEviction(attempt)
+  for (const batch of run.model.batches) {
+    const missing = batch.find(isMissing)
+    if (missing && batch.some(isRetained))
+      throw new Violation('partial batch', `${missing} is missing from a batch of ${batch.length}`)
   }
 }
 
-/** What all nodes keep, after everything has healed and settled; they must agree on it. */
-export const keptByAll = (run: Run): readonly Attempt[] => {
+/** Runs all checks of a cluster that has converged. Returns the messages that all nodes retain. */
+export const checkFinalState = (run: Run): readonly Attempt[] => {
   for (const incarnation of run.world.incarnations) run.world.audit(incarnation)
-  sameRings(run)
-  sameIds(run)
-  nothingLost(run)
-  wholeBatches(run)
-  return stillKept(run)
+  checkSameMessages(run)
+  checkSameIds(run)
+  checkNothingLost(run)
+  checkWholeBatches(run)
+  return retainedByAll(run)
 }

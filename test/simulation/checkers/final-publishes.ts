@@ -1,3 +1,4 @@
+// Checks that every node accepts publishes after the faults have ended, and that all nodes agree on each dedup key.
 import type { Job } from '../clients/publisher.js'
 import type { Run } from '../run.js'
 import type { Host } from '../world/incarnation.js'
@@ -5,30 +6,30 @@ import type { Attempt } from './model.js'
 import { Violation } from './violation.js'
 
 /**
- * Publishes to every node, once all is well again: a message for each shared key, or else one message. The returned
- * function checks, once all are answered, that the nodes agree on the holder of each key.
+ * Publishes at every node: one message for each shared key, or a single message if there are no such keys. Call the
+ * returned function after all responses have arrived. It checks that all nodes name the same message for each key.
  */
-export const askEveryNode = (run: Run): (() => void) => {
-  const { truth, world, keys, channels } = run
+export const publishAtEveryNode = (run: Run): (() => void) => {
+  const { model, world, keys, channels } = run
   const [publisher] = run.publishers
   if (!publisher) return () => {}
-  const ask = (host: Host): Job => {
-    const again = keys.map((key) => truth.payload(key.channel, key))
-    return publisher.ask(host, again.length > 0 ? again : [truth.payload(channels[0] ?? '')])
+  const publishAt = (host: Host): Job => {
+    const again = keys.map((key) => model.createPayload(key.channel, key))
+    return publisher.publishAt(host, again.length > 0 ? again : [model.createPayload(channels[0] ?? '')])
   }
-  const jobs = world.incarnations.map(({ host }) => ask(host))
+  const jobs = world.incarnations.map(({ host }) => publishAt(host))
   return () => {
     for (const i of keys.keys()) {
-      const holders = jobs.flatMap(({ told }) => told[i] ?? [])
-      agree(run, holders)
+      const holders = jobs.flatMap(({ storedAs }) => storedAs[i] ?? [])
+      checkAgreement(run, holders)
     }
   }
 }
 
-/** All nodes name the same message, unless a key may just have expired. */
-const agree = (run: Run, holders: readonly Attempt[]): void => {
+/** Checks that all nodes name the same message, unless the key may just have expired. */
+const checkAgreement = (run: Run, holders: readonly Attempt[]): void => {
   const [first] = holders
   const other = holders.find((each) => each !== first)
   if (!first || !other || !holders.every((each) => run.isYoung(each))) return
-  throw new Violation('key', `nodes do not agree on the holder of a key: ${first}, or ${other}`)
+  throw new Violation('wrong deduplication', `nodes name different messages for one key: ${first}, or ${other}`)
 }

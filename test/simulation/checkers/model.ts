@@ -1,3 +1,5 @@
+// The reference model: every attempt to publish, the position that it got in the total order, and the nodes that had
+// it. The model learns that from frames and responses, and the other checkers compare deliveries with it.
 import { sizeOf, splitAll } from '../../../src/core/log/block.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
@@ -6,16 +8,19 @@ import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Effect } from '../../../src/core/step.js'
 import { Violation } from './violation.js'
 
-/** How far in each origin's log. */
+/** A position in the log: the last sequence number of each origin. */
 export type Vector = ReadonlyMap<NodeId, number>
 
-/** Cursors here may name every life there was. */
+/** High enough for a cursor that names every incarnation of a run. */
 const maxOrigins = 1000
 
-/** A gap has reported the losses up to `reported`, and those of forgotten origins up to the time `horizon`. */
-export const vectorOf = (cursor: string) => {
+/**
+ * Parses a cursor or a message id. `reported` is the position up to which losses were reported as a gap, and `horizon`
+ * is the Lamport time up to which that holds for forgotten origins.
+ */
+export const parsePosition = (cursor: string) => {
   const parsed = parseCursor(cursor, maxOrigins)
-  if (!parsed) throw new Violation('C5', `not a cursor: ${cursor}`)
+  if (!parsed) throw new Violation('bad cursor', `not a cursor: ${cursor}`)
   const toVector = (position?: Position): Vector =>
     new Map(position?.origins.map((origin, i) => [origin, position.seqs[i] ?? 0]))
   const { time, reported } = parsed
@@ -28,7 +33,7 @@ export const vectorOf = (cursor: string) => {
   }
 }
 
-/** An idempotency key or a number of a producer, with everything that was ever published under it. */
+/** A dedup key, with all attempts that have used it: an idempotency key, or a producer id with a sequence number. */
 export class Key {
   readonly attempts: Attempt[] = []
 
@@ -56,71 +61,83 @@ export class Payload {
   }
 }
 
-/** For so long a node may not know what others have shown. */
+/** For this long, a node may not know of a message that other nodes have delivered. */
 const unseenMs = 10_000
 
-/** One try to publish a payload. Its bytes are its own, so that whatever comes out tells which try it was. */
+/** One attempt to publish a payload. Its bytes are unique, so that a delivered message identifies its attempt. */
 export class Attempt {
   readonly message: Owned
-  /** Where it was stamped, when that is known. */
+  /** The node that appended this attempt to its log, once that is known. `seq` and `time` are set with it. */
   origin: NodeId | undefined
   seq = 0
   time = 0
-  /** It was said that nothing has changed: it must never be seen. */
+  /** True if a node has responded that the message is not stored. It must then never be delivered. */
   refused = false
+  /** True if any subscriber has received it. */
   seen = false
-  /** It was accepted by an observer. */
+  /** True if it was sent to an observer. */
   isForwarded = false
-  /** Positions that the accepting node had delivered before. */
+  /** How far the receiving node had committed when this attempt arrived. */
   deps: Vector | undefined
   /** Time of the first acknowledgement that did not say `duplicate`. */
   acknowledgedMs = Number.POSITIVE_INFINITY
   /** Nodes that have delivered it, with the time of the first delivery. */
-  readonly shownBy = new Map<NodeId, number>()
-  /** For each response with this message: the members that must hold it. */
-  readonly states: (readonly NodeId[])[] = []
+  readonly deliveredBy = new Map<NodeId, number>()
+  /** The members that must have had this message, at each time that it was acknowledged or delivered. */
+  readonly replicaSets: (readonly NodeId[])[] = []
 
   constructor(
     readonly payload: Payload,
-    /** The member that took it, or the observer that passed it on. */
-    public by: NodeId,
+    /** The member that accepted it, or the observer that forwarded it. */
+    public acceptedBy: NodeId,
     readonly sentMs: number,
     padding: number,
-    /** Of two tries with one key that are this close only one comes. */
-    readonly repeatMs: number,
-    /** The claim of its request, if it has a number. */
+    /** Two attempts with the same key may be deduplicated if they are at most this far apart. */
+    readonly dedupWindowMs: number,
+    /** The dedup key of its request, if it comes from a producer. */
     dedupKey?: DedupKey,
   ) {
     const { channel, key } = payload
-    const tries = `"try":${payload.attempts.length}`
+    const attemptField = `"try":${payload.attempts.length}`
     const plain = {
       tenant: 'd',
       channel,
       head: '',
-      tail: `"p":${payload.index},${tries},"pad":"${'x'.repeat(padding)}"}`,
+      tail: `"p":${payload.index},${attemptField},"pad":"${'x'.repeat(padding)}"}`,
     }
-    // A producer repeats the same content, so its tries differ in their attributes only.
+    // A producer's retry has the same content, so its attempts differ only in their attributes.
     if (dedupKey && key?.number !== undefined)
-      this.message = { ...plain, tail: `"p":${payload.index}}`, attributes: `,${tries}`, dedupKey, number: key.number }
+      this.message = {
+        ...plain,
+        tail: `"p":${payload.index}}`,
+        attributes: `,${attemptField}`,
+        dedupKey,
+        number: key.number,
+      }
     else this.message = key ? { ...plain, dedupKey: { user: '', key: key.name, digest: payload.digest } } : plain
     payload.attempts.push(this)
     key?.attempts.push(this)
   }
 
-  /** Other tries that may have been the message instead of this one, since they have its key. */
+  /** The other attempts with the same dedup key, any of which may have been stored instead of this one. */
   get rivals(): readonly Attempt[] {
     const near = (other: Attempt): boolean => {
       const apartMs = Math.abs(other.sentMs - this.sentMs)
       const [first, second] = other.sentMs < this.sentMs ? [other, this] : [this, other]
-      // A range of numbers lasts as long as its producer goes on.
+      // A producer's sequence numbers are remembered for as long as it publishes.
       if (this.message.number !== undefined) return true
-      return apartMs <= this.repeatMs || (apartMs <= this.repeatMs + unseenMs && !second.knew(first))
+      return (
+        apartMs <= this.dedupWindowMs || (apartMs <= this.dedupWindowMs + unseenMs && !second.followsCommitOf(first))
+      )
     }
     return this.payload.key?.attempts.filter((other) => other !== this && near(other)) ?? []
   }
 
-  /** Had the node that took this one shown the other by then? Else this one repeats it, however late it comes. */
-  knew({ origin, seq }: Attempt): boolean {
+  /**
+   * True if the receiving node had committed the other attempt when this one arrived. If not, this one may be a
+   * duplicate of the other, however much later it was sent.
+   */
+  followsCommitOf({ origin, seq }: Attempt): boolean {
     return origin !== undefined && (this.deps?.get(origin) ?? 0) >= seq
   }
 
@@ -128,58 +145,65 @@ export class Attempt {
     return sizeOf(this.message)
   }
 
-  state(members: readonly NodeId[]): void {
-    if (this.states.at(-1) !== members) this.states.push(members)
+  recordReplicas(members: readonly NodeId[]): void {
+    if (this.replicaSets.at(-1) !== members) this.replicaSets.push(members)
   }
 
   toString(): string {
-    const place = this.origin ? `${this.origin}#${this.seq}@${this.time}` : 'nowhere'
-    return `${this.payload} try ${this.payload.attempts.indexOf(this)} (${place})`
+    const place = this.origin ? `${this.origin}#${this.seq}@${this.time}` : 'no known position'
+    return `${this.payload} attempt ${this.payload.attempts.indexOf(this)} (${place})`
   }
 }
 
-/** False for a repeated key, and for the tenants that have checks of their own. */
+/** False for a duplicate, which has no payload, and for the tenants that have checks of their own. */
 export const isChecked = ({ tenant, tail }: NewMessage): boolean => tenant === 'd' && tail.length > 0
 
-/** In canonical order? */
+/** True if `a` comes before `b` in the total order. */
 export const precedes = (a: Attempt, b: Attempt): boolean =>
   a.time < b.time || (a.time === b.time && (a.origin ?? '') < (b.origin ?? ''))
 
-/** All that was ever published and where it was stamped, as seen on the wire and in the answers. */
-export class Truth {
+/** Everything that was published in a run, and its position in the total order. */
+export class Model {
   readonly payloads: Payload[] = []
-  /** Tries that were published together: all or none. */
+  /** Attempts that were published in one request. Either all of them are stored, or none. */
   readonly batches: (readonly Attempt[])[] = []
   readonly #byTail = new Map<string, Attempt>()
   readonly #logs = new Map<NodeId, Attempt[]>()
-  readonly #given = new Map<number, number>()
-  /** By node: the tries that it has shown, in the order of time. */
-  readonly #delivered = new Map<NodeId, { readonly attempt: Attempt; readonly atMs: number }[]>()
+  /** For each Lamport time, when a cursor with that time was first issued. */
+  readonly #firstIssuedMs = new Map<number, number>()
+  /** For each node, the attempts that it has delivered, oldest first. */
+  readonly #delivered = new Map<NodeId, { readonly createAttempt: Attempt; readonly atMs: number }[]>()
 
-  constructor(readonly repeatMs: number) {}
+  constructor(readonly dedupWindowMs: number) {}
 
-  /** When a cursor of this Lamport time was first given: it may have gone from subscriber to subscriber since then. */
-  firstGiven(time: number, atMs: number): number {
-    const firstMs = Math.min(atMs, this.#given.get(time) ?? atMs)
-    this.#given.set(time, firstMs)
+  /**
+   * Records that a cursor with this Lamport time was issued. Returns when that first happened, because subscribers may
+   * have copied the cursor from each other since then.
+   */
+  recordCursorTime(time: number, atMs: number): number {
+    const firstMs = Math.min(atMs, this.#firstIssuedMs.get(time) ?? atMs)
+    this.#firstIssuedMs.set(time, firstMs)
     return firstMs
   }
 
-  payload(channel: string, key?: Key, digest?: number): Payload {
+  createPayload(channel: string, key?: Key, digest?: number): Payload {
     const payload = new Payload(this.payloads.length, channel, key, digest)
     this.payloads.push(payload)
     return payload
   }
 
-  attempt(payload: Payload, by: NodeId, sentMs: number, padding: number, dedupKey?: DedupKey): Attempt {
-    const attempt = new Attempt(payload, by, sentMs, padding, this.repeatMs, dedupKey)
+  createAttempt(payload: Payload, by: NodeId, sentMs: number, padding: number, dedupKey?: DedupKey): Attempt {
+    const attempt = new Attempt(payload, by, sentMs, padding, this.dedupWindowMs, dedupKey)
     this.#byTail.set(attempt.message.tail + (attempt.message.attributes ?? ''), attempt)
     return attempt
   }
 
-  of({ tail, attributes = '' }: Pick<NewMessage, 'tail'> & { readonly attributes?: string | undefined }): Attempt {
+  getAttempt({
+    tail,
+    attributes = '',
+  }: Pick<NewMessage, 'tail'> & { readonly attributes?: string | undefined }): Attempt {
     const attempt = this.#byTail.get(tail + attributes)
-    if (!attempt) throw new Violation('C6', `nobody published this: ${tail}`)
+    if (!attempt) throw new Violation('phantom', `nobody published this: ${tail}`)
     return attempt
   }
 
@@ -193,22 +217,24 @@ export class Truth {
   }
 
   /**
-   * True if one of the records that no answer and no frame has named may be a message. A node can evict such a message
-   * in the step that accepts it. That also holds for a retry, unless some try with the same key is known to have been
-   * stored, which makes the retry a duplicate.
+   * True if this origin may have a message that no response and no frame has shown to the model. A node can evict a
+   * message in the step that accepts it. That also holds for a retry, unless an attempt with the same key is known to
+   * be stored, which makes the retry a duplicate.
    */
-  mayHide(origin: NodeId): boolean {
+  mayHaveUnknownMessage(origin: NodeId): boolean {
     const mayBeMessage = (attempt: Attempt): boolean => {
-      const tries = attempt.payload.key?.attempts ?? [attempt]
-      return tries[0] === attempt || tries.every((other) => other.origin === undefined)
+      const sameKey = attempt.payload.key?.attempts ?? [attempt]
+      return sameKey[0] === attempt || sameKey.every((other) => other.origin === undefined)
     }
     return this.payloads.some(({ attempts }) =>
-      attempts.some((each) => each.by === origin && each.origin === undefined && !each.refused && mayBeMessage(each)),
+      attempts.some(
+        (each) => each.acceptedBy === origin && each.origin === undefined && !each.refused && mayBeMessage(each),
+      ),
     )
   }
 
-  /** How many origins have said something after this Lamport time. */
-  laterThan(time: number): number {
+  /** Counts the origins that have a record after this Lamport time. */
+  countOriginsAfter(time: number): number {
     return [...this.#logs.values()].filter((log) => (log.at(-1)?.time ?? 0) > time).length
   }
 
@@ -221,35 +247,35 @@ export class Truth {
     return this.#logs.keys()
   }
 
-  /** Every try that has a place in the order. */
-  stamped(): Attempt[] {
+  /** Returns every attempt whose position in the total order is known. */
+  orderedAttempts(): Attempt[] {
     return this.payloads.flatMap(({ attempts }) => attempts.filter(({ origin }) => origin !== undefined))
   }
 
-  show(attempt: Attempt, by: NodeId, nowMs: number): void {
-    if (attempt.shownBy.has(by)) return
-    attempt.shownBy.set(by, nowMs)
+  recordDelivery(attempt: Attempt, by: NodeId, nowMs: number): void {
+    if (attempt.deliveredBy.has(by)) return
+    attempt.deliveredBy.set(by, nowMs)
     const delivered = this.#delivered.get(by)
-    if (delivered) delivered.push({ attempt, atMs: nowMs })
-    else this.#delivered.set(by, [{ attempt, atMs: nowMs }])
+    if (delivered) delivered.push({ createAttempt: attempt, atMs: nowMs })
+    else this.#delivered.set(by, [{ createAttempt: attempt, atMs: nowMs }])
   }
 
-  /** The tries that a node has first shown between these moments. */
-  shownBetween(by: NodeId, fromMs: number, toMs: number): Attempt[] {
+  /** Returns the attempts that a node has delivered for the first time between these times. */
+  deliveredBetween(by: NodeId, fromMs: number, toMs: number): Attempt[] {
     const delivered = this.#delivered.get(by) ?? []
     let from = delivered.length
     while (from > 0 && (delivered[from - 1]?.atMs ?? 0) > fromMs) from--
-    return delivered.slice(from).flatMap(({ attempt, atMs }) => (atMs < toMs ? attempt : []))
+    return delivered.slice(from).flatMap(({ createAttempt, atMs }) => (atMs < toMs ? createAttempt : []))
   }
 
-  place(attempt: Attempt, origin: NodeId, seq: number, time: number): void {
+  recordPosition(attempt: Attempt, origin: NodeId, seq: number, time: number): void {
     if (attempt.origin !== undefined) {
       if (attempt.origin === origin && attempt.seq === seq && attempt.time === time) return
-      throw new Violation('I3', `${attempt} is also ${origin}#${seq}@${time}`)
+      throw new Violation('log order', `${attempt} is also ${origin}#${seq}@${time}`)
     }
     const log = this.#logs.get(origin) ?? []
     const other = log[seq]
-    if (other) throw new Violation('I3', `${origin}#${seq} is ${other} and ${attempt}`)
+    if (other) throw new Violation('log order', `${origin}#${seq} is ${other} and ${attempt}`)
     this.#logs.set(origin, log)
     log[seq] = attempt
     attempt.origin = origin
@@ -257,20 +283,21 @@ export class Truth {
     attempt.time = time
   }
 
-  /** Learns from what a life sends where records have got their places. */
-  learn(incarnation: NodeId, effects: readonly Effect[]): void {
-    for (const effect of effects) if (effect.type === 'send') this.#hear(incarnation, effect.message)
+  /** Records the positions of all records in the frames that this node sends. */
+  recordSentFrames(incarnation: NodeId, effects: readonly Effect[]): void {
+    for (const effect of effects) if (effect.type === 'send') this.#recordFrame(incarnation, effect.message)
   }
 
-  #hear(from: NodeId, message: PeerMessage): void {
-    if (message.type === 'batch') this.#records(from, message.records)
-    else if (message.type === 'page') for (const part of message.parts) this.#records(part.origin, part.records)
-    else if (message.type === 'committed') for (const run of message.runs) this.#records(run.origin, run.records)
-    else if (message.type === 'relay' && message.from === from) this.#hear(from, message.message)
+  #recordFrame(from: NodeId, message: PeerMessage): void {
+    if (message.type === 'batch') this.#recordPositions(from, message.records)
+    else if (message.type === 'page') for (const part of message.parts) this.#recordPositions(part.origin, part.records)
+    else if (message.type === 'committed')
+      for (const run of message.runs) this.#recordPositions(run.origin, run.records)
+    else if (message.type === 'relay' && message.from === from) this.#recordFrame(from, message.message)
   }
 
-  #records(origin: NodeId, records: readonly StampedBlock[]): void {
+  #recordPositions(origin: NodeId, records: readonly StampedBlock[]): void {
     for (const record of splitAll(records))
-      if (isChecked(record)) this.place(this.of(record), origin, record.seq, record.time)
+      if (isChecked(record)) this.recordPosition(this.getAttempt(record), origin, record.seq, record.time)
   }
 }

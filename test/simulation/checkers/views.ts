@@ -1,3 +1,5 @@
+// Tracks the view of each incarnation, and checks the views that nodes install. It also records when the cluster was
+// partitioned or lost its state, because the other checkers allow late and lost messages only then.
 import { ticksPerMs } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { LamportOrderedLog } from '../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
@@ -6,7 +8,7 @@ import type { Effect } from '../../../src/core/step.js'
 import { missing } from '../../../src/shared/missing.js'
 import type { Incarnation } from '../world/incarnation.js'
 import { maxDrift, type World } from '../world/world.js'
-import { Reach } from './connectivity.js'
+import { ConnectivityChecker } from './connectivity.js'
 import { Violation } from './violation.js'
 
 /** How far rounding and bursts of records may take the Lamport time ahead of the clocks. */
@@ -18,27 +20,29 @@ interface View {
 }
 
 /**
- * Which view each life is in, and when the cluster was partitioned: a live node left out of a view, or two ready nodes
- * at work in different views (checker C3). Only what was sent by the end of a partition may come late.
+ * The cluster counts as partitioned while a view excludes a running node, or while two ready nodes serve in different
+ * views. Only a message that was sent before the end of a partition may be delivered late.
  */
 export class Views {
-  split = false
-  /** When the last partition ended: never, while the cluster is partitioned. */
-  #splitEndMs = Number.NEGATIVE_INFINITY
-  /** When the last ready node died. */
-  amnesiaMs = Number.NEGATIVE_INFINITY
-  /** The members that had died by then. */
-  readonly former = new Set<NodeId>()
+  /** True if the cluster has been partitioned at any time in this run. */
+  wasPartitioned = false
+  /** When the last partition ended. Infinity while the cluster is partitioned. */
+  #partitionEndMs = Number.NEGATIVE_INFINITY
+  /** When the cluster last lost all its state, because the only remaining node that had been ready stopped. */
+  totalLossMs = Number.NEGATIVE_INFINITY
+  /** The members that had stopped by `totalLossMs`. */
+  readonly formerMembers = new Set<NodeId>()
   readonly #dead: NodeId[] = []
-  /** For each of the former members, the nodes that had shared a view with it, were not ready yet, and lived on. */
+  /** For each former member, the nodes that had shared a view with it, and survived without having been ready. */
   readonly #survivors = new Map<NodeId, Set<NodeId>>()
   installs = 0
-  /** The Lamport time before which every cursor gets a gap, because a majority or the whole cluster has died. */
+  /** The Lamport time before which every cursor receives a gap, because a majority or the whole cluster has crashed. */
   lossTime = 0
   /** The greatest difference so far between a member's wall clock and the simulator's time. */
   #wallOffsetMs = 0
   /**
-   * With `quorum`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory.
+   * True if a majority has lost its state since all members were last in one view. With a quorum, nothing else
+   * justifies a second order of messages.
    */
   #hasLostMajority = false
   readonly #world: World
@@ -46,11 +50,11 @@ export class Views {
   /** The proposed members of each view. Nothing is sent for a view of one. */
   readonly #proposed = new Map<string, readonly NodeId[]>()
   readonly #ready = new Set<Incarnation>()
-  /** Living nodes that have been ready. They hold the messages of the cluster. */
+  /** The running nodes that have been ready, and so have the cluster's messages. */
   readonly #holders = new Set<Incarnation>()
   /** The nodes that have installed a view with another node that had been ready, and so hold a complete copy. */
   readonly #admitted = new Set<Incarnation>()
-  /** For each node that has been ready, the nodes that went on without it, and have shared no view with it since. */
+  /** For each node that has been ready, the nodes that continued without it, and have shared no view with it since. */
   readonly #apart = new Map<Incarnation, Set<Incarnation>>()
   /** Every view that a node has installed, oldest first. */
   readonly #history: {
@@ -58,26 +62,26 @@ export class Views {
     readonly incarnation: Incarnation
     readonly members: readonly NodeId[]
   }[] = []
-  readonly reach: Reach
+  readonly connectivity: ConnectivityChecker
 
   constructor(world: World) {
     this.#world = world
-    this.reach = new Reach(world, (incarnation) => this.of(incarnation))
+    this.connectivity = new ConnectivityChecker(world, (incarnation) => this.of(incarnation))
   }
 
-  started(incarnation: Incarnation): void {
+  onStart(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
     this.#views.set(incarnation, { text: incarnation.id, members: [incarnation.id] })
     // A founder is ready before its first step.
-    this.stepped(incarnation, [])
+    this.onStep(incarnation, [])
   }
 
   /**
-   * If the last node that was ever ready dies, all messages and keys are lost. The order continues by the wall clock
-   * (R1). If clocks differ, or a new node or an observer has copied a part, clients cannot distinguish this from a
-   * partition.
+   * If the last node that has been ready stops, all messages and dedup keys are lost. The order continues by the wall
+   * clock (rule R1 of src/core/mesh/README.md). If clocks differ, or a new node or an observer has copied a part of the
+   * log, clients cannot distinguish this from a partition.
    */
-  died(incarnation: Incarnation): void {
+  onExit(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
     this.#dead.push(incarnation.id)
     const hadVote = this.#hasVote(incarnation)
@@ -86,21 +90,21 @@ export class Views {
     const wasHolder = this.#holders.delete(incarnation)
     if (hadVote) this.#checkMajority(incarnation)
     if (!wasHolder || this.#holders.size > 0) return
-    this.amnesiaMs = this.#world.nowMs
-    for (const id of this.#dead) this.former.add(id)
+    this.totalLossMs = this.#world.nowMs
+    for (const id of this.#dead) this.formerMembers.add(id)
     this.#recordSurvivors()
-    const { skewMs, faults, observers } = this.#world.scenario
+    const { skewMs, faults, observers } = this.#world.settings
     const isKnown = this.#world.members.some((other) => other !== incarnation)
     const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
-    if (!this.#isApart && (isKnown || observers > 0 || clocksDiffer))
-      this.#splits(`with ${incarnation.host.name} the last ready node dies`)
+    if (!this.#isPartitioned && (isKnown || observers > 0 || clocksDiffer))
+      this.#beginPartition(`${incarnation.host.name}, the last ready node, has stopped`)
   }
 
   #recordSurvivors(): void {
     for (const { incarnation, members } of this.#history) {
       if (!this.#views.has(incarnation)) continue
       for (const id of members) {
-        if (!this.former.has(id)) continue
+        if (!this.formerMembers.has(id)) continue
         const survivors = this.#survivors.get(id) ?? new Set()
         survivors.add(incarnation.id)
         this.#survivors.set(id, survivors)
@@ -110,7 +114,7 @@ export class Views {
 
   /**
    * True if a member that knew `origin` has outlived all ready nodes, and was in none of these views. To that member,
-   * `origin` crashed on the other side of a partition. Without a quorum, the contract promises no gap for that.
+   * `origin` crashed on the other side of a partition. Without a quorum, no gap is guaranteed for that.
    */
   hasSurvivorOutside(origin: NodeId, views: readonly (readonly NodeId[])[]): boolean {
     const survivors = [...(this.#survivors.get(origin) ?? [])]
@@ -122,35 +126,37 @@ export class Views {
     return this.#holders.has(incarnation) || this.of(incarnation).members.length > 1
   }
 
-  /** This node has died, or has said goodbye, after which it takes part in no view. */
+  /**
+   * Called when a node has crashed or has announced that it is leaving. Records whether a majority has lost its state.
+   */
   #checkMajority({ host }: Incarnation): void {
-    const remembering = [...this.#views.keys()].filter(
+    const voters = [...this.#views.keys()].filter(
       (incarnation) => this.#hasVote(incarnation) && !incarnation.leaving,
     ).length
-    if (this.#quorum === 1 || this.#world.scenario.hosts - remembering < this.#quorum) return
+    if (this.#quorum === 1 || this.#world.settings.hosts - voters < this.#quorum) return
     this.#hasLostMajority = true
-    this.#splits(`with ${host.name}, a majority has lost its memory`)
+    this.#beginPartition(`with ${host.name}, a majority has lost its state`)
   }
 
-  /** Was the cluster partitioned at this moment, or at any time after it? */
-  splitSince(ms: number): boolean {
-    return this.#splitEndMs > ms
+  /** True if the cluster was partitioned at this time, or at any time after it. */
+  wasPartitionedSince(ms: number): boolean {
+    return this.#partitionEndMs > ms
   }
 
   /**
-   * True if no running node can have a record that `keeper` confirmed at `confirmedMs`. The record reaches the members
-   * of the keeper's view, and then everyone who installs a view together with one of them.
+   * True if no running node can have a record that `acknowledger` acknowledged at `confirmedMs`. The record reaches the
+   * members of that node's view, and then every node that installs a view together with one of them.
    */
-  haveAllReplicasDied(keeper: Incarnation, confirmedMs: number): boolean {
-    const view = this.#history.findLast(({ atMs, incarnation }) => incarnation === keeper && atMs <= confirmedMs)
-    const replicas = new Set(view?.members ?? [keeper.id])
+  haveAllReplicasCrashed(acknowledger: Incarnation, confirmedMs: number): boolean {
+    const view = this.#history.findLast(({ atMs, incarnation }) => incarnation === acknowledger && atMs <= confirmedMs)
+    const replicas = new Set(view?.members ?? [acknowledger.id])
     for (const { atMs, incarnation, members } of this.#history)
       if (atMs > confirmedMs && members.some((id) => replicas.has(id))) replicas.add(incarnation.id)
     return !this.#world.members.some(({ id }) => replicas.has(id))
   }
 
   /**
-   * Returns when each member that has shared a view with `dead` went on without it. The map is empty if `node` is one
+   * Returns when each member that has shared a view with `dead` continued without it. The map is empty if `node` is one
    * of those members, since it then did not join afterwards.
    */
   removalsBefore(node: NodeId, dead: NodeId): ReadonlyMap<NodeId, number> {
@@ -163,60 +169,63 @@ export class Views {
   }
 
   get #quorum(): number {
-    return this.#world.scenario.core.quorum ?? 1
+    return this.#world.settings.core.quorum ?? 1
   }
 
-  get #isApart(): boolean {
-    return this.#splitEndMs === Number.POSITIVE_INFINITY
+  get #isPartitioned(): boolean {
+    return this.#partitionEndMs === Number.POSITIVE_INFINITY
   }
 
   of(incarnation: Incarnation): View {
     return this.#views.get(incarnation) ?? { text: incarnation.id, members: [incarnation.id] }
   }
 
-  stepped(incarnation: Incarnation, effects: readonly Effect[]): void {
+  onStep(incarnation: Incarnation, effects: readonly Effect[]): void {
     if (incarnation.host.isObserver) return
     const { nowMs } = this.#world
     this.#wallOffsetMs = Math.max(this.#wallOffsetMs, incarnation.host.wall(nowMs) - nowMs)
-    for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
-    if (incarnation.leaving && !this.#isApart) this.#checkMajority(incarnation)
+    for (const effect of effects) if (effect.type === 'send') this.#onFrame(effect.message)
+    if (incarnation.leaving && !this.#isPartitioned) this.#checkMajority(incarnation)
     const ready = incarnation.engine.ready
     const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
     if (!installed && ready === this.#ready.has(incarnation)) return
     if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
-      this.#outlived(incarnation)
-    if (installed) this.#installed(incarnation)
-    if (ready) this.#begins(incarnation)
+      this.#onLossReported(incarnation)
+    if (installed) this.#onViewInstalled(incarnation)
+    if (ready) this.#onReady(incarnation)
     else this.#ready.delete(incarnation)
-    if (!this.#isApart) this.#judge()
-    else if (this.#isOne) this.#heals()
-    if (this.#isOne && this.#world.members.length === this.#world.scenario.hosts) this.#hasLostMajority = false
+    if (!this.#isPartitioned) this.#detectPartition()
+    else if (this.#isConverged) this.#endPartition()
+    if (this.#isConverged && this.#world.members.length === this.#world.settings.hosts) this.#hasLostMajority = false
   }
 
-  get #isOne(): boolean {
-    return this.reach.isWhole && this.#world.members.every((each) => this.#ready.has(each))
+  /** True if all running members are ready and in the same view. */
+  get #isConverged(): boolean {
+    return this.connectivity.isOneView && this.#world.members.every((each) => this.#ready.has(each))
   }
 
-  #heals(): void {
-    this.#splitEndMs = this.#world.nowMs
-    this.#world.trace.tell(this.#world.nowMs, () => 'one again')
+  #endPartition(): void {
+    this.#partitionEndMs = this.#world.nowMs
+    this.#world.trace.log(this.#world.nowMs, () => 'the partition has healed')
   }
 
-  #hear(message: PeerMessage): void {
-    if (message.type === 'relay') this.#hear(message.message)
+  #onFrame(message: PeerMessage): void {
+    if (message.type === 'relay') this.#onFrame(message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
     else if (message.type === 'sync' && message.roster.hasLoss) {
-      if (!this.split) throw new Violation('majority', 'a view reports a loss, although a majority has kept its memory')
-      this.#excuseBefore(message.horizon)
+      if (!this.wasPartitioned)
+        throw new Violation('quorum', 'a view reports a loss, although a majority still has its state')
+      this.#allowGapsBefore(message.horizon)
     }
   }
 
   /**
-   * A view of one node sends no `sync` that would show its gap. The node's own report excuses nothing: the simulator
-   * must have seen one of two causes. Either the node was never admitted to a view, and no ready node that knows its
-   * logs is alive, so that nobody can tell what its copy lacks. Or a node that went on without it holds more records.
+   * Called when a node reports a loss. A view of one node sends no `sync` that would reveal that loss. The node's own
+   * report justifies no gap, so the simulator must have seen one of two causes. Either the node was never admitted to a
+   * view, and no ready node that knows its logs is running, so that no node can know what its copy lacks. Or a node
+   * that continued without it has more records.
    */
-  #outlived(incarnation: Incarnation): void {
+  #onLossReported(incarnation: Incarnation): void {
     const logOf = ({ engine }: Incarnation): LamportOrderedLog => engine.channels[0]?.orderedLog ?? missing()
     const knowsLogs = (other: Incarnation): boolean =>
       logOf(incarnation).ids.some((id) => logOf(other).received(id) > 0)
@@ -225,22 +234,23 @@ export class Views {
     const isOrphan =
       !this.#admitted.has(incarnation) && ![...this.#holders].some((other) => other !== incarnation && knowsLogs(other))
     if (isOrphan || [...(this.#apart.get(incarnation) ?? [])].some(holdsMore))
-      this.#excuseBefore(logOf(incarnation).horizon)
+      this.#allowGapsBefore(logOf(incarnation).horizon)
   }
 
   /**
    * Permits a gap for the cursors before this Lamport time. A loss concerns only the past, so the simulator's own record
    * of the clocks sets the limit. A node may claim less than that, but not more.
    */
-  #excuseBefore(time: number): void {
+  #allowGapsBefore(time: number): void {
     const { nowMs } = this.#world
     const excessMs = time / ticksPerMs - (this.#wallOffsetMs + nowMs * (1 + maxDrift))
-    if (excessMs > lamportLeadMs) throw new Violation('horizon', `a loss reaches ${excessMs} ms beyond every clock`)
+    if (excessMs > lamportLeadMs)
+      throw new Violation('horizon ahead', `a loss reaches ${excessMs} ms beyond every clock`)
     this.lossTime = Math.max(this.lossTime, time)
   }
 
-  /** Records that this node has just begun to work in a view, with or without each node that has been ready. */
-  #noteCompany(incarnation: Incarnation): void {
+  /** Records which of the nodes that have been ready are in this node's new view, and which are not. */
+  #recordSeparation(incarnation: Incarnation): void {
     const { members } = this.of(incarnation)
     const apart = this.#apart.get(incarnation) ?? new Set()
     this.#apart.set(incarnation, apart)
@@ -253,59 +263,61 @@ export class Views {
     }
   }
 
-  #installed(incarnation: Incarnation): void {
+  #onViewInstalled(incarnation: Incarnation): void {
     this.installs++
     const { view } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
     const ids = this.#proposed.get(view.id) ?? [incarnation.id]
-    if (ids.length !== view.members.length) throw new Violation('C7', `${view.id} of ${ids}: ${view.members}`)
-    if (ids.length < this.#quorum) throw new Violation('majority', `${incarnation.host.name} installs a view of ${ids}`)
-    this.reach.installs(incarnation, ids)
+    if (ids.length !== view.members.length)
+      throw new Violation('wrong view', `${view.id} was proposed with ${ids}, but has ${view.members}`)
+    if (ids.length < this.#quorum) throw new Violation('quorum', `${incarnation.host.name} installs a view of ${ids}`)
+    this.connectivity.checkNewView(incarnation, ids)
     this.#views.set(incarnation, { text: view.id, members: ids })
     this.#history.push({ atMs: this.#world.nowMs, incarnation, members: ids })
-    this.#noteCompany(incarnation)
+    this.#recordSeparation(incarnation)
     for (const other of this.#world.members) {
-      if (ids.includes(other.id) || other.leaving || this.#isApart) continue
+      if (ids.includes(other.id) || other.leaving || this.#isPartitioned) continue
       const joined = this.#ready.has(other) || this.of(other).members.length > 1
       if (joined)
-        this.#splits(`${incarnation.host.name} installs ${view.id} without ${other.host.name}, which is alive`)
+        this.#beginPartition(`${incarnation.host.name} installs ${view.id} without ${other.host.name}, which is alive`)
     }
   }
 
-  #begins(incarnation: Incarnation): void {
+  #onReady(incarnation: Incarnation): void {
     if (this.#ready.has(incarnation)) return
     const [refuser] = incarnation.dialer?.refusedBy ?? []
     if (refuser && this.of(incarnation).members.length === 1)
       throw new Violation(
-        'refused',
-        `${incarnation.host.name} founds a cluster although ${refuser.name} answers, and refuses it`,
+        'second cluster',
+        `${incarnation.host.name} founds a cluster although ${refuser.name} has refused its connection`,
       )
     this.#ready.add(incarnation)
     this.#holders.add(incarnation)
-    this.#noteCompany(incarnation)
-    if (this.#isApart || this.#holders.size === 1) return
+    this.#recordSeparation(incarnation)
+    if (this.#isPartitioned || this.#holders.size === 1) return
     const { members } = this.of(incarnation)
     // A restarted founder does not look for an existing cluster.
-    if (members.length === 1) this.#splits(`${incarnation.host.name} is ready alone, and others are there`)
+    if (members.length === 1)
+      this.#beginPartition(`${incarnation.host.name} is ready alone, although other members are running`)
     else if (
       [...this.#holders].every((other) => other === incarnation || (!other.engine.ready && !members.includes(other.id)))
     )
-      this.#splits(`${incarnation.host.name} founds a cluster while the last nodes of the old one stop`)
+      this.#beginPartition(`${incarnation.host.name} founds a cluster while the last nodes of the old one stop`)
   }
 
-  #judge(): void {
-    const atWork = [...this.#ready].filter((incarnation) => {
+  #detectPartition(): void {
+    const serving = [...this.#ready].filter((incarnation) => {
       const { state } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
       return state === 'ready' && !incarnation.leaving
     })
-    const [first, ...others] = atWork
+    const [first, ...others] = serving
     const apart = others.find((incarnation) => first && this.of(incarnation).text !== this.of(first).text)
-    if (first && apart) this.#splits(`${first.host.name} and ${apart.host.name} are at work in different views`)
+    if (first && apart) this.#beginPartition(`${first.host.name} and ${apart.host.name} serve in different views`)
   }
 
-  #splits(why: string): void {
+  #beginPartition(why: string): void {
     if (this.#quorum > 1 && !this.#hasLostMajority) return
-    this.split = true
-    this.#splitEndMs = Number.POSITIVE_INFINITY
-    this.#world.trace.tell(this.#world.nowMs, () => `partition: ${why}`)
+    this.wasPartitioned = true
+    this.#partitionEndMs = Number.POSITIVE_INFINITY
+    this.#world.trace.log(this.#world.nowMs, () => `partition: ${why}`)
   }
 }

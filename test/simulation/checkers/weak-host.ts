@@ -1,37 +1,37 @@
-// The two rules of promise 5 for a cluster in which one host is weak, and nothing else goes wrong: a ready node is
-// current, and the healthy members wait for the weak one only for a bounded time.
+// Checks the guarantee "any ready node can serve any client" in a cluster whose only fault is one slow host. The slow
+// node is ready only while it is up to date, and it delays the healthy members only for a bounded time.
 import { coreDefaults } from '../../../src/core/options.js'
 import type { Effect, Input } from '../../../src/core/step.js'
 import type { Run } from '../run.js'
 import type { Incarnation } from '../world/incarnation.js'
-import { vectorOf } from './model.js'
+import { parsePosition } from './model.js'
 import { Violation } from './violation.js'
 
 const everyMs = 50
 /** In any `windowMs`, a healthy member is frozen for at most `frozenMs` while the weak host is outside its view. */
 const windowMs = 10_000
 const frozenMs = 2500
-/** What a node may need, besides the suspicion time, to notice a fault and to change its view. */
+/** How long a node may need to notice a fault and to change its view, in addition to the suspect timeout. */
 const noticeMs = 4000
 
-export class WeakHostRules {
+export class WeakHostChecker {
   readonly #run: Run
   readonly #weakIndex: number
   readonly #suspectTimeoutMs: number
   /** For each healthy member, the recent checks at which it was frozen for the weak host. */
   readonly #frozenAt = new Map<Incarnation, number[]>()
-  /** When each unanswered publish reached a healthy member. */
+  /** When each pending publish reached a healthy member. */
   readonly #publishes = new Map<object, number>()
   #checks = 0
 
   constructor(run: Run, weakIndex: number) {
     this.#run = run
     this.#weakIndex = weakIndex
-    this.#suspectTimeoutMs = run.scenario.core.suspectTimeoutMs ?? coreDefaults.suspectTimeoutMs
+    this.#suspectTimeoutMs = run.settings.core.suspectTimeoutMs ?? coreDefaults.suspectTimeoutMs
     this.#check()
   }
 
-  stepped(incarnation: Incarnation, effects: readonly Effect[], input: Input): void {
+  onStep(incarnation: Incarnation, effects: readonly Effect[], input: Input): void {
     if (incarnation.host.index === this.#weakIndex) return
     if (input.type === 'publish') this.#publishes.set(input.publisher, this.#run.world.nowMs)
     for (const effect of effects) if (effect.type === 'published') this.#publishes.delete(effect.publisher)
@@ -44,7 +44,7 @@ export class WeakHostRules {
     for (const incarnation of world.members) if (incarnation !== weak) this.#checkFrozen(incarnation, weak)
     const [sentMs = world.nowMs] = this.#publishes.values()
     if (world.nowMs - sentMs > this.#suspectTimeoutMs + noticeMs)
-      throw new Violation('held up', `a publish at a healthy member has waited since ${Math.round(sentMs)} ms`)
+      throw new Violation('slow publish', `a publish at a healthy member has waited since ${Math.round(sentMs)} ms`)
     if (weak && ++this.#checks % 10 === 0) this.#checkCurrent(weak)
   }
 
@@ -56,21 +56,21 @@ export class WeakHostRules {
     this.#frozenAt.set(incarnation, times)
     if (times.length * everyMs > frozenMs)
       throw new Violation(
-        'frozen',
+        'frozen too long',
         `${incarnation.host.name} was frozen for ${times.length * everyMs} of ${windowMs} ms`,
       )
   }
 
-  /** Unlike the rule `deaf`, this one also holds while the weak host is in a view of its own. */
+  /** Unlike the check `stale read`, this one also applies while the weak host is in a view of its own. */
   #checkCurrent(weak: Incarnation): void {
-    const { world, truth } = this.#run
+    const { world, model } = this.#run
     const dueMs = world.nowMs - this.#suspectTimeoutMs - noticeMs
     if (!weak.engine.ready || weak.host.pausedUntilMs > world.nowMs || weak.resumedMs > world.nowMs - noticeMs) return
     const healthy = world.members.filter((incarnation) => incarnation !== weak).map(({ id }) => id)
-    const last = truth.payloads
+    const last = model.payloads
       .flatMap(({ attempts }) => attempts)
       .findLast(({ origin, acknowledgedMs }) => acknowledgedMs < dueMs && origin && healthy.includes(origin))
-    if (last?.origin && (vectorOf(this.#run.tip(weak)).vector.get(last.origin) ?? 0) < last.seq)
-      throw new Violation('current', `${weak.host.name} is ready without ${last}`)
+    if (last?.origin && (parsePosition(this.#run.tip(weak)).vector.get(last.origin) ?? 0) < last.seq)
+      throw new Violation('stale weak node', `${weak.host.name} is ready without ${last}`)
   }
 }

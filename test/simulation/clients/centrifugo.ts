@@ -1,3 +1,4 @@
+// A client that resumes by Centrifugo's epoch and offset instead of a cursor. It runs the server's real recovery code.
 import type { Delivery } from '../../../src/core/step.js'
 import {
   type Backlog,
@@ -10,7 +11,7 @@ import {
   resume,
 } from '../../../src/server/protocols/centrifugo/recovery.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import { Chain, type Given } from '../checkers/cursor-chain.js'
+import { CursorChain, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Vector } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
 import type { Run } from '../run.js'
@@ -19,19 +20,19 @@ import { Request } from './request.js'
 import { Subscription } from './subscription.js'
 
 /**
- * One SDK of Centrifugo, with the part that the shell has in its subscription. It keeps only an epoch and an offset,
- * and resumes by them at any node. Its chain knows the cursor that they stand for, and checks all it is given from one
- * `recovered: false` to the next. So a recovery that skips or repeats a message breaks the chain.
+ * Models a Centrifugo SDK together with the server's side of its subscription. The SDK stores only an epoch and an
+ * offset, and resumes by them at any node. Its `CursorChain` knows the cursor that they stand for, and checks all
+ * deliveries from one `recovered: false` to the next. So a recovery that skips or repeats a message fails a check.
  */
 export class CentrifugoClient {
-  chain: Chain
+  chain: CursorChain
   readonly start = 'now'
   readonly #run: Run
   readonly #prng: Prng
   readonly #channel: string
   readonly #limits: RecoveryLimits
   readonly #pageLimit: number
-  readonly #given = new WeakMap<Delivery, Given>()
+  readonly #snapshots = new WeakMap<Delivery, NodeSnapshot>()
   #position: ClientPosition | undefined
   #draining = false
   /** True if the current subscribe command replaces a subscription on the same connection. */
@@ -52,8 +53,8 @@ export class CentrifugoClient {
     run.world.schedule.after(prng.between(0, 3000), () => this.#connect())
   }
 
-  #createChain(): Chain {
-    return new Chain(this.#run.facts, `centrifugo client ${this.index}`, [this.#channel])
+  #createChain(): CursorChain {
+    return new CursorChain(this.#run.facts, `centrifugo client ${this.index}`, [this.#channel])
   }
 
   drain(): void {
@@ -61,27 +62,27 @@ export class CentrifugoClient {
   }
 
   hasReached(vector: Vector): boolean {
-    return this.chain.reaches(vector)
+    return this.chain.hasReached(vector)
   }
 
-  died(incarnation: Incarnation): void {
-    this.#subscription?.died(incarnation)
+  onExit(incarnation: Incarnation): void {
+    this.#subscription?.onExit(incarnation)
   }
 
   #connect(): void {
     const host = this.#prng.pick(this.#run.world.hosts)
     this.#isReplacing = false
     if (this.#position) this.#read(host, recover(this.#position, this.#limits), [])
-    else this.#follow(host, undefined)
+    else this.#subscribe(host, undefined)
   }
 
-  /** Takes the next step of a recovery. `pages` are the results of its reads so far. */
+  /** Runs the next read of a recovery. `pages` are the results of its reads so far. */
   #read(host: Host, reads: Reads<Backlog | undefined>, pages: readonly Delivery[]): void {
     const step = reads.next(pages.at(-1))
     if (step.done) {
       if (this.#timesOut()) this.#discard(host, step.value)
-      else if (step.value) this.#recovered(host, step.value, pages)
-      else this.#notRecovered(host)
+      else if (step.value) this.#onRecovered(host, step.value, pages)
+      else this.#onNotRecovered(host)
       return
     }
     const { from, needsBarrier = false } = step.value
@@ -99,20 +100,21 @@ export class CentrifugoClient {
       host,
       waitLimitMs: 5000,
       deadlineMs: 1000,
-      lost: 0,
+      lossRate: 0,
       input: (subscriber) => ({ ...poll, subscriber: Object.assign(subscriber, { needsBarrier }) }),
-      emitted: (by, settled) => {
-        if (settled.type === 'page') this.#given.set(settled.delivery, this.#run.vouch(by, settled.delivery))
+      onEmitted: (by, settled) => {
+        if (settled.type === 'page')
+          this.#snapshots.set(settled.delivery, this.#run.recordDelivery(by, settled.delivery))
       },
-      got: (result) => {
-        if (typeof result === 'string' || result.type !== 'page' || host.incarnation !== incarnation) this.#again()
+      onResult: (result) => {
+        if (typeof result === 'string' || result.type !== 'page' || host.incarnation !== incarnation) this.#reconnect()
         else this.#read(host, reads, [...pages, result.delivery])
       },
     })
   }
 
   #timesOut(): boolean {
-    return this.#run.scenario.load.hasTimeouts === true && !this.#draining && this.#prng.chance(0.3)
+    return this.#run.settings.load.hasTimeouts === true && !this.#draining && this.#prng.chance(0.3)
   }
 
   /**
@@ -124,12 +126,12 @@ export class CentrifugoClient {
     const { incarnation } = host
     const isSilent = needsConfirmation(backlog)
     if (isSilent) this.#subscription = undefined
-    else this.#follow(host, backlog?.cursor)
+    else this.#subscribe(host, backlog?.cursor)
     const subscription = this.#subscription
     this.#run.world.schedule.after(this.#prng.logUniform(20, 2000), () => {
       if (this.#subscription !== subscription) return
-      if (host.incarnation !== incarnation || this.#prng.chance(0.3)) return this.#again()
-      subscription?.cut()
+      if (host.incarnation !== incarnation || this.#prng.chance(0.3)) return this.#reconnect()
+      subscription?.disconnect()
       this.#subscription = undefined
       const last = backlog?.messages.at(-1)
       let offset = this.#position?.offset ?? 0
@@ -140,94 +142,102 @@ export class CentrifugoClient {
     })
   }
 
-  #recovered(host: Host, { epoch, messages, cursor }: Backlog, pages: readonly Delivery[]): void {
+  #onRecovered(host: Host, { epoch, messages, cursor }: Backlog, pages: readonly Delivery[]): void {
     const last = pages.at(-1) as Delivery
-    if (last.gap) throw new Violation('recovered', `${this.chain.name} is told recovered: true despite a gap`)
-    if (messages.length > this.#limits.maxRecoveryMessages) throw new Violation('recovered', 'the reply is too large')
+    if (last.gap) throw new Violation('false recovery', `${this.chain.name} receives recovered: true despite a gap`)
+    if (messages.length > this.#limits.maxRecoveryMessages)
+      throw new Violation('false recovery', 'the reply is too large')
     this.#position = { epoch, offset: 0 }
     // An SDK may stop before it has processed the whole reply.
-    const taken = !this.#draining && this.#prng.chance(0.1) ? this.#prng.integer(0, messages.length) : messages.length
-    if (messages.length === 0 || taken > 0) this.#take({ messages, cursor }, taken, this.#given.get(last) as Given)
-    if (taken < messages.length) this.#again()
-    else this.#follow(host, cursor)
+    const processedCount =
+      !this.#draining && this.#prng.chance(0.1) ? this.#prng.integer(0, messages.length) : messages.length
+    if (messages.length === 0 || processedCount > 0)
+      this.#process({ messages, cursor }, processedCount, this.#snapshots.get(last) as NodeSnapshot)
+    if (processedCount < messages.length) this.#reconnect()
+    else this.#subscribe(host, cursor)
   }
 
-  /** Without faults, only an eviction or the limit of a reply is a reason. */
-  #notRecovered(host: Host): void {
-    const { scenario, facts, truth } = this.#run
-    const missed = truth
-      .stamped()
+  /**
+   * Checks a `recovered: false`. In a run without faults, only an eviction or the size limit of a reply justifies it.
+   */
+  #onNotRecovered(host: Host): void {
+    const { settings, facts, model } = this.#run
+    const missed = model
+      .orderedAttempts()
       .filter((each) => each.payload.channel === this.#channel && !this.chain.seen.has(each))
     if (
       !this.#isReplacing &&
-      scenario.faults.length === 0 &&
-      !facts.mayLose(0) &&
-      !facts.evicts() &&
+      settings.faults.length === 0 &&
+      !facts.mayHaveLostSince(0) &&
+      !facts.mayEvict() &&
       missed.length <= this.#limits.maxRecoveryMessages
     )
-      throw new Violation('needless', `${this.chain.name} is told recovered: false without a reason`)
+      throw new Violation('failed recovery', `${this.chain.name} receives recovered: false without a reason`)
     this.#startOver()
-    this.#follow(host, undefined)
+    this.#subscribe(host, undefined)
   }
 
   #startOver(): void {
-    const { gaps, answers } = this.chain
-    this.chain = Object.assign(this.#createChain(), { gaps: gaps + 1, answers })
+    const { gaps, deliveries } = this.chain
+    this.chain = Object.assign(this.#createChain(), { gaps: gaps + 1, deliveries })
     this.#position = undefined
   }
 
-  #follow(host: Host, cursor: string | undefined): void {
+  #subscribe(host: Host, cursor: string | undefined): void {
     const { world } = this.#run
     const subscription = new Subscription(world, this.#prng, {
       host,
       channels: [this.#channel],
       limit: this.#pageLimit,
       from: () => (cursor === undefined ? 'now' : { cursor }),
-      emitted: (incarnation, delivery) => {
-        this.#given.set(delivery, this.#run.vouch(incarnation, delivery))
+      onEmitted: (incarnation, delivery) => {
+        this.#snapshots.set(delivery, this.#run.recordDelivery(incarnation, delivery))
       },
-      placed: (epoch) => {
+      onSubscribed: (epoch) => {
         if (this.#position || this.#subscription !== subscription) return
         this.#position = { epoch, offset: 0 }
-        this.chain.base(epoch, world.nowMs)
+        this.chain.startAt(epoch, world.nowMs)
         this.chain.cursor = epoch
       },
-      got: (delivery) => this.#got(delivery),
-      ended: () => this.#again(),
+      onDelivery: (delivery) => this.#onDelivery(delivery),
+      onEnd: () => this.#reconnect(),
     })
     this.#subscription = subscription
     if (this.#draining) return
     world.schedule.after(this.#prng.logUniform(20, 5000), () => {
-      if (this.#subscription === subscription) this.#again()
+      if (this.#subscription === subscription) this.#reconnect()
     })
   }
 
-  #got(delivery: Delivery): void {
-    const given = this.#given.get(delivery) as Given
+  #onDelivery(delivery: Delivery): void {
+    const snapshot = this.#snapshots.get(delivery) as NodeSnapshot
     const { messages, gap } = delivery
     if (gap) {
       // The node tells the client to subscribe again. If that push is lost, the client returns with its position.
       if (this.#prng.chance(0.5)) this.#startOver()
-      this.#again()
+      this.#reconnect()
     } else if (messages.length > 0) {
-      const taken =
+      const processedCount =
         !this.#draining && this.#prng.chance(0.05) ? this.#prng.integer(1, messages.length) : messages.length
-      this.#take(delivery, taken, given)
-      if (taken < messages.length) this.#again()
-    } else if (this.#draining || this.#prng.chance(0.2)) this.#take(delivery, 0, given)
+      this.#process(delivery, processedCount, snapshot)
+      if (processedCount < messages.length) this.#reconnect()
+    } else if (this.#draining || this.#prng.chance(0.2)) this.#process(delivery, 0, snapshot)
   }
 
-  /** Moves the position past the first `taken` messages. A delivery without messages renews the epoch instead. */
-  #take(delivery: Delivery, taken: number, given: Given): void {
-    const id = delivery.messages[taken - 1]?.id
-    this.chain.accept(delivery, { taken, cursor: id ?? delivery.cursor, ...given })
+  /**
+   * Advances the position past the first `processedCount` messages. A delivery without messages renews the epoch
+   * instead.
+   */
+  #process(delivery: Delivery, processedCount: number, snapshot: NodeSnapshot): void {
+    const id = delivery.messages[processedCount - 1]?.id
+    this.chain.accept(delivery, { processedCount, cursor: id ?? delivery.cursor, ...snapshot })
     this.#position = id
       ? { epoch: this.#position?.epoch ?? '', offset: computeOffset(id) }
       : { epoch: delivery.cursor, offset: 0 }
   }
 
-  #again(): void {
-    this.#subscription?.cut()
+  #reconnect(): void {
+    this.#subscription?.disconnect()
     this.#subscription = undefined
     this.#run.world.schedule.after(this.#prng.logUniform(1, this.#draining ? 100 : 3000), () => this.#connect())
   }

@@ -1,8 +1,9 @@
-// A load for nodes that are short of memory: one publisher floods a tenant, and another publishes a little beside it.
+// A workload for nodes that are short of memory: one publisher floods a tenant, and a second one publishes a few
+// messages to the same tenant.
 import { patternName } from '../../../src/core/channels/names.js'
 import type { From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import { vectorOf } from '../checkers/model.js'
+import { parsePosition } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
@@ -21,20 +22,20 @@ interface Sent {
   readonly id: string
 }
 
-interface Facts {
+interface RunContext {
   readonly world: World
   readonly publishing: boolean
-  readonly facts: { mayLose(ms: number): boolean }
+  readonly facts: { mayHaveLostSince(ms: number): boolean }
 }
 
 const covers = (cursor: string, id: string): boolean => {
-  const { vector } = vectorOf(cursor)
-  return [...vectorOf(id).vector].every(([origin, seq]) => (vector.get(origin) ?? 0) >= seq)
+  const { vector } = parsePosition(cursor)
+  return [...parsePosition(id).vector].every(([origin, seq]) => (vector.get(origin) ?? 0) >= seq)
 }
 
 /**
- * Reads from old cursors at any node. The light publisher must lose nothing (rule `fair`), and the flood must lose
- * nothing without a gap (rule `silent`), also after its channels have been removed.
+ * Publishes, and reads from old cursors at any node. The light publisher must lose nothing (`unfair eviction`). The
+ * flood must lose nothing without a gap (`unreported eviction`), even after its channels have been removed.
  */
 export class Crowding {
   readonly #sent: Sent[] = []
@@ -42,7 +43,7 @@ export class Crowding {
   #count = 0
 
   constructor(
-    private readonly run: Facts,
+    private readonly run: RunContext,
     private readonly prng: Prng,
   ) {
     this.#publish()
@@ -63,13 +64,13 @@ export class Crowding {
       host: prng.pick(run.world.hosts),
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
-      lost: 0,
+      lossRate: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
-      emitted: (_, settled) => {
+      onEmitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok)
           this.#sent.push({ ...sent, sentMs, id: settled.outcome.ids[0] as string })
       },
-      got: () => {},
+      onResult: () => {},
     })
   }
 
@@ -91,9 +92,12 @@ export class Crowding {
     for (const { tail, publisher, sentMs } of owed.filter((each) => each.channel === channel)) {
       if (!read || read.tails.has(tail)) continue
       if (!read.hasGap)
-        throw new Violation('silent', `${incarnation.host.name} has lost ${tail} of ${channel} without a gap`)
-      if (publisher === 'light' && !this.run.facts.mayLose(sentMs))
-        throw new Violation('fair', `${incarnation.host.name} has evicted ${tail} of the light publisher`)
+        throw new Violation(
+          'unreported eviction',
+          `${incarnation.host.name} has lost ${tail} of ${channel} without a gap`,
+        )
+      if (publisher === 'light' && !this.run.facts.mayHaveLostSince(sentMs))
+        throw new Violation('unfair eviction', `${incarnation.host.name} has evicted ${tail} of the light publisher`)
     }
   }
 

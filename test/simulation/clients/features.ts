@@ -1,3 +1,4 @@
+// A workload for patterns, messages on several channels, and TTLs, with its own tenant and its own checks.
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import type { DeliveredMessage, Delivery, From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
@@ -11,7 +12,7 @@ const tenant = 'features'
 const names = ['a.0', 'a.1', 'a.2', 'a.3', 'a.40', 'a.41', 'b.0', 'b.1', 'ab', 'state.0']
 const patterns = ['*', 'a.*', 'a.4*', '*.0', 'b.*', 'a*1', '*.*']
 
-/** The matcher of the checker, which shares no code with that of the core. */
+/** Matches a name against a pattern. It shares no code with the core's matcher, so that it cannot share a bug. */
 const matches = (pattern: string, name: string): boolean =>
   new RegExp(`^${pattern.replaceAll('.', '\\.').replaceAll('*', '.*')}$`).test(name)
 
@@ -22,7 +23,7 @@ interface Sent {
   acknowledgedMs: number
 }
 
-/** All pages up to the present. */
+/** The joined pages of a read up to the end of the log. */
 interface Reading {
   readonly messages: readonly DeliveredMessage[]
   readonly gaps: number
@@ -32,33 +33,33 @@ interface Reading {
 const summary = (messages: readonly DeliveredMessage[]): string =>
   messages.map(({ tail, channel, channels }) => `${tail}@${channels ?? channel}`).join(' ')
 
-/** What the checks need of the run. */
-interface Facts {
+/** What this workload needs from the run. */
+interface RunContext {
   readonly world: World
   readonly publishing: boolean
-  readonly facts: { mayLose(ms: number): boolean }
+  readonly facts: { mayHaveLostSince(ms: number): boolean }
 }
 
 /**
- * Publishes messages on several channels and with a time to live, and follows them by pattern. Now and then it compares
- * what a node gives for a pattern with what it gives for the same channels by name.
+ * Publishes messages on several channels and with a TTL, and subscribes to them by pattern. At intervals, it compares
+ * what a node delivers for a pattern with what that node delivers for the matching channels by name.
  */
 export class Features {
   readonly #sent = new Map<string, Sent>()
   readonly #cursors: string[] = []
-  readonly #streams: PatternStream[]
+  readonly #subscribers: PatternSubscriber[]
 
   constructor(
-    readonly run: Facts,
+    readonly run: RunContext,
     readonly prng: Prng,
   ) {
-    this.#streams = [0, 1].map(() => new PatternStream(this))
+    this.#subscribers = [0, 1].map(() => new PatternSubscriber(this))
     this.#publish()
     this.#compare()
   }
 
-  died(incarnation: Incarnation): void {
-    for (const stream of this.#streams) stream.subscription?.died(incarnation)
+  onExit(incarnation: Incarnation): void {
+    for (const subscriber of this.#subscribers) subscriber.subscription?.onExit(incarnation)
   }
 
   #publish(): void {
@@ -75,12 +76,12 @@ export class Features {
       host: prng.pick(run.world.hosts),
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
-      lost: 0,
+      lossRate: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
-      emitted: (_, settled) => {
+      onEmitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok) sent.acknowledgedMs = run.world.nowMs
       },
-      got: () => {},
+      onResult: () => {},
     })
   }
 
@@ -92,7 +93,7 @@ export class Features {
       const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue
       if (effect?.type !== 'page')
-        throw new Violation('pattern', `${incarnation.host.name} gives ${JSON.stringify(effect)}`)
+        throw new Violation('pattern mismatch', `${incarnation.host.name} responds with ${JSON.stringify(effect)}`)
       const { delivery } = effect
       messages.push(...delivery.messages)
       if (delivery.gap) gaps++
@@ -120,11 +121,14 @@ export class Features {
       from === last ? 10_000 : prng.pick([1, 3, 10_000]),
     )
     const fail = (what: string): never => {
-      throw new Violation('pattern', `${pattern} from ${JSON.stringify(from)} at ${incarnation.host.name}: ${what}`)
+      throw new Violation(
+        'pattern mismatch',
+        `${pattern} from ${JSON.stringify(from)} at ${incarnation.host.name}: ${what}`,
+      )
     }
     const [expected, got] = [summary(byName.messages), summary(byPattern.messages)]
     if (got !== expected) fail(`${got}, and by name ${expected}`)
-    // A pattern remembers a state that has expired, even if a newer one has come since.
+    // A pattern reports a gap for an expired value of `state.0`, even if a newer value has been published since.
     const mayDiffer = own.includes('state.0') && byPattern.gaps === 1
     if (byPattern.gaps !== byName.gaps && !mayDiffer) fail(`${byPattern.gaps} gaps, and by name ${byName.gaps}`)
     this.check(pattern, byName.messages, new Set(), world.nowMs)
@@ -136,40 +140,54 @@ export class Features {
     if (tails(newest) !== tails(byName.messages)) fail(`${expected} are not the newest: ${summary(newest)}`)
   }
 
-  /** Each message comes once, in its time, and names the channels that the subscriber follows. */
+  /** Checks that each message is delivered once, before its TTL ends, and with the channels that match the pattern. */
   check(pattern: string, messages: readonly DeliveredMessage[], seen: Set<string>, atMs: number): void {
     for (const { tail, channel, channels = [channel] } of messages) {
       const sent = this.#sent.get(tail)
-      if (!sent || seen.has(tail)) throw new Violation('shared', `${pattern} gets ${tail} twice`)
+      if (!sent || seen.has(tail)) throw new Violation('multi-channel message', `${pattern} receives ${tail} twice`)
       seen.add(tail)
       const own = sent.channels.filter((name) => matches(pattern, name))
       if (own.join() !== channels.join() || own[0] !== channel)
-        throw new Violation('shared', `${pattern} gets ${tail} of ${sent.channels} on ${channels}`)
+        throw new Violation('multi-channel message', `${pattern} receives ${tail} of ${sent.channels} on ${channels}`)
       if (atMs > sent.acknowledgedMs + (sent.ttlMs ?? Number.POSITIVE_INFINITY) + this.#clockSlackMs(sent))
-        throw new Violation('ttl', `${pattern} gets ${tail} ${atMs - sent.acknowledgedMs} ms after its publish`)
+        throw new Violation(
+          'expired message',
+          `${pattern} receives ${tail} ${atMs - sent.acknowledgedMs} ms after its publish`,
+        )
     }
   }
 
-  /** A node learns ages and the cluster's clock from frames, which may have waited. */
+  /**
+   * Returns the tolerance for a TTL. A node learns ages and the cluster's clock from frames, which a fault may delay.
+   */
   #clockSlackMs({ sentMs }: Sent): number {
-    const isCalm = this.run.world.scenario.faults.every(({ atMs }) => atMs > this.run.world.nowMs)
-    return isCalm && !this.run.facts.mayLose(sentMs) ? 200 : 15_000
+    const isCalm = this.run.world.settings.faults.every(({ atMs }) => atMs > this.run.world.nowMs)
+    return isCalm && !this.run.facts.mayHaveLostSince(sentMs) ? 200 : 15_000
   }
 
-  /** At the end, each stream has every last value since its last gap. A state may have been replaced. */
+  /**
+   * Checks that each subscriber has received every message since its last gap. Messages with a TTL are exempt, and so
+   * are those of `state.0`, which may have been replaced.
+   */
   finish(): void {
-    for (const { pattern, seen, owedFromMs } of this.#streams)
+    for (const { pattern, seen, owedFromMs } of this.#subscribers)
       for (const [tail, { channels, ttlMs, sentMs, acknowledgedMs }] of this.#sent) {
         const isOwed = channels.some((name) => name !== 'state.0' && matches(pattern, name)) && ttlMs === undefined
-        if (!isOwed || sentMs < owedFromMs || !Number.isFinite(acknowledgedMs) || this.run.facts.mayLose(sentMs))
+        if (
+          !isOwed ||
+          sentMs < owedFromMs ||
+          !Number.isFinite(acknowledgedMs) ||
+          this.run.facts.mayHaveLostSince(sentMs)
+        )
           continue
-        if (!seen.has(tail)) throw new Violation('pattern', `a stream of ${pattern} has lost ${tail} without a gap`)
+        if (!seen.has(tail))
+          throw new Violation('pattern mismatch', `a subscriber of ${pattern} has missed ${tail} without a gap`)
       }
   }
 
-  /** True if all streams are at the present of their node. */
+  /** True if all subscribers have reached the end of the log. */
   get hasEnded(): boolean {
-    return this.#streams.every(({ restingMs }) => restingMs > this.#endMs)
+    return this.#subscribers.every(({ caughtUpMs }) => caughtUpMs > this.#endMs)
   }
 
   #endMs = Number.POSITIVE_INFINITY
@@ -179,14 +197,15 @@ export class Features {
   }
 }
 
-/** A stream that follows a pattern from node to node. */
-class PatternStream {
+/** A push subscriber of a pattern, which moves from node to node. */
+class PatternSubscriber {
   readonly pattern: string
   readonly seen = new Set<string>()
   subscription: Subscription | undefined
+  /** It must receive all messages that are sent from this time on. */
   owedFromMs = Number.POSITIVE_INFINITY
-  /** When a node last had nothing more for it. */
-  restingMs = 0
+  /** When it last received an empty delivery at the end of the log. */
+  caughtUpMs = 0
   #cursor: string | undefined
 
   constructor(private readonly features: Features) {
@@ -197,10 +216,10 @@ class PatternStream {
   #connect(): void {
     const { prng, run } = this.features
     const { world } = run
-    const givenMs = new WeakMap<Delivery, number>()
-    const again = (): void => {
+    const emittedMs = new WeakMap<Delivery, number>()
+    const reconnect = (): void => {
       if (this.subscription !== subscription) return
-      subscription.cut()
+      subscription.disconnect()
       this.subscription = undefined
       world.schedule.after(prng.logUniform(1, 2000), () => this.#connect())
     }
@@ -210,21 +229,21 @@ class PatternStream {
       channels: [patternName(this.pattern)],
       limit: prng.pick([1, 3, 1000]),
       from: () => (this.#cursor === undefined ? 'now' : { cursor: this.#cursor }),
-      emitted: (_, delivery) => givenMs.set(delivery, world.nowMs),
-      placed: (cursor) => {
+      onEmitted: (_, delivery) => emittedMs.set(delivery, world.nowMs),
+      onSubscribed: (cursor) => {
         if (this.#cursor === undefined) this.owedFromMs = world.nowMs
         this.#cursor ??= cursor
       },
-      got: (delivery) => {
-        const atMs = givenMs.get(delivery) ?? 0
+      onDelivery: (delivery) => {
+        const atMs = emittedMs.get(delivery) ?? 0
         this.features.check(this.pattern, delivery.messages, this.seen, atMs)
         if (delivery.gap) this.owedFromMs = atMs
-        else if (delivery.messages.length === 0 && !delivery.more) this.restingMs = atMs
+        else if (delivery.messages.length === 0 && !delivery.more) this.caughtUpMs = atMs
         this.#cursor = delivery.cursor
       },
-      ended: again,
+      onEnd: reconnect,
     })
     this.subscription = subscription
-    if (run.publishing) world.schedule.after(prng.logUniform(200, 6000), again)
+    if (run.publishing) world.schedule.after(prng.logUniform(200, 6000), reconnect)
   }
 }

@@ -1,5 +1,5 @@
-// Clients of channels with a long age, and the rule `longLived`: a subscriber that returns within that age gets each
-// message exactly once and no gap, although the nodes that accepted the messages have been retired meanwhile.
+// A workload for channels with a long age, and the check `long-lived channel`: a subscriber that returns within that
+// age receives each message exactly once and no gap, although the origins of the messages have been retired meanwhile.
 import { patternName } from '../../../src/core/channels/names.js'
 import type { Delivery, From, Input, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
@@ -36,7 +36,7 @@ interface Reader {
 }
 
 const fail = (incarnation: Incarnation, what: string): never => {
-  throw new Violation('longLived', `at ${incarnation.host.name}, ${what}`)
+  throw new Violation('long-lived channel', `at ${incarnation.host.name}, ${what}`)
 }
 
 export class LongLived {
@@ -59,10 +59,10 @@ export class LongLived {
       seen: new Set(),
     }))
     this.#publish()
-    this.#visit()
+    this.#readAtRandomNode()
   }
 
-  stepped({ id, engine }: Incarnation, input: Input): void {
+  onStep({ id, engine }: Incarnation, input: Input): void {
     if (input.type !== 'received') return
     const { from, message } = input.message.type === 'relay' ? input.message : input
     if (message.type !== 'page') return
@@ -84,33 +84,33 @@ export class LongLived {
       host: prng.pick(run.world.hosts),
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
-      lost: 0,
+      lossRate: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
-      emitted: (_, settled) => {
+      onEmitted: (_, settled) => {
         sent.isAcknowledged ||= settled.type === 'published' && settled.outcome.ok
       },
-      got: () => {},
+      onResult: () => {},
     })
   }
 
-  #ask(incarnation: Incarnation, channels: readonly string[], from: From, limit: number): Delivery {
+  #poll(incarnation: Incarnation, channels: readonly string[], from: From, limit: number): Delivery {
     const poll: Subscribe = { type: 'subscribe', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
     const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
-    if (effect?.type === 'deferred') return this.#ask(incarnation, channels, from, limit)
-    return effect?.type === 'page' ? effect.delivery : fail(incarnation, `a poll gets ${JSON.stringify(effect)}`)
+    if (effect?.type === 'deferred') return this.#poll(incarnation, channels, from, limit)
+    return effect?.type === 'page' ? effect.delivery : fail(incarnation, `a poll receives ${JSON.stringify(effect)}`)
   }
 
   /** Reads one page, and returns true if more follow. The reader may stop within the page, at the id of a message. */
-  #turn(incarnation: Incarnation, reader: Reader): boolean {
+  #readPage(incarnation: Incarnation, reader: Reader): boolean {
     const { prng } = this
     const { nowMs } = this.run.world
-    const { messages, cursor, gap, more } = this.#ask(incarnation, reader.names, reader.from, prng.pick([1, 3, 1000]))
+    const { messages, cursor, gap, more } = this.#poll(incarnation, reader.names, reader.from, prng.pick([1, 3, 1000]))
     const where = `${reader.names} from ${JSON.stringify(reader.from)}`
-    if (gap && !this.#mayHaveGap(reader)) fail(incarnation, `${where} gets a needless gap (${gap.reason})`)
+    if (gap && !this.#mayHaveGap(reader)) fail(incarnation, `${where} receives a false gap (${gap.reason})`)
     if (gap || reader.from === 'now') reader.owedFromMs = nowMs
     const last = messages.length > 0 && prng.chance(0.3) ? prng.pick(messages) : undefined
     for (const { tail } of last ? messages.slice(0, messages.indexOf(last) + 1) : messages) {
-      if (reader.seen.has(tail)) fail(incarnation, `${tail} comes twice, now to ${where}`)
+      if (reader.seen.has(tail)) fail(incarnation, `${tail} is delivered twice, now to ${where}`)
       reader.seen.add(tail)
     }
     reader.from = { cursor: last?.id ?? cursor }
@@ -123,22 +123,22 @@ export class LongLived {
     const { facts, world } = this.run
     // The node that served the reader may have been behind, until it was suspected or lagged too much.
     const sinceMs = currentMs - 5000
-    if (facts.mayLose(sinceMs) || world.nowMs - sinceMs > this.ageMs) return true
-    // A node whose copy broke off cannot know which channels had evicted the records that it did not get.
+    if (facts.mayHaveLostSince(sinceMs) || world.nowMs - sinceMs > this.ageMs) return true
+    // A node whose transfer was interrupted cannot know which channels had evicted the records that it did not receive.
     if ([...this.#unfinished.values()].some((ms) => ms > sinceMs)) return true
     return channels.includes('few') || channels.includes('usual')
   }
 
-  #visit(): void {
+  #readAtRandomNode(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.logUniform(10, 200), () => this.#visit())
+    world.schedule.after(prng.logUniform(10, 200), () => this.#readAtRandomNode())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     const reader = prng.pick(this.#readers)
     if (!incarnation || pausedUntilMs > world.nowMs || reader.awayUntilMs > world.nowMs) return
     world.input(incarnation, { type: 'tick' })
     if (!incarnation.alive || !incarnation.engine.ready) return
-    if (!this.#turn(incarnation, reader) || prng.chance(0.05))
+    if (!this.#readPage(incarnation, reader) || prng.chance(0.05))
       reader.awayUntilMs = world.nowMs + prng.logUniform(100, 40_000)
   }
 
@@ -147,10 +147,10 @@ export class LongLived {
     const { world, facts } = this.run
     const [incarnation] = world.members
     if (!incarnation) return
-    const retained = new Set(this.#ask(incarnation, all, 'earliest', 10_000).messages.map(({ tail }) => tail))
-    for (const reader of this.#readers) while (this.#turn(incarnation, reader));
+    const retained = new Set(this.#poll(incarnation, all, 'earliest', 10_000).messages.map(({ tail }) => tail))
+    for (const reader of this.#readers) while (this.#readPage(incarnation, reader));
     for (const [tail, { channel, sentMs, isAcknowledged }] of this.#sent) {
-      const isSafe = isAcknowledged && !facts.mayLose(sentMs)
+      const isSafe = isAcknowledged && !facts.mayHaveLostSince(sentMs)
       if (isSafe && notifications.includes(channel) && world.nowMs - sentMs < this.ageMs && !retained.has(tail))
         fail(incarnation, `${tail} was evicted before its age`)
       for (const { channels, owedFromMs, seen, names } of this.#readers)

@@ -1,4 +1,5 @@
-// Users who connect to random nodes and leave again. After the faults, every node must know exactly who is online.
+// A workload of users who connect to random nodes and disconnect again. After the faults have ended, every node must
+// know exactly who is online.
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
@@ -38,7 +39,7 @@ export class Occupants {
       const [{ engine, host }, now] = [incarnation, incarnation.now(this.world.nowMs)]
       const table = engine.occupancy?.table
       const found = `${users.map((name) => table?.count('users:d', name))} ${table?.isCertain(now.ms)}`
-      if (found !== expected) throw new Violation('occupancy', `${host.name} has ${found} instead of ${expected}`)
+      if (found !== expected) throw new Violation('wrong occupancy', `${host.name} has ${found} instead of ${expected}`)
     }
   }
 }

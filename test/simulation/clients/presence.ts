@@ -1,3 +1,5 @@
+// A workload for one presence room: browser tabs join, update their state and leave, and watchers check the member
+// lists.
 import { joinPresenceName, leaseTenantOf } from '../../../src/core/channels/names.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import { coreDefaults } from '../../../src/core/options.js'
@@ -14,9 +16,9 @@ const tenant = 'presence'
 const channel = 'presence:room'
 const never = Number.NEGATIVE_INFINITY
 const notYet = Number.POSITIVE_INFINITY
-/** Joins, updates and leaves may take this long, besides the lease. */
+/** A join, an update or a leave may take this long to appear in the lists, in addition to the time of a lease. */
 const announceMs = 2000
-/** After a fault, lists are right again within this time. */
+/** After a fault, the lists must be correct again within this time. */
 const repairMs = 3000
 /** A client notices a paused node after this time, and goes to another one. Its request stays in the socket. */
 const silenceMs = 1500
@@ -32,8 +34,11 @@ interface Update {
   version: number
   /** When a node last confirmed the update or a repeat of it. */
   storedMs: number
-  /** That node, if it was cut off from some member then. The update dies with it, until its tab sends it again. */
-  keeper: Incarnation | undefined
+  /**
+   * That node, if some member was not among the replicas. The update may be lost with it, until a tab repeats the
+   * update.
+   */
+  acknowledger: Incarnation | undefined
 }
 
 interface Listed {
@@ -42,21 +47,29 @@ interface Listed {
   readonly state_version?: number
 }
 
-/** One tab: it is a member for a while, by a stream or by polls. It goes to another node when its own fails. */
+/**
+ * A browser tab that is in the room for a while, by a push connection or by polls. It changes nodes when its node
+ * fails.
+ */
 class Tab {
   subscription: Subscription | undefined
-  /** Since when a node has served it without a break, and when one last did. */
+  /** Since when it has been served without interruption, and when it was last served. */
   servedSinceMs = notYet
   servedMs = never
   /**
    * When each of its presence sessions ends at the latest, as `docs/guides/presence.md` promises. The last is the
    * current one.
    */
-  readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
+  readonly ends: {
+    readonly closedMs: number
+    readonly isNoticed: boolean
+    leftMs: number
+    acknowledger?: Incarnation
+  }[] = []
   isOpen = true
   #incarnation: Incarnation | undefined
-  /** How many streams the current presence session has opened, and when a node last accepted one of several. */
-  #streams = 0
+  /** How many push connections the current presence session has opened, and when a node last accepted a reconnect. */
+  #connections = 0
   #reconnectedMs = never
   #published = 0
   #isPublishing = false
@@ -79,11 +92,11 @@ class Tab {
     return [{ channel, id: this.id, presenceSession: this.#presenceSession, entry: JSON.stringify({ id: this.id }) }]
   }
 
-  /** A client with polls just stops, as a phone does that loses its network. */
+  /** Closes the tab. A polling tab just stops, like a phone that loses its network. */
   close(): void {
     this.#endPresenceSession()
     this.isOpen = false
-    this.subscription?.cut()
+    this.subscription?.disconnect()
   }
 
   /** Calls `room.close()`. A proxy may hide from the node that the connection has ended. */
@@ -94,10 +107,10 @@ class Tab {
     const end = { closedMs: world.nowMs + hiddenMs, isNoticed: false, leftMs: notYet }
     this.ends.push(end)
     this.isOpen = false
-    world.schedule.after(hiddenMs, () => this.subscription?.cut())
+    world.schedule.after(hiddenMs, () => this.subscription?.disconnect())
     const send = (): void => {
       if (this.#isPublishing) world.schedule.after(100, send)
-      else this.#publish(name, 'left', (_, keeper) => Object.assign(end, { leftMs: world.nowMs, keeper }))
+      else this.#publish(name, 'left', (_, acknowledger) => Object.assign(end, { leftMs: world.nowMs, acknowledger }))
     }
     send()
   }
@@ -108,7 +121,7 @@ class Tab {
     if (this.presence.world.nowMs - this.servedSinceMs < 2 * checkMs) this.servedMs = never
     this.#endPresenceSession()
     this.#update = undefined
-    this.#again(this.subscription, this.presence.prng.between(0, 3000))
+    this.#reconnect(this.subscription, this.presence.prng.between(0, 3000))
   }
 
   update(): void {
@@ -118,8 +131,13 @@ class Tab {
     if (this.#isPublishing) return
     const update = this.presence.addUpdate(this.id)
     const name = joinPresenceName(channel, this.id, '', 'update')
-    this.#publish(name, `{"number":${update.number}}`, (version, keeper) => {
-      this.#update = Object.assign(update, { confirmedMs: world.nowMs, storedMs: world.nowMs, version, keeper })
+    this.#publish(name, `{"number":${update.number}}`, (version, acknowledger) => {
+      this.#update = Object.assign(update, {
+        confirmedMs: world.nowMs,
+        storedMs: world.nowMs,
+        version,
+        acknowledger,
+      })
     })
   }
 
@@ -137,9 +155,9 @@ class Tab {
     }
     update.erasedMs = notYet
     const name = joinPresenceName(channel, this.id, '', 'copy')
-    this.#publish(name, `${update.version} {"number":${update.number}}`, (_, keeper) => {
-      if (this.presence.isLost(update.keeper, update.storedMs))
-        Object.assign(update, { storedMs: this.presence.world.nowMs, keeper })
+    this.#publish(name, `${update.version} {"number":${update.number}}`, (_, acknowledger) => {
+      if (this.presence.isLost(update.acknowledger, update.storedMs))
+        Object.assign(update, { storedMs: this.presence.world.nowMs, acknowledger })
       update.erasedMs = notYet
     })
   }
@@ -150,15 +168,15 @@ class Tab {
     const isSettled = world.nowMs - this.#reconnectedMs > graceMs + checkMs
     const isNoticed = this.subscription !== undefined && this.#incarnation !== undefined && isCalm && isSettled
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
-    this.#streams = 0
+    this.#connections = 0
     this.#reconnectedMs = never
   }
 
-  /** Tries one node after the other, as a producer that numbers its messages. */
+  /** Publishes with a producer's sequence number, and retries at random nodes until one acknowledges it. */
   #publish(
     name: string,
     tail: string,
-    confirmed: (version: number, keeper: Incarnation | undefined) => void,
+    confirmed: (version: number, acknowledger: Incarnation | undefined) => void,
     number = this.#published++,
   ): void {
     const { world, prng, timeoutMs } = this.presence
@@ -170,7 +188,7 @@ class Tab {
       host: prng.pick(world.hosts),
       waitLimitMs: silenceMs,
       deadlineMs: notYet,
-      lost: 0.05,
+      lossRate: 0.05,
       input: (publisher) => ({
         type: 'publish',
         publisher,
@@ -178,10 +196,10 @@ class Tab {
         ack: 'all',
         minReplicas: 1,
       }),
-      emitted: (incarnation) => {
+      onEmitted: (incarnation) => {
         accepter = incarnation
       },
-      got: (result) => {
+      onResult: (result) => {
         if (typeof result === 'object' && result.type === 'published' && result.outcome.ok) {
           const { ids, replicas } = result.outcome
           this.#isPublishing = false
@@ -191,24 +209,24 @@ class Tab {
     })
   }
 
-  /** Is called a few times a second. */
+  /** Reconnects if the tab's node has stopped serving. Called every `checkMs`. */
   check(): void {
     const incarnation = this.#incarnation
     if (!incarnation || !this.subscription || !this.isOpen) return
     const { nowMs } = this.presence.world
-    if (incarnation.alive && incarnation.engine.ready && incarnation.host.pausedUntilMs <= nowMs) this.#served()
-    else if (nowMs - this.servedMs > silenceMs) this.#again(this.subscription, 0)
+    if (incarnation.alive && incarnation.engine.ready && incarnation.host.pausedUntilMs <= nowMs) this.#recordServed()
+    else if (nowMs - this.servedMs > silenceMs) this.#reconnect(this.subscription, 0)
   }
 
-  #served(): void {
+  #recordServed(): void {
     const { nowMs } = this.presence.world
     if (nowMs - this.servedMs > this.presence.maxAwayMs) this.servedSinceMs = nowMs
     this.servedMs = nowMs
   }
 
-  #again(old: Subscription | undefined, pauseMs: number): void {
+  #reconnect(old: Subscription | undefined, pauseMs: number): void {
     if (!old || old !== this.subscription) return
-    old.cut()
+    old.disconnect()
     this.subscription = undefined
     this.#incarnation = undefined
     this.presence.world.schedule.after(pauseMs, () => this.#connect())
@@ -229,18 +247,18 @@ class Tab {
       memberships: this.#memberships,
       limit: 10,
       from: () => ({ last: 1 }),
-      emitted: () => {},
-      placed: (_, incarnation) => {
+      onEmitted: () => {},
+      onSubscribed: (_, incarnation) => {
         if (this.subscription === subscription) this.#incarnation = incarnation
-        if (this.#streams > 1) this.#reconnectedMs = world.nowMs
-        this.#served()
+        if (this.#connections > 1) this.#reconnectedMs = world.nowMs
+        this.#recordServed()
       },
-      got: (delivery) => this.#read(delivery),
-      ended: () => this.#again(subscription, prng.between(10, 300)),
+      onDelivery: (delivery) => this.#read(delivery),
+      onEnd: () => this.#reconnect(subscription, prng.between(10, 300)),
     })
     this.subscription = subscription
-    this.#streams++
-    world.schedule.after(silenceMs, () => this.#incarnation ?? this.#again(subscription, 0))
+    this.#connections++
+    world.schedule.after(silenceMs, () => this.#incarnation ?? this.#reconnect(subscription, 0))
   }
 
   #poll(host: Host): void {
@@ -259,10 +277,10 @@ class Tab {
       host,
       waitLimitMs: silenceMs,
       deadlineMs: 0,
-      lost: 0,
+      lossRate: 0,
       input: (subscriber) => ({ ...poll, subscriber }),
-      emitted: (_, { type }) => type === 'page' && this.#served(),
-      got: (result) => {
+      onEmitted: (_, { type }) => type === 'page' && this.#recordServed(),
+      onResult: (result) => {
         if (typeof result === 'object' && result.type === 'page') this.#read(result.delivery)
         world.schedule.after(prng.between(10, 600), () => this.#connect())
       },
@@ -270,7 +288,10 @@ class Tab {
   }
 }
 
-/** Follows the lists from node to node. Like the client library, it starts each connection with that node's list. */
+/**
+ * Subscribes to the member lists, and moves from node to node. Like the client library, it starts each connection with
+ * that node's list.
+ */
 class Watcher {
   subscription: Subscription | undefined
   members: readonly Listed[] = []
@@ -282,9 +303,9 @@ class Watcher {
 
   #connect(): void {
     const { world, prng } = this.presence
-    const again = (): void => {
+    const reconnect = (): void => {
       if (this.subscription !== subscription) return
-      subscription.cut()
+      subscription.disconnect()
       this.subscription = undefined
       this.sinceMs = notYet
       world.schedule.after(prng.logUniform(1, 300), () => this.#connect())
@@ -295,47 +316,47 @@ class Watcher {
       channels: [channel],
       limit: 10,
       from: () => ({ last: 1 }),
-      emitted: () => {},
-      placed: () => {
+      onEmitted: () => {},
+      onSubscribed: () => {
         if (this.subscription !== subscription) return
         this.sinceMs = world.nowMs
         this.members = []
       },
-      got: (delivery) => {
+      onDelivery: (delivery) => {
         this.sinceMs = Math.min(this.sinceMs, world.nowMs)
         if (delivery.gap && delivery.gap.oldest === undefined) this.members = []
-        this.#take(delivery)
+        this.#onDelivery(delivery)
       },
-      ended: again,
+      onEnd: reconnect,
     })
     this.subscription = subscription
-    world.schedule.after(prng.between(5000, 40_000), again)
+    world.schedule.after(prng.between(5000, 40_000), reconnect)
   }
 
-  #take({ messages }: Delivery): void {
+  #onDelivery({ messages }: Delivery): void {
     for (const { tail, late } of messages) {
-      if (late) throw new Violation('presence', `a late list is delivered: ${tail}`)
+      if (late) throw new Violation('wrong member list', `a late list is delivered: ${tail}`)
       const members: readonly Listed[] = JSON.parse(`{${tail}`).members
-      for (const { id } of this.members) if (!members.some((member) => member.id === id)) this.presence.left(id)
+      for (const { id } of this.members) if (!members.some((member) => member.id === id)) this.presence.onLeave(id)
       this.members = members
     }
   }
 }
 
 /**
- * Members come and go in one room, and set their states. It finds ghosts, false leaves, members that nobody sees, and
- * states that are lost, out of date or left over. Lists are judged between the faults, too.
+ * Starts the tabs and watchers. It detects members that are listed too long, leave falsely or are never listed, and
+ * states that are lost, outdated or left over. It checks the lists between faults, too.
  */
 export class Presence {
   readonly timeoutMs: number
   readonly graceMs: number
   readonly #tabs: Tab[] = []
   readonly #watchers: readonly Watcher[]
-  /** The periods in which a node was down, paused, cut off or changing its view. */
-  readonly #troubles = [{ fromMs: 0, toMs: 0 }]
+  /** The periods in which a node was down, paused, partitioned or changing its view. */
+  readonly #disruptions = [{ fromMs: 0, toMs: 0 }]
   readonly #updates = new Map<string, Update[]>()
   /** Since when each member has been present without a break, if that is certain. */
-  readonly #heldSince = new Map<string, number>()
+  readonly #presentSince = new Map<string, number>()
 
   constructor(
     readonly world: World,
@@ -343,7 +364,7 @@ export class Presence {
     readonly prng: Prng,
     lastMs: number,
   ) {
-    const { presenceTimeoutMs, presenceGraceMs } = { ...coreDefaults, ...world.scenario.core }
+    const { presenceTimeoutMs, presenceGraceMs } = { ...coreDefaults, ...world.settings.core }
     this.timeoutMs = presenceTimeoutMs
     this.graceMs = presenceGraceMs
     this.#watchers = [new Watcher(this), new Watcher(this)]
@@ -360,33 +381,33 @@ export class Presence {
     this.#check()
   }
 
-  get #troubleMs(): number {
-    return this.#troubles.at(-1)?.toMs ?? 0
+  get #disruptedMs(): number {
+    return this.#disruptions.at(-1)?.toMs ?? 0
   }
 
   get isCalm(): boolean {
-    return this.world.nowMs - this.#troubleMs > repairMs
+    return this.world.nowMs - this.#disruptedMs > repairMs
   }
 
-  /** A client that is away for longer may leave. */
+  /** A client that is not served for longer than this may leave the room. */
   get maxAwayMs(): number {
     return this.graceMs - announceMs
   }
 
-  troubled(): void {
+  recordDisruption(): void {
     const { nowMs } = this.world
-    const last = this.#troubles.at(-1)
+    const last = this.#disruptions.at(-1)
     if (last && nowMs - last.toMs <= checkMs + 1) last.toMs = nowMs
-    else this.#troubles.push({ fromMs: nowMs - checkMs, toMs: nowMs })
+    else this.#disruptions.push({ fromMs: nowMs - checkMs, toMs: nowMs })
   }
 
-  died(incarnation: Incarnation): void {
-    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.died(incarnation)
+  onExit(incarnation: Incarnation): void {
+    for (const { subscription } of [...this.#tabs, ...this.#watchers]) subscription?.onExit(incarnation)
   }
 
   addUpdate(id: string): Update {
     const updates = this.#updates.get(id) ?? []
-    const pending = { confirmedMs: notYet, storedMs: notYet, erasedMs: notYet, version: 0, keeper: undefined }
+    const pending = { confirmedMs: notYet, storedMs: notYet, erasedMs: notYet, version: 0, acknowledger: undefined }
     const update = { number: updates.length, sentMs: this.world.nowMs, ...pending }
     this.#updates.set(id, [...updates, update])
     return update
@@ -399,27 +420,28 @@ export class Presence {
     return update
   }
 
-  /** A watcher has got a list without this member. */
-  left(id: string): void {
-    if (this.#mayHaveSplit(this.world.nowMs - this.timeoutMs)) return
-    if (this.#holderOf(id)) throw new Violation('false leave', `${id} leaves, and has a tab at a node that serves`)
+  /** Called when a watcher receives a list from which this member has disappeared. */
+  onLeave(id: string): void {
+    if (this.#mayListsDiffer(this.world.nowMs - this.timeoutMs)) return
+    if (this.#findSteadyTab(id))
+      throw new Violation('false leave', `${id} leaves, although a node is serving one of its tabs`)
   }
 
-  /** Lists may differ while the network is partitioned, and just after all nodes have lost their memory. */
-  #mayHaveSplit(sinceMs: number): boolean {
-    const isCut = this.world.scenario.faults.some(({ kind }) => kind === 'partition')
-    return (isCut && this.views.splitSince(sinceMs)) || this.views.amnesiaMs > sinceMs
+  /** Lists may differ while the network is partitioned, and just after all nodes have lost their state. */
+  #mayListsDiffer(sinceMs: number): boolean {
+    const isCut = this.world.settings.faults.some(({ kind }) => kind === 'partition')
+    return (isCut && this.views.wasPartitionedSince(sinceMs)) || this.views.totalLossMs > sinceMs
   }
 
-  /** Returns a tab that has kept this member present for so long that even a watcher that is behind must know. */
-  #holderOf(id: string): Tab | undefined {
+  /** Returns a tab through which this member has been present for so long that even a lagging watcher must list it. */
+  #findSteadyTab(id: string): Tab | undefined {
     const { nowMs } = this.world
     const stays = (tab: Tab): boolean =>
       tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.graceMs && tab.servedMs > nowMs - this.maxAwayMs
     return this.#tabs.find((tab) => tab.id === id && stays(tab))
   }
 
-  #isWell(incarnation: Incarnation): boolean {
+  #isHealthy(incarnation: Incarnation): boolean {
     const { world, views } = this
     if (
       !incarnation.engine.ready ||
@@ -437,42 +459,54 @@ export class Presence {
     world.schedule.after(checkMs, () => this.#check())
     for (const tab of this.#tabs) tab.check()
     for (const { id } of this.#tabs) {
-      const sinceMs = this.#holderOf(id)?.servedSinceMs
-      this.#heldSince.set(id, sinceMs === undefined ? notYet : Math.min(sinceMs, this.#heldSince.get(id) ?? notYet))
+      const sinceMs = this.#findSteadyTab(id)?.servedSinceMs
+      this.#presentSince.set(
+        id,
+        sinceMs === undefined ? notYet : Math.min(sinceMs, this.#presentSince.get(id) ?? notYet),
+      )
     }
     const isUp = hosts.every(({ incarnation, abandoned }) => incarnation || abandoned)
-    const isCut = hosts.some((from) => hosts.some((to) => from !== to && world.network.blocked(from, to)))
-    if (isCut || !isUp || !views.reach.isWhole || !incarnations.every((incarnation) => this.#isWell(incarnation)))
-      this.troubled()
+    const isCut = hosts.some((from) => hosts.some((to) => from !== to && world.network.isBlocked(from, to)))
+    if (
+      isCut ||
+      !isUp ||
+      !views.connectivity.isOneView ||
+      !incarnations.every((incarnation) => this.#isHealthy(incarnation))
+    )
+      this.recordDisruption()
     if (!this.isCalm) return
-    for (const watcher of this.#watchers) if (watcher.sinceMs < nowMs - 1000) this.#judge(watcher.members)
+    for (const watcher of this.#watchers) if (watcher.sinceMs < nowMs - 1000) this.#checkList(watcher.members)
   }
 
-  #judge(listed: readonly Listed[]): void {
+  #checkList(listed: readonly Listed[]): void {
     const { nowMs } = this.world
     for (const { id, isOpen, servedSinceMs, servedMs } of this.#tabs) {
       if (listed.some((member) => member.id === id)) continue
       if (isOpen && servedSinceMs < nowMs - announceMs && servedMs > nowMs - this.maxAwayMs)
-        throw new Violation('presence', `${id} has been there for ${nowMs - servedSinceMs} ms, and is not listed`)
+        throw new Violation(
+          'wrong member list',
+          `${id} has been present for ${nowMs - servedSinceMs} ms, but is not listed`,
+        )
       for (const update of this.#updates.get(id) ?? [])
         if (update.confirmedMs < nowMs - this.graceMs - announceMs) update.erasedMs = Math.min(update.erasedMs, nowMs)
     }
     for (const member of listed) {
       const tabs = this.#tabs.filter(({ id }) => id === member.id)
       const dueMs = Math.max(...tabs.map((tab) => this.#dueOf(tab)))
-      if (nowMs > dueMs) throw new Violation('ghost', `${member.id} is listed ${nowMs - dueMs} ms too long`)
-      this.#judgeState(member)
+      if (nowMs > dueMs) throw new Violation('stale member', `${member.id} is listed ${nowMs - dueMs} ms too long`)
+      this.#checkState(member)
     }
   }
 
-  /** Returns when nobody may see this tab any more. */
+  /** Returns the time after which this tab no longer justifies that its member is listed. */
   #dueOf({ isOpen, ends }: Tab): number {
     if (isOpen) return notYet
-    const endsMs = ends.map(({ closedMs, isNoticed, leftMs, keeper }) => {
+    const endsMs = ends.map(({ closedMs, isNoticed, leftMs, acknowledger }) => {
       // The shorter lease is written a moment after the close, so a fault in that moment can still lose it.
-      const isShortened = isNoticed && !this.#troubles.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
+      const isShortened =
+        isNoticed && !this.#disruptions.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
       return Math.min(
-        this.isLost(keeper, leftMs) ? notYet : leftMs,
+        this.isLost(acknowledger, leftMs) ? notYet : leftMs,
         this.#delayed(closedMs + (isShortened ? this.graceMs : this.timeoutMs) + 2 * checkMs),
       )
     })
@@ -481,33 +515,34 @@ export class Presence {
 
   /** Only the last fault that began before the end of a lease delays the leave. Later ones do not. */
   #delayed(endMs: number): number {
-    const trouble = this.#troubles.findLast(({ fromMs }) => fromMs <= endMs)
-    return Math.max(endMs, (trouble?.toMs ?? 0) + this.graceMs)
+    const disruption = this.#disruptions.findLast(({ fromMs }) => fromMs <= endMs)
+    return Math.max(endMs, (disruption?.toMs ?? 0) + this.graceMs)
   }
 
   /**
-   * True if all nodes that held a publish may have died: the whole cluster, or a node that confirmed the publish while
-   * the others were cut off, paused or down.
+   * True if all replicas of a publish may have crashed: the whole cluster, or a node that acknowledged the publish
+   * while the others were partitioned, paused or down.
    */
-  isLost(keeper: Incarnation | undefined, confirmedMs: number): boolean {
-    if (this.views.amnesiaMs > confirmedMs - checkMs) return true
-    return keeper?.alive === false && this.views.haveAllReplicasDied(keeper, confirmedMs)
+  isLost(acknowledger: Incarnation | undefined, confirmedMs: number): boolean {
+    if (this.views.totalLossMs > confirmedMs - checkMs) return true
+    return acknowledger?.alive === false && this.views.haveAllReplicasCrashed(acknowledger, confirmedMs)
   }
 
-  #judgeState({ id, state }: Listed): void {
+  #checkState({ id, state }: Listed): void {
     const updates = this.#updates.get(id) ?? []
-    // An update whose only replicas have died counts again as soon as a tab has repeated it.
+    // An update whose only replicas have crashed counts again as soon as a tab has repeated it.
     const latest = updates.findLast(
-      ({ storedMs, keeper }) => storedMs < this.world.nowMs - announceMs && !this.isLost(keeper, storedMs),
+      ({ storedMs, acknowledger }) => storedMs < this.world.nowMs - announceMs && !this.isLost(acknowledger, storedMs),
     )
-    const shown = state && updates[state.number]
-    if (shown && shown.erasedMs < this.world.nowMs - announceMs)
-      throw new Violation('state', `${id} has left, and returns with the state ${shown.number}`)
+    const listed = state && updates[state.number]
+    if (listed && listed.erasedMs < this.world.nowMs - announceMs)
+      throw new Violation('wrong member state', `${id} has left, and returns with the state ${listed.number}`)
     if (!latest) return
-    if (shown && shown.confirmedMs < latest.sentMs)
-      throw new Violation('state', `${id} has the state ${shown.number} after ${latest.number}`)
-    const isHeld =
-      (this.#heldSince.get(id) ?? notYet) < latest.sentMs && !this.#mayHaveSplit(latest.sentMs - this.timeoutMs)
-    if (!shown && isHeld) throw new Violation('state', `${id} has stayed, and has lost the state ${latest.number}`)
+    if (listed && listed.confirmedMs < latest.sentMs)
+      throw new Violation('wrong member state', `${id} has the state ${listed.number} after ${latest.number}`)
+    const hasStayed =
+      (this.#presentSince.get(id) ?? notYet) < latest.sentMs && !this.#mayListsDiffer(latest.sentMs - this.timeoutMs)
+    if (!listed && hasStayed)
+      throw new Violation('wrong member state', `${id} has stayed, and has lost the state ${latest.number}`)
   }
 }

@@ -1,23 +1,24 @@
+// A subscriber of the main tenant on a push connection, such as SSE or a WebSocket.
 import type { Delivery, From } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import { Chain, type Given } from '../checkers/cursor-chain.js'
+import { CursorChain, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Vector } from '../checkers/model.js'
 import type { Run } from '../run.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import { Subscription } from './subscription.js'
 
 /**
- * One client with a stream: it stays with a node for a while, cuts the stream at any message, or loses it, and goes on
- * at another node with the cursor of the last message that it has processed. Its chain checks all it is given.
+ * Stays at a node until it disconnects after a random message, or loses the connection. It then resumes at a random
+ * node from its last processed message. Its `CursorChain` checks every delivery.
  */
-export class Follower {
-  readonly chain: Chain
+export class PushSubscriber {
+  readonly chain: CursorChain
   readonly start: 'now' | 'earliest'
   readonly #run: Run
   readonly #prng: Prng
   readonly #channels: readonly string[]
   readonly #limit: number
-  readonly #given = new WeakMap<Delivery, Given>()
+  readonly #snapshots = new WeakMap<Delivery, NodeSnapshot>()
   #home: Host
   #draining = false
   #subscription: Subscription | undefined
@@ -29,26 +30,26 @@ export class Follower {
     const prng = run.prng.fork(`follower:${index}`)
     this.#run = run
     this.#prng = prng
-    // Few sets of channels, so that several stand alike.
+    // There are few distinct sets of channels, so that several subscribers share a delivery.
     this.#channels = prng.chance(0.5) ? run.channels : run.channels.slice(0, prng.integer(1, run.channels.length))
     this.#limit = prng.pick([1, 3, 1000])
     this.#home = prng.pick(run.world.hosts)
     this.start = prng.pick(['now', 'earliest'])
-    this.chain = new Chain(run.facts, `follower ${index} (${this.start})`, this.#channels)
+    this.chain = new CursorChain(run.facts, `push subscriber ${index} (${this.start})`, this.#channels)
     run.world.schedule.after(prng.between(0, 3000), () => this.#connect())
   }
 
-  /** From now on it only wants to get to the end. */
+  /** Stops disconnecting on purpose, so that the subscriber reaches the end of the log. */
   drain(): void {
     this.#draining = true
   }
 
   hasReached(vector: Vector): boolean {
-    return this.chain.reaches(vector)
+    return this.chain.hasReached(vector)
   }
 
-  died(incarnation: Incarnation): void {
-    this.#subscription?.died(incarnation)
+  onExit(incarnation: Incarnation): void {
+    this.#subscription?.onExit(incarnation)
   }
 
   #connect(): void {
@@ -59,17 +60,17 @@ export class Follower {
       channels: this.#run.namesFor(this.#channels, this.#prng),
       limit: this.#limit,
       from: () => this.#from(),
-      emitted: (incarnation, delivery) => {
-        this.#given.set(delivery, this.#run.vouch(incarnation, delivery))
+      onEmitted: (incarnation, delivery) => {
+        this.#snapshots.set(delivery, this.#run.recordDelivery(incarnation, delivery))
       },
-      placed: (cursor) => this.#placed(cursor),
-      got: (delivery) => this.#got(delivery),
-      ended: () => this.#again(),
+      onSubscribed: (cursor) => this.#onSubscribed(cursor),
+      onDelivery: (delivery) => this.#onDelivery(delivery),
+      onEnd: () => this.#reconnect(),
     })
     this.#subscription = subscription
     if (this.#draining) return
     world.schedule.after(this.#prng.logUniform(20, 10_000), () => {
-      if (this.#subscription === subscription) this.#cut()
+      if (this.#subscription === subscription) this.#disconnect()
     })
   }
 
@@ -77,31 +78,31 @@ export class Follower {
     return this.chain.cursor === undefined ? this.start : { cursor: this.chain.cursor }
   }
 
-  /** It is told where it begins before anything else: from there on it can miss nothing. */
-  #placed(cursor: string): void {
+  /** The node sends the starting cursor before any message. The subscriber must miss nothing after that cursor. */
+  #onSubscribed(cursor: string): void {
     if (this.chain.cursor !== undefined || this.start !== 'now') return
-    this.chain.base(cursor, this.#run.world.nowMs)
+    this.chain.startAt(cursor, this.#run.world.nowMs)
     this.chain.cursor = cursor
   }
 
-  #got(delivery: Delivery): void {
-    const given = this.#given.get(delivery)
-    if (!given) return
+  #onDelivery(delivery: Delivery): void {
+    const snapshot = this.#snapshots.get(delivery)
+    if (!snapshot) return
     const { messages } = delivery
-    // Cut off in the middle of an answer.
-    const some = !this.#draining && messages.length > 0 && this.#prng.chance(0.05)
-    const taken = some ? this.#prng.integer(1, messages.length) : messages.length
-    const cursor = (some ? messages[taken - 1]?.id : undefined) ?? delivery.cursor
-    this.chain.accept(delivery, { taken, cursor, ...given })
-    if (some) this.#cut()
+    // Sometimes the client disconnects in the middle of a delivery.
+    const isInterrupted = !this.#draining && messages.length > 0 && this.#prng.chance(0.05)
+    const processedCount = isInterrupted ? this.#prng.integer(1, messages.length) : messages.length
+    const cursor = (isInterrupted ? messages[processedCount - 1]?.id : undefined) ?? delivery.cursor
+    this.chain.accept(delivery, { processedCount, cursor, ...snapshot })
+    if (isInterrupted) this.#disconnect()
   }
 
-  #cut(): void {
-    this.#subscription?.cut()
-    this.#again()
+  #disconnect(): void {
+    this.#subscription?.disconnect()
+    this.#reconnect()
   }
 
-  #again(): void {
+  #reconnect(): void {
     this.#subscription = undefined
     this.#run.world.schedule.after(this.#prng.logUniform(1, 500), () => this.#connect())
   }

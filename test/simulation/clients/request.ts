@@ -1,3 +1,4 @@
+// One HTTP request of a client to a node, with network latency, a timeout, and a response that may be lost.
 import type { Effect, Input } from '../../../src/core/step.js'
 import { Violation } from '../checkers/violation.js'
 import type { Host, Incarnation, Pending } from '../world/incarnation.js'
@@ -5,41 +6,44 @@ import type { World } from '../world/world.js'
 
 export type Settled = Effect & { readonly type: 'page' | 'refuse' | 'published' }
 
-/** What a client learns: the effect that settled it; nothing was even taken; or it never gets a response. */
+/** The response, or `unreachable` if no process got the request, or `unknown` if the client got no response. */
 export type Result = Settled | 'unreachable' | 'unknown'
 
-/** A node may be this late with an answer, besides the slowness of its host: timers, coarse deadlines. */
+/** A node may respond this late, in addition to the delay of a slow host, because timers and deadlines are coarse. */
 const lateMs = 200
 
-interface Ask {
+interface RequestOptions {
   readonly host: Host
+  /** Builds the engine's input when the request arrives. */
   input(request: Request, incarnation: Incarnation): Input
-  /** Looks on when the node emits the answer, whether or not the client ever gets it. */
-  emitted?(incarnation: Incarnation, settled: Settled): void
-  got(result: Result): void
+  /** Called when the node emits the response, whether or not the client ever receives it. */
+  onEmitted?(incarnation: Incarnation, settled: Settled): void
+  /** Called once, when the client has its result. */
+  onResult(result: Result): void
   /** How long the client waits at most. */
   readonly waitLimitMs: number
-  /** When the node must have answered. */
+  /** The time within which the node must respond. */
   readonly deadlineMs: number
-  readonly lost: number
+  /** The probability that the response is lost. */
+  readonly lossRate: number
 }
 
-/** One request of a client to one life of a node, over a connection of its own. */
+/** Has a connection of its own to one incarnation. It is also the engine's handle for the subscriber or publisher. */
 export class Request implements Pending {
-  /** The engine keeps its own things here. */
+  /** The engine stores its state for this subscriber here. */
   subscription?: object | undefined
   readonly #world: World
-  readonly #ask: Ask
+  readonly #options: RequestOptions
   #incarnation: Incarnation | undefined
-  #takenMs = 0
+  #handledMs = 0
   #emitted = false
   #over = false
 
-  constructor(world: World, ask: Ask) {
+  constructor(world: World, options: RequestOptions) {
     this.#world = world
-    this.#ask = ask
+    this.#options = options
     world.schedule.after(this.#latencyMs(), () => this.#arrive())
-    world.schedule.after(ask.waitLimitMs, () => this.#giveUp())
+    world.schedule.after(options.waitLimitMs, () => this.#timeOut())
   }
 
   #latencyMs(): number {
@@ -47,60 +51,63 @@ export class Request implements Pending {
   }
 
   #arrive(): void {
-    const { incarnation } = this.#ask.host
+    const { incarnation } = this.#options.host
     if (!incarnation) {
       this.#end('unreachable')
       return
     }
     this.#incarnation = incarnation
     incarnation.pending.add(this)
-    this.#world.when(incarnation, () => {
-      this.#takenMs = this.#world.nowMs
-      // An observer that has just woken up finds out first that it has slept.
+    this.#world.whenRunning(incarnation, () => {
+      this.#handledMs = this.#world.nowMs
+      // A tick comes first, so that an observer that has just resumed notices its pause.
       if (incarnation.host.isObserver) this.#world.input(incarnation, { type: 'tick' })
-      this.#world.input(incarnation, this.#ask.input(this, incarnation))
+      this.#world.input(incarnation, this.#options.input(this, incarnation))
     })
   }
 
-  /** The client waits no more; the node does not know that yet. */
+  /** True if the client has its result or has timed out. The node may not know that yet. */
   get over(): boolean {
     return this.#over
   }
 
-  #giveUp(): void {
+  #timeOut(): void {
     if (this.#over) return
     this.#end('unknown')
     const incarnation = this.#incarnation
     if (incarnation && !this.#emitted)
-      this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
+      this.#world.whenRunning(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
   }
 
-  /** The node's answer leaves the node. */
+  /** Called when the node sends its response. */
   emit(incarnation: Incarnation, settled: Settled): void {
-    if (this.#emitted) throw new Violation('C7', `answered twice by ${incarnation.host.name}`)
+    if (this.#emitted) throw new Violation('bad response', `${incarnation.host.name} responds twice`)
     this.#emitted = true
     incarnation.pending.delete(this)
-    this.#judgeTime(incarnation)
-    this.#ask.emitted?.(incarnation, settled)
-    if (this.#world.prng.chance(this.#ask.lost)) return
+    this.#checkDeadline(incarnation)
+    this.#options.onEmitted?.(incarnation, settled)
+    if (this.#world.prng.chance(this.#options.lossRate)) return
     this.#world.schedule.after(this.#latencyMs(), () => this.#end(settled))
   }
 
-  #judgeTime(incarnation: Incarnation): void {
+  #checkDeadline(incarnation: Incarnation): void {
     const { nowMs } = this.#world
-    const since = Math.max(this.#takenMs, incarnation.resumedMs)
-    if (this.#takenMs > 0 && nowMs > since + this.#ask.deadlineMs + lateMs + incarnation.host.slowestMs)
-      throw new Violation('C7', `answered after ${(nowMs - since).toFixed(0)} of ${this.#ask.deadlineMs} ms`)
+    const since = Math.max(this.#handledMs, incarnation.resumedMs)
+    if (this.#handledMs > 0 && nowMs > since + this.#options.deadlineMs + lateMs + incarnation.host.slowestMs)
+      throw new Violation(
+        'late response',
+        `a response took ${(nowMs - since).toFixed(0)} ms, and was due after ${this.#options.deadlineMs} ms`,
+      )
   }
 
-  /** The node has died. */
-  failed(): void {
+  /** Called when the node has exited without responding. */
+  onNodeExit(): void {
     this.#end('unknown')
   }
 
   #end(result: Result): void {
     if (this.#over) return
     this.#over = true
-    this.#ask.got(result)
+    this.#options.onResult(result)
   }
 }

@@ -1,13 +1,14 @@
-// State files on simulated disks, with power failures in the middle of a save, failed writes, and files that are stale
-// or missing. The rule `stateFile`: a node that is ready has every write that was saved to its file or to that of another
-// member of its first view, or else a later write. What was saved follows from this module's own record, not from a file.
-
+// A workload for state files on simulated disks, with power failures in the middle of a save, failed writes, and files
+// that are stale or missing.
+//
+// The check `state file`: a ready node has every write that was saved to its own file or to that of another member of
+// its first view, or else a later write. This module records what was saved, and does not trust the files for that.
 import type { Subscribe } from '../../../src/core/step.js'
 import { StateJournal } from '../../../src/server/node/state-journal.js'
 import { missing } from '../../../src/shared/missing.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { MemoryDisk } from '../../support/memory-disk.js'
-import { vectorOf } from '../checkers/model.js'
+import { parsePosition } from '../checkers/model.js'
 import type { Views } from '../checkers/views.js'
 import { Violation } from '../checkers/violation.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
@@ -38,14 +39,14 @@ interface Member {
   readonly journal: StateJournal<void>
   /** What was saved on its volume when it started. */
   readonly loaded: ReadonlySet<Write>
-  /** The writes that it has loaded, acknowledged or shown. */
+  /** The writes that it has loaded, acknowledged or delivered. */
   readonly held: Set<Write>
   save: { readonly operations: Generator<void, boolean>; readonly held: ReadonlySet<Write> } | undefined
   wasReady: boolean
 }
 
 const fail = ({ host }: Incarnation, what: string): never => {
-  throw new Violation('stateFile', `at ${host.name}, ${what}`)
+  throw new Violation('state file', `at ${host.name}, ${what}`)
 }
 
 export class StateFiles {
@@ -60,14 +61,14 @@ export class StateFiles {
     private readonly prng: Prng,
   ) {
     this.#publish()
-    this.#visit()
+    this.#checkRandomNode()
   }
 
   get #isFaulty(): boolean {
-    return this.run.world.nowMs < this.run.world.scenario.healMs
+    return this.run.world.nowMs < this.run.world.settings.healMs
   }
 
-  started(incarnation: Incarnation): void {
+  onStart(incarnation: Incarnation): void {
     const { prng } = this
     const { host, engine } = incarnation
     if (!engine.durable) return
@@ -86,7 +87,7 @@ export class StateFiles {
     this.#saveLater(incarnation, member)
   }
 
-  died(incarnation: Incarnation): void {
+  onExit(incarnation: Incarnation): void {
     const member = this.#members.get(incarnation)
     if (!member) return
     // A node that stops gracefully ends its running save, and then saves once more.
@@ -96,7 +97,7 @@ export class StateFiles {
     this.#backups.push({ disk: new MemoryDisk(disk.content), saved })
   }
 
-  /** Carries out the next disk operation. Returns false if the save has ended instead. */
+  /** Executes the next disk operation. Returns false if the save has ended instead. */
   #operate(member: Member): boolean {
     member.save ??= { operations: member.journal.save(), held: new Set(member.held) }
     const { done, value: isSaved } = member.save.operations.next()
@@ -121,7 +122,7 @@ export class StateFiles {
       }
       this.#saveLater(incarnation, member)
     }
-    world.schedule.after(delayMs, () => world.when(incarnation, operate))
+    world.schedule.after(delayMs, () => world.whenRunning(incarnation, operate))
   }
 
   #publish(): void {
@@ -137,20 +138,20 @@ export class StateFiles {
       host: prng.pick(run.world.hosts),
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
-      lost: 0,
+      lossRate: 0,
       input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
-      emitted: (incarnation, settled) => {
+      onEmitted: (incarnation, settled) => {
         if (settled.type !== 'published') return
-        if (settled.outcome.ok) this.#acknowledged(incarnation, write, settled.outcome.ids[0])
+        if (settled.outcome.ok) this.#onAcknowledged(incarnation, write, settled.outcome.ids[0])
         else if (!settled.outcome.unknown) write.time = 0
       },
-      got: () => {},
+      onResult: () => {},
     })
   }
 
-  #acknowledged(incarnation: Incarnation, write: Write, id: string | undefined): void {
+  #onAcknowledged(incarnation: Incarnation, write: Write, id: string | undefined): void {
     if (!id) return
-    write.time = vectorOf(id).time
+    write.time = parsePosition(id).time
     const member = this.#members.get(incarnation)
     member?.held.add(write)
     for (const older of member?.loaded ?? [])
@@ -158,18 +159,18 @@ export class StateFiles {
   }
 
   /** Checks a member at the very step in which it first becomes ready. */
-  stepped(incarnation: Incarnation): void {
+  onStep(incarnation: Incarnation): void {
     const member = this.#members.get(incarnation)
     if (!member || member.wasReady || !incarnation.engine.ready) return
     member.wasReady = true
     const { members } = this.run.views.of(incarnation)
-    const mates = [...this.#members].filter(([{ id }]) => members.includes(id))
-    this.#check(incarnation, [...member.loaded, ...mates.flatMap(([, { loaded }]) => [...loaded])])
+    const peers = [...this.#members].filter(([{ id }]) => members.includes(id))
+    this.#check(incarnation, [...member.loaded, ...peers.flatMap(([, { loaded }]) => [...loaded])])
   }
 
-  #visit(): void {
+  #checkRandomNode(): void {
     const { world } = this.run
-    world.schedule.after(this.prng.logUniform(20, 300), () => this.#visit())
+    world.schedule.after(this.prng.logUniform(20, 300), () => this.#checkRandomNode())
     const { incarnation, pausedUntilMs } = this.prng.pick(world.hosts)
     const member = incarnation && this.#members.get(incarnation)
     if (!member || pausedUntilMs > world.nowMs) return
@@ -179,14 +180,14 @@ export class StateFiles {
 
   /** Checks that the node has these writes or later ones. */
   #check(incarnation: Incarnation, expected: Iterable<Write>): void {
-    const shown = this.#read(incarnation)
+    const delivered = this.#read(incarnation)
     for (const { channel, time, tail } of expected) {
-      const value = shown.find((each) => each.channel === channel)
+      const value = delivered.find((each) => each.channel === channel)
       if (value && value.time < time) fail(incarnation, `${value.tail} has returned after ${tail}`)
       const isDeleted = (each: Write): boolean => each.isDeletion && each.channel === channel && each.time >= time
       if (!value && ![...this.#writes.values()].some(isDeleted)) fail(incarnation, `${tail} is lost`)
     }
-    for (const write of shown) if (Number.isFinite(write.time)) this.#members.get(incarnation)?.held.add(write)
+    for (const write of delivered) if (Number.isFinite(write.time)) this.#members.get(incarnation)?.held.add(write)
   }
 
   #read(incarnation: Incarnation): Write[] {
@@ -200,11 +201,11 @@ export class StateFiles {
       waitMs: 0,
     }
     const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
-    if (effect?.type !== 'page') return fail(incarnation, `a poll gets ${effect?.type}`)
+    if (effect?.type !== 'page') return fail(incarnation, `a poll receives ${effect?.type}`)
     return effect.delivery.messages.map(({ tail }) => this.#writes.get(tail) ?? missing())
   }
 
-  /** In the healed cluster, every node has what any member holds. */
+  /** Checks that every node of the healed cluster has the writes that any member has. */
   finish(): void {
     const { members, incarnations } = this.run.world
     const held = members.flatMap((incarnation) => [...(this.#members.get(incarnation)?.held ?? [])])

@@ -1,33 +1,40 @@
+// A subscriber of the main tenant that uses long polling.
 import type { Delivery, From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import { Chain, type Given, type Issued } from '../checkers/cursor-chain.js'
+import { CursorChain, type IssuedCursor, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Attempt, Vector } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
 import type { Run } from '../run.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import { Request, type Result, type Settled } from './request.js'
 
-/** How it starts: the three words, an id that a publisher was told, or a cursor that another subscriber had. */
+/**
+ * Where a subscriber starts. `published` is an id from a publisher's acknowledgement, and `borrowed` is a cursor of
+ * another subscriber.
+ */
 type Start = 'now' | 'earliest' | 'recent' | 'published' | 'borrowed'
 
 const recentMs = 5000
 
-/** One client that reads: hopping from node to node with its cursor, or staying. Its chain checks all it is given. */
+/** Polls with its last cursor, at one node or at a random node each time. Its `CursorChain` checks every delivery. */
 export class Subscriber {
-  readonly chain: Chain
+  readonly chain: CursorChain
   readonly start: Start
   readonly #run: Run
   readonly #prng: Prng
   readonly #channels: readonly string[]
   readonly #hops: boolean
-  /** As a Tryton client: one message at a time, its id for a cursor, empty answers tell it nothing. */
+  /**
+   * True for a Tryton client. It reads one message at a time, resumes from that message's id, and ignores empty
+   * responses.
+   */
   readonly #tryton: boolean
   readonly #limit: number
   readonly #waitMs: number
   #home: Host
   #draining = false
-  /** Which life has given an answer, and when. */
-  readonly #given = new WeakMap<Delivery, Given>()
+  /** The state of the node that emitted each delivery. */
+  readonly #snapshots = new WeakMap<Delivery, NodeSnapshot>()
 
   constructor(
     run: Run,
@@ -43,36 +50,36 @@ export class Subscriber {
     this.#waitMs = prng.chance(0.15) ? 0 : prng.logUniform(50, 5000)
     this.#home = prng.pick(run.world.hosts)
     this.start = this.#tryton ? 'recent' : prng.pick(['now', 'now', 'earliest', 'recent', 'published', 'borrowed'])
-    this.chain = new Chain(
+    this.chain = new CursorChain(
       run.facts,
-      `reader ${index} (${this.start}${this.#tryton ? ', tryton' : ''})`,
+      `subscriber ${index} (${this.start}${this.#tryton ? ', tryton' : ''})`,
       this.#channels,
     )
-    const atMs = prng.chance(0.5) ? prng.between(0, 3000) : prng.between(0, run.scenario.healMs)
+    const atMs = prng.chance(0.5) ? prng.between(0, 3000) : prng.between(0, run.settings.healMs)
     run.world.schedule.after(atMs, () => this.#poll())
   }
 
-  /** From now on it only wants to get to the end. */
+  /** Stops waiting and losing responses, so that the subscriber reaches the end of the log. */
   drain(): void {
     this.#draining = true
   }
 
-  hasReached(vector: Vector, kept: readonly Attempt[]): boolean {
-    return this.#tryton ? this.chain.has(kept) : this.chain.reaches(vector)
+  hasReached(vector: Vector, retained: readonly Attempt[]): boolean {
+    return this.#tryton ? this.chain.hasReceivedAll(retained) : this.chain.hasReached(vector)
   }
 
   #poll(): void {
-    const { world, scenario } = this.#run
+    const { world, settings } = this.#run
     if (this.#hops) this.#home = this.#prng.pick(world.hosts)
     const waitMs = this.#draining ? 0 : this.#waitMs
     new Request(world, {
       host: this.#home,
       waitLimitMs: this.#prng.chance(0.1) ? this.#prng.logUniform(20, 1000) : waitMs + 2000,
       deadlineMs: waitMs,
-      lost: this.#draining ? 0 : scenario.load.lostAnswers,
+      lossRate: this.#draining ? 0 : settings.load.responseLossRate,
       input: (subscriber, incarnation) => this.#input(subscriber, incarnation, waitMs),
-      emitted: (incarnation, settled) => this.#vouch(incarnation, settled),
-      got: (result) => this.#got(result),
+      onEmitted: (incarnation, settled) => this.#onEmitted(incarnation, settled),
+      onResult: (result) => this.#onResult(result),
     })
   }
 
@@ -98,8 +105,8 @@ export class Subscriber {
       case 'recent':
         return { recentMs }
       case 'now':
-        // What it can't be missing starts where the node is at this moment.
-        if (incarnation.engine.ready) this.chain.base(this.#run.tip(incarnation), this.#run.world.nowMs)
+        // The subscriber must miss nothing after the node's current position.
+        if (incarnation.engine.ready) this.chain.startAt(this.#run.tip(incarnation), this.#run.world.nowMs)
         return 'now'
       case 'published':
         return this.#borrow(this.#prng.pick(this.#run.publishers).ids)
@@ -108,42 +115,44 @@ export class Subscriber {
     }
   }
 
-  #borrow(cursors: readonly Issued[]): From {
+  #borrow(cursors: readonly IssuedCursor[]): From {
     const cursor = cursors.length > 0 ? this.#prng.pick(cursors) : undefined
     if (cursor === undefined) return 'earliest'
-    this.chain.base(cursor.text, cursor.atMs)
+    this.chain.startAt(cursor.text, cursor.atMs)
     this.chain.cursor = cursor.text
     return { cursor: cursor.text }
   }
 
-  #vouch(incarnation: Incarnation, settled: Settled): void {
-    if (settled.type === 'page') this.#given.set(settled.delivery, this.#run.vouch(incarnation, settled.delivery))
+  #onEmitted(incarnation: Incarnation, settled: Settled): void {
+    if (settled.type === 'page')
+      this.#snapshots.set(settled.delivery, this.#run.recordDelivery(incarnation, settled.delivery))
   }
 
-  #got(result: Result): void {
+  #onResult(result: Result): void {
     let pauseMs = this.#prng.logUniform(1, 300)
     if (result === 'unreachable' && this.#prng.chance(0.3)) this.#home = this.#prng.pick(this.#run.world.hosts)
     if (typeof result !== 'string' && result.type === 'page') {
-      this.#take(result.delivery)
+      this.#process(result.delivery)
       if (this.#draining) pauseMs = 1
       else pauseMs = this.#prng.chance(0.5) ? 0 : this.#prng.logUniform(1, 500)
     } else if (typeof result !== 'string' && result.type === 'refuse') {
       if (!['not_ready', 'draining', 'overloaded'].includes(result.code))
-        throw new Violation('C2', `${this.chain.name} is refused: ${result.code}, ${result.reason}`)
+        throw new Violation('bad response', `${this.chain.name} is refused: ${result.code}, ${result.reason}`)
     }
     this.#run.world.schedule.after(pauseMs, () => this.#poll())
   }
 
-  #take(delivery: Delivery): void {
+  #process(delivery: Delivery): void {
     const { messages } = delivery
-    if (messages.length > this.#limit) throw new Violation('C2', `${messages.length} messages, ${this.#limit} wanted`)
+    if (messages.length > this.#limit)
+      throw new Violation('bad response', `${messages.length} messages exceed the limit of ${this.#limit}`)
     if (this.#tryton && messages.length === 0) return
-    const some = messages.length > 0 && (this.#tryton || this.#prng.chance(0.15))
-    const taken = some ? this.#prng.integer(1, messages.length) : messages.length
-    const cursor = some ? messages[taken - 1]?.id : delivery.cursor
-    const given = this.#given.get(delivery)
-    if (!given) throw new Violation('simulator', 'an answer that nobody gave')
-    this.chain.accept(delivery, { taken, cursor: cursor ?? delivery.cursor, ...given })
-    if (this.#prng.chance(0.05)) this.#run.cursors.push({ text: cursor ?? delivery.cursor, atMs: given.atMs })
+    const isInterrupted = messages.length > 0 && (this.#tryton || this.#prng.chance(0.15))
+    const processedCount = isInterrupted ? this.#prng.integer(1, messages.length) : messages.length
+    const cursor = isInterrupted ? messages[processedCount - 1]?.id : delivery.cursor
+    const snapshot = this.#snapshots.get(delivery)
+    if (!snapshot) throw new Violation('simulator', 'a subscriber has a delivery that no node emitted')
+    this.chain.accept(delivery, { processedCount, cursor: cursor ?? delivery.cursor, ...snapshot })
+    if (this.#prng.chance(0.05)) this.#run.cursors.push({ text: cursor ?? delivery.cursor, atMs: snapshot.atMs })
   }
 }

@@ -1,58 +1,61 @@
+// One push connection of a client to a node, with network latency and backpressure.
 import type { Delivery, Effect, From, Membership } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
 
-interface Wanted {
+interface SubscriptionOptions {
   readonly host: Host
   readonly tenant?: string
   readonly channels: readonly string[]
   readonly memberships?: readonly Membership[]
-  /** How much of its own the stream reads at a time. */
+  /** The most messages in a page, while the subscription catches up. */
   readonly limit: number
   from(incarnation: Incarnation): From
-  /** Looks on when the node emits it, whether or not the client ever gets it. */
-  emitted(incarnation: Incarnation, delivery: Delivery): void
-  /** It began here. */
-  placed(cursor: string, incarnation: Incarnation): void
-  got(delivery: Delivery): void
-  /** No more will come. */
-  ended(why: string): void
+  /** Called when the node emits a delivery, whether or not the client ever receives it. */
+  onEmitted(incarnation: Incarnation, delivery: Delivery): void
+  /** Called with the cursor at which the subscription starts. */
+  onSubscribed(cursor: string, incarnation: Incarnation): void
+  /** Called when a delivery reaches the client. */
+  onDelivery(delivery: Delivery): void
+  /** Called if the node refuses the subscription or exits. */
+  onEnd(why: string): void
 }
 
 const waitMs = 5000
 
 /**
- * One stream of a client to one life of a node, with the part that the shell has in it: it reads page after page until
- * it has all, then stays; while its socket is full it takes nothing, and reads what it has missed when it has drained.
+ * Also models the shell's side of the connection. It reads page after page up to the end of the log, and then receives
+ * pushes. While the socket's buffer is full, it skips pushes, and reads the skipped messages after the buffer has
+ * drained.
  */
 export class Subscription {
   subscription?: object | undefined
   readonly #world: World
   readonly #prng: Prng
-  readonly #wanted: Wanted
+  readonly #options: SubscriptionOptions
   #incarnation: Incarnation | undefined
-  /** Where the stream is, as the shell knows it. */
+  /** The cursor of the last delivery that the shell has written to the socket. */
   #cursor: string | undefined
   #full = false
   #missed = false
   #over = false
-  #cut = false
-  /** When the last thing that is on its way arrives: a connection keeps their order. */
+  #isDisconnected = false
+  /** When the last delivery in flight arrives. Later ones cannot overtake it. */
   #arrivesMs = 0
 
-  constructor(world: World, prng: Prng, wanted: Wanted) {
+  constructor(world: World, prng: Prng, options: SubscriptionOptions) {
     this.#world = world
-    // Dice of its own: what else happens in a seed stays as it was.
+    // The client's own generator, so that a subscription does not change the other random numbers of a run.
     this.#prng = prng
-    this.#wanted = wanted
+    this.#options = options
     world.schedule.after(this.#latencyMs(), () => this.#begin())
   }
 
-  /** The client takes no more; the node learns of it a little later. */
-  cut(): void {
-    if (this.#cut) return
-    this.#cut = true
+  /** Disconnects the client. The node notices that a little later. */
+  disconnect(): void {
+    if (this.#isDisconnected) return
+    this.#isDisconnected = true
     this.#world.schedule.after(this.#latencyMs(), () => this.#close())
   }
 
@@ -60,14 +63,14 @@ export class Subscription {
     if (this.#over) return
     switch (effect.type) {
       case 'subscribed':
-        if (this.#cursor === undefined) this.#place(effect.cursor, incarnation)
+        if (this.#cursor === undefined) this.#onSubscribed(effect.cursor, incarnation)
         break
       case 'push':
         if (this.#full) this.#missed = true
-        else if (!this.#missed) this.#give(incarnation, effect.delivery)
+        else if (!this.#missed) this.#send(incarnation, effect.delivery)
         break
       case 'page':
-        if (!this.#missed) this.#give(incarnation, effect.delivery)
+        if (!this.#missed) this.#send(incarnation, effect.delivery)
         this.#world.schedule.after(this.#prng.logUniform(0.1, 20), () => this.#poll())
         break
       case 'refuse':
@@ -76,8 +79,8 @@ export class Subscription {
     }
   }
 
-  /** Some life has died: perhaps the one that it hung on. */
-  died(incarnation: Incarnation): void {
+  /** Called when any incarnation exits. Ends the subscription if it was connected to that one. */
+  onExit(incarnation: Incarnation): void {
     if (incarnation === this.#incarnation) this.#world.schedule.after(this.#latencyMs(), () => this.#end('unreachable'))
   }
 
@@ -86,7 +89,7 @@ export class Subscription {
   }
 
   #begin(): void {
-    const { incarnation } = this.#wanted.host
+    const { incarnation } = this.#options.host
     if (!incarnation) {
       this.#end('unreachable')
       return
@@ -99,11 +102,11 @@ export class Subscription {
   #poll(): void {
     const incarnation = this.#incarnation
     if (!incarnation || this.#over) return
-    this.#world.when(incarnation, () => {
+    this.#world.whenRunning(incarnation, () => {
       if (this.#over) return
       this.#missed = false
-      const from = this.#cursor === undefined ? this.#wanted.from(incarnation) : { cursor: this.#cursor }
-      const { tenant = 'd', channels, memberships, limit } = this.#wanted
+      const from = this.#cursor === undefined ? this.#options.from(incarnation) : { cursor: this.#cursor }
+      const { tenant = 'd', channels, memberships, limit } = this.#options
       this.#world.input(incarnation, {
         type: 'subscribe',
         subscriber: this,
@@ -121,26 +124,28 @@ export class Subscription {
   #refreshCursors(): void {
     const incarnation = this.#incarnation
     if (!incarnation || this.#over) return
-    this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'refreshCursors', subscribers: [this] }))
+    this.#world.whenRunning(incarnation, () =>
+      this.#world.input(incarnation, { type: 'refreshCursors', subscribers: [this] }),
+    )
     this.#world.schedule.after(this.#prng.logUniform(50, 1000), () => this.#refreshCursors())
   }
 
-  #place(cursor: string, incarnation: Incarnation): void {
+  #onSubscribed(cursor: string, incarnation: Incarnation): void {
     this.#cursor = cursor
-    this.#wanted.placed(cursor, incarnation)
+    this.#options.onSubscribed(cursor, incarnation)
   }
 
-  #give(incarnation: Incarnation, delivery: Delivery): void {
+  #send(incarnation: Incarnation, delivery: Delivery): void {
     this.#cursor = delivery.cursor
-    this.#wanted.emitted(incarnation, delivery)
+    this.#options.onEmitted(incarnation, delivery)
     this.#arrivesMs = Math.max(this.#arrivesMs, this.#world.nowMs + this.#latencyMs())
     this.#world.schedule.at(this.#arrivesMs, () => {
-      if (!this.#cut) this.#wanted.got(delivery)
+      if (!this.#isDisconnected) this.#options.onDelivery(delivery)
     })
-    if (this.#prng.chance(0.05)) this.#fill()
+    if (this.#prng.chance(0.05)) this.#fillBuffer()
   }
 
-  #fill(): void {
+  #fillBuffer(): void {
     if (this.#full) return
     this.#full = true
     this.#world.schedule.after(this.#prng.logUniform(1, 500), () => {
@@ -154,15 +159,15 @@ export class Subscription {
     if (this.#over) return
     this.#over = true
     if (incarnation)
-      this.#world.when(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
+      this.#world.whenRunning(incarnation, () => this.#world.input(incarnation, { type: 'cancel', subscriber: this }))
   }
 
   #end(why: string): void {
     if (this.#over) return
     this.#over = true
-    if (this.#cut) return
-    // What is still on its way is lost.
-    this.#cut = true
-    this.#wanted.ended(why)
+    if (this.#isDisconnected) return
+    // The deliveries in flight are lost.
+    this.#isDisconnected = true
+    this.#options.onEnd(why)
   }
 }

@@ -3,13 +3,13 @@
 import type { Mutants } from './mutant.js'
 
 export const channelsMutants: Mutants = {
-  /** A replaced state is no gap. */
+  /** A replaced value causes no gap. */
   replacedState: {
     file: 'core/channels/channel.ts',
     edits: [['retainsOnlyNewest(this.retention) && this.ring.length > 0', 'false']],
     caughtBy: 'stateIsReplaced',
   },
-  /** An expired state is a gap. */
+  /** An expired value causes a gap. */
   expiredState: {
     file: 'core/channels/channel.ts',
     edits: [['retainsOnlyNewest(this.retention) && this.ring.length > 0', 'retainsOnlyNewest(this.retention)']],
@@ -34,7 +34,7 @@ export const channelsMutants: Mutants = {
     edits: [['const hasExpired = clockMs >= marker.untilMs', 'const hasExpired = true']],
     caughtBy: 'observerRemembersPurge',
   },
-  /** It drops those of a former cluster whose clock was ahead. */
+  /** An observer that starts over drops the markers of a former cluster whose clock was ahead. */
   markersFromFuture: {
     file: 'core/channels/purges.ts',
     edits: [['marker.time > clockMs * ticksPerMs', 'false']],
@@ -46,7 +46,7 @@ export const channelsMutants: Mutants = {
     edits: [['added.length > this.quota.capacityFor(ownerOf(first))', 'false']],
     caughtBy: 'markersHaveQuota',
   },
-  /** Polls of other channels do not wait. */
+  /** A purge in progress does not delay the polls of other channels. */
   purgeDefersNoOthers: {
     file: 'core/channels/purges.ts',
     edits: [[' && this.hasMarkerFor(selection, (marker) => this.pending.has(marker))', '']],

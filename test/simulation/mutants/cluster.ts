@@ -1,9 +1,9 @@
 // The mutants of `src/core/cluster`, sorted by file.
-// Each comment states the rule that the mutant breaks.
+// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const clusterMutants: Mutants = {
-  /** A jump of the cluster's clock shortens the life of no last value. */
+  /** A jump of the cluster's clock shortens the lifetime of no last value. */
   clockJump: {
     file: 'core/cluster/cluster-log.ts',
     edits: [['(jumpMs > options.clockToleranceMs ? jumpMs : 0)', '0']],
@@ -22,18 +22,18 @@ export const clusterMutants: Mutants = {
     edits: [['this.busyUntilMs = 0\n    this.excludedUntilMs = 0', '']],
     caughtBy: 'memberReturns',
   },
-  /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
+  /** R9: messages go through a relay before a silent link makes its peer suspect. */
   earlyDetour: {
     file: 'core/cluster/failure-detector.ts',
     edits: [['if (quiet) peer.quietMs = nowMs', 'return undefined']],
     alsoIn: [{ file: 'core/mesh/mesh-log.ts', edits: [['replicator.onRerouted(id, nowMs)', '{}']] }],
     caughtBy: 'oneLinkIsCut',
   },
-  /** A restarted node replaces its former life, even if its clock was set back. */
+  /** A restarted node replaces its former incarnation, even if its clock was set back. */
   livingOutranks: {
     file: 'core/cluster/failure-detector.ts',
     edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive', '']],
-    caughtBy: ['clocksback', 4, 'C7'],
+    caughtBy: ['clocksback', 4, 'stuck'],
   },
   /** R11: `--dead-node-timeout` also ends for a node that is known only from the roster. */
   goneFromRoster: {
@@ -59,7 +59,7 @@ export const clusterMutants: Mutants = {
   recovery: {
     file: 'core/cluster/quorum.ts',
     edits: [['const isSafe = overlapsEarlierQuorums || isHandedOver', 'const isSafe = true']],
-    caughtBy: ['majorityrestarts', 7, 'deaf'],
+    caughtBy: ['majorityrestarts', 7, 'stale read'],
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
   awaitAbsent: {
@@ -73,7 +73,7 @@ export const clusterMutants: Mutants = {
     edits: [['|| voters.some((voter) => isForeignTo(bestRoster, voter))', '']],
     caughtBy: 'equalFoundersMeet',
   },
-  /** R11: a goodbye hands the vote over, so a planned restart needs no third node. */
+  /** R11: a node that leaves gracefully hands its vote over, so a planned restart needs no third node. */
   handOver: {
     file: 'core/cluster/quorum.ts',
     edits: [['overlapsEarlierQuorums || isHandedOver', 'overlapsEarlierQuorums']],
@@ -92,7 +92,7 @@ export const clusterMutants: Mutants = {
     edits: [['ends?.every(isCommitted) ? sinceMs', 'ends ? sinceMs']],
     caughtBy: 'readsIncludeAcknowledged',
   },
-  /** Only the answer to a later ping tells an observer what was acknowledged before a read. */
+  /** Only the response to a later ping tells an observer what was acknowledged before a read. */
   barrierAfterPing: {
     file: 'core/cluster/read-barrier.ts',
     edits: [['if (read.sinceMs < pingedMs) read.ends', 'read.ends']],
@@ -120,7 +120,7 @@ export const clusterMutants: Mutants = {
     edits: [['later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs', 'true']],
     caughtBy: 'otherSideForgets',
   },
-  /** R8: the other side of a partition gets a gap for an origin that was forgotten early. */
+  /** R8: the other side of a partition receives a gap for an origin that was forgotten early. */
   proxyFloorNeeded: {
     file: 'core/cluster/tombstones.ts',
     edits: [['if (member) member.floors.addProxy(id, later.seq)', '']],

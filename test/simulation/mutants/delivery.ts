@@ -1,5 +1,5 @@
 // The mutants of `src/core/delivery`, sorted by file.
-// Each comment states the rule that the mutant breaks.
+// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const deliveryMutants: Mutants = {
@@ -17,7 +17,7 @@ export const deliveryMutants: Mutants = {
         }`,
       ],
     ],
-    caughtBy: ['crashes', 1, 'C4'],
+    caughtBy: ['crashes', 1, 'causality'],
   },
   /** R7: cursors keep the numbers of origins that this node does not know. */
   keepUnknownOrigins: {
@@ -28,7 +28,7 @@ export const deliveryMutants: Mutants = {
         'if (cursor) return Object.assign(this.at(cursor, createCursorQuery(isLongLived, request)), { unknownOrigins: [] })',
       ],
     ],
-    caughtBy: ['crashes', 1, 'C5'],
+    caughtBy: ['crashes', 1, 'bad cursor'],
   },
   /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
   aheadIsRead: {
@@ -40,21 +40,24 @@ export const deliveryMutants: Mutants = {
   ownChannels: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [['all.filter(isSelected)', 'all']],
-    caughtBy: ['features', 1, 'shared'],
+    caughtBy: ['features', 1, 'multi-channel message'],
   },
-  /** That excuse ends for an origin that the serving node has forgotten, or another node would repeat its values. */
+  /**
+   * The gap exemption of a paged read of last values ends for an origin that the serving node has forgotten. Otherwise
+   * another node would repeat that origin's values.
+   */
   lastValueExcuseEnds: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [['if (hasValues) reading.clampGapExemption()', '']],
     caughtBy: 'pagesAcrossForgottenOrigin',
   },
-  /** `earliest` reports a beginning that is gone. */
+  /** `earliest` reports a gap if the beginning was evicted. */
   earliestGap: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [["isEarliest: from === 'earliest'", 'isEarliest: false']],
     caughtBy: 'beginningIsEvicted',
   },
-  /** So do the subscribers that are already waiting. */
+  /** Waiting subscribers of long-lived channels ignore the expired messages of other channels. */
   ageWaiting: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [['const isLongLived = channels.every(', 'const isLongLived = false && channels.every(']],
@@ -83,7 +86,7 @@ export const deliveryMutants: Mutants = {
   directOrder: {
     file: 'core/delivery/direct-push.ts',
     edits: [['each.lastChangedRound !== channel.lastChangedRound', 'true']],
-    caughtBy: ['swarm', 1, 'direct'],
+    caughtBy: ['swarm', 1, 'direct push'],
   },
   /** The direct push leaves out a channel that has evicted a new message in the same step. */
   directGap: {
@@ -108,7 +111,7 @@ export const deliveryMutants: Mutants = {
     edits: [[' && this.subscribers.waiting === 0', '']],
     caughtBy: 'removedChannelWakesSubscriber',
   },
-  /** R11: subscribers that are waiting get that gap, too. */
+  /** R11: when a majority has lost its state, subscribers that are already waiting receive the gap, too. */
   gapForWaiting: {
     file: 'core/delivery/message-store.ts',
     edits: [['if (before.time < horizon) this.channels.markAllChanged()', '']],
@@ -126,13 +129,13 @@ export const deliveryMutants: Mutants = {
     edits: [[' && floor.fingerprint === this.channels.rules.fingerprint', '']],
     caughtBy: 'ruleIsNew',
   },
-  /** Later ticks remove the rest. */
+  /** Later ticks remove the messages that one step of a purge has left. */
   purgeContinues: {
     file: 'core/delivery/message-store.ts',
     edits: [['    this.channels.applyPurges()\n', '']],
     caughtBy: 'largePurgeIsSpread',
   },
-  /** Other messages expire meanwhile. */
+  /** Other messages still expire while a purge is in progress. */
   purgeAfterExpiry: {
     file: 'core/delivery/message-store.ts',
     edits: [
@@ -151,13 +154,13 @@ export const deliveryMutants: Mutants = {
   keepReported: {
     file: 'core/delivery/read-position.ts',
     edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
-    caughtBy: ['swarm', 2, 'C5'],
+    caughtBy: ['swarm', 2, 'bad cursor'],
   },
   /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
   gapAfterVisit: {
     file: 'core/delivery/read-position.ts',
     edits: [['isRelated ||= mark !== gapReported', 'isRelated = true']],
-    caughtBy: ['majorityrestarts', 2439, 'majority'],
+    caughtBy: ['majorityrestarts', 2439, 'quorum'],
   },
   /** Each cursor names a node of its cluster. */
   cursorNamesCluster: {
@@ -165,7 +168,7 @@ export const deliveryMutants: Mutants = {
     edits: [['entries.push([oldest, 0, none])', '{}']],
     caughtBy: 'restartBeforeFirstCursorMoves',
   },
-  /** A gap stays due at an observer that still knows the former cluster. */
+  /** A pending gap stays pending at an observer that still knows the former cluster. */
   gapStaysDue: {
     file: 'core/delivery/read-position.ts',
     edits: [['cursor.marks.includes(gapPending)', 'false']],
@@ -177,11 +180,11 @@ export const deliveryMutants: Mutants = {
     edits: [[' || entry.expiresMs <= nowMs) return false', ') return false']],
     caughtBy: 'signalExpires',
   },
-  /** A copy is no new message. */
+  /** The copy of a last value is not delivered as a new message. */
   lastValueOnce: {
     file: 'core/delivery/read-position.ts',
     edits: [['return this.#isBefore(lastValue.original)', 'return true']],
-    caughtBy: ['lasting', 5, 'lastValue'],
+    caughtBy: ['lasting', 5, 'last value'],
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
   lastValueTie: {
@@ -189,13 +192,16 @@ export const deliveryMutants: Mutants = {
     edits: [['if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id', '']],
     caughtBy: 'pagesAcrossCopies',
   },
-  /** It also ends for records that the serving node lacks, or another node would skip the values among them. */
+  /**
+   * The gap exemption of a paged read of last values ends for records that the serving node lacks. Otherwise another
+   * node would skip the values among them.
+   */
   lastValueExcuseShrinks: {
     file: 'core/delivery/read-position.ts',
     edits: [['Math.min(this.#reportedOf(id), committed)', 'this.#reportedOf(id)']],
     caughtBy: 'pagesAcrossUnknownCopy',
   },
-  /** A gap is told once. */
+  /** A gap is reported once. */
   gapOnce: {
     file: 'core/delivery/read-position.ts',
     edits: [["if ('reported' in cursor) reading.reported = cursor.reported", '']],
@@ -205,16 +211,16 @@ export const deliveryMutants: Mutants = {
   skipLateLists: {
     file: 'core/delivery/read-position.ts',
     edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
-    caughtBy: ['presencesplits', 4, 'presence'],
+    caughtBy: ['presencesplits', 4, 'wrong member list'],
   },
 
-  /** A stream gets no new messages while it reads the ones that it has missed. */
+  /** A push subscriber receives no new messages while it reads the ones that it has missed. */
   catchUpFirst: {
     file: 'core/delivery/subscribers.ts',
     edits: [['if (subscription.isBehind) continue', '']],
-    caughtBy: ['swarm', 58, 'C4'],
+    caughtBy: ['swarm', 58, 'causality'],
   },
-  /** A poll whose search stops answers immediately. */
+  /** A poll whose search stops responds immediately. */
   searchAnswers: {
     file: 'core/delivery/subscribers.ts',
     edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
@@ -227,10 +233,10 @@ export const deliveryMutants: Mutants = {
     caughtBy: 'largePurgeIsSpread',
   },
 
-  /** A message in several rings comes once. */
+  /** A message in several rings is delivered once. */
   mergeOnce: {
     file: 'core/delivery/unread.ts',
     edits: [['if (previous?.is(earliest.entry)) chargeSkip', 'if (false) chargeSkip']],
-    caughtBy: ['features', 1, 'shared'],
+    caughtBy: ['features', 1, 'multi-channel message'],
   },
 }

@@ -7,13 +7,13 @@ export const engineMutants: Mutants = {
   refusedBatch: {
     file: 'core/admission.ts',
     edits: [['conflict && !duplicates.includes(false)', 'conflict && duplicates.length > 0']],
-    caughtBy: ['conflicts', 1, 'C6'],
+    caughtBy: ['conflicts', 1, 'phantom'],
   },
   /** A batch that is stored in part names the messages that are not stored. */
   partialBatch: {
     file: 'core/admission.ts',
     edits: [['{ ...stored, errors: conflict.errors }', 'stored']],
-    caughtBy: ['conflicts', 1, 'key'],
+    caughtBy: ['conflicts', 1, 'wrong deduplication'],
   },
   /** A member refuses the writes that have waited during its pause. */
   staleAtMember: {
@@ -25,7 +25,7 @@ export const engineMutants: Mutants = {
   producerOrder: {
     file: 'core/admission.ts',
     edits: [['else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)', '']],
-    caughtBy: ['producers', 1, 'C9'],
+    caughtBy: ['producers', 1, 'publisher order'],
   },
   /** A refused purge creates no channels. */
   refusedPurgeIsFree: {

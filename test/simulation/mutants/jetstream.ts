@@ -16,13 +16,13 @@ export const jetStreamMutants: Mutants = {
     caughtBy: 'eraseAwaitsRetries',
   },
 
-  /** It gives a gap for a purged message. */
+  /** A history read reports a gap for a purged message. */
   streamPurgeGap: {
     file: 'core/jetstream/history/forward-read.ts',
     edits: [['if (isPurged && offset > this.#reportedUpTo) this.#reportPurged()', '']],
     caughtBy: 'markerHidesHistory',
   },
-  /** It gives a gap for messages that NATS may have deleted for a purge. */
+  /** A history read reports a gap for messages that NATS may have deleted for a purge. */
   streamErasedGap: {
     file: 'core/jetstream/history/forward-read.ts',
     edits: [['if (this.#hasUnreadPurge(page)) this.#reportPurged()', '']],
@@ -34,7 +34,7 @@ export const jetStreamMutants: Mutants = {
     edits: [['if (this.start.query.isFresh) return false', '']],
     caughtBy: 'newChannelHasNoGap',
   },
-  /** Nor does it if its read takes several responses. */
+  /** A channel that has begun after a purge has no gap, even if its read takes several responses. */
   streamNewChannelCursor: {
     file: 'core/jetstream/history/forward-read.ts',
     edits: [['Math.max(this.scanner.offset, this.#purgedUpTo)', 'this.scanner.offset']],
@@ -47,7 +47,7 @@ export const jetStreamMutants: Mutants = {
     edits: [['if (this.purges.isRemoving(this.request)) return true', '']],
     caughtBy: 'purgedValuesDuringHistoryRead',
   },
-  /** Those holes give other channels no gap. */
+  /** The holes that a purge leaves in a JetStream stream cause no gap on other channels. */
   streamPurgeHoles: {
     file: 'core/jetstream/history/history-read.ts',
     edits: [['seqAfter(this.purges.latest - 1)', '0']],
@@ -80,7 +80,7 @@ export const jetStreamMutants: Mutants = {
     caughtBy: 'purgeDuringHistoryRead',
   },
 
-  /** A tenant stays open until then. */
+  /** A tenant stays open until its purged messages are erased. */
   eraseKeepsTenant: {
     file: 'core/jetstream/jetstream-log.ts',
     edits: [[' || tenant.eraser.pending.size > 0', '']],

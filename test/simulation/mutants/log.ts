@@ -1,5 +1,5 @@
 // The mutants of `src/core/log`, sorted by file.
-// Each comment states the rule that the mutant breaks.
+// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const logMutants: Mutants = {
@@ -7,14 +7,14 @@ export const logMutants: Mutants = {
   wallFloor: {
     file: 'core/log/hybrid-logical-clock.ts',
     edits: [['Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)', 'this.#time + 1']],
-    caughtBy: ['blackout', 1, 'C9'],
+    caughtBy: ['blackout', 1, 'publisher order'],
   },
 
   /** R8: the heaviest publisher is evicted first, at every node. */
   publisherIsCopied: {
     file: 'core/log/record-store.ts',
     edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
-    caughtBy: ['crowded', 5, 'fair'],
+    caughtBy: ['crowded', 5, 'unfair eviction'],
   },
   /** R8: a cursor that names a forgotten origin needs no later record to show that it has read that origin. */
   proxyFloor: {
@@ -22,10 +22,10 @@ export const logMutants: Mutants = {
     edits: [[' && !named.includes(forgotten)', '']],
     caughtBy: 'readerStopsAtForgottenEnd',
   },
-  /** A node that joins learns the range of a holder. */
+  /** A node that joins learns the range of sequence numbers that a dedup record covers. */
   rangesTravel: {
     file: 'core/log/record-store.ts',
     edits: [['const coversRange = dedupKey !== undefined && since < number', 'const coversRange = false']],
-    caughtBy: ['producers', 1, 'key'],
+    caughtBy: ['producers', 1, 'wrong deduplication'],
   },
 }

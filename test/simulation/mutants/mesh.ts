@@ -1,5 +1,5 @@
 // The mutants of `src/core/mesh`, sorted by file.
-// Each comment states the rule that the mutant breaks.
+// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const meshMutants: Mutants = {
@@ -15,19 +15,19 @@ export const meshMutants: Mutants = {
     edits: [['lagSeconds ? 1000 * lagSeconds : options', 'options']],
     caughtBy: 'lostObserverIsNamed',
   },
-  /** Then it is forgotten. */
+  /** An absent observer is forgotten once it can no longer be serving. */
   absentForgotten: {
     file: 'core/mesh/absent-observers.ts',
     edits: [['now.ms > sighting.followedMs + rememberedMs', 'false']],
     caughtBy: 'lostObserverIsNamed',
   },
-  /** It is not forgotten while a member is missing. */
+  /** An absent observer is not forgotten while a member that it may follow is missing. */
   absentWithMember: {
     file: 'core/mesh/absent-observers.ts',
     edits: [['if (mayFollowMissingMember)', 'if (false)']],
     caughtBy: 'observerOfMissingMember',
   },
-  /** Nor is it forgotten before that member is suspected. */
+  /** An absent observer is not forgotten before a member that it may follow can be suspected. */
   absentUntilSuspected: {
     file: 'core/mesh/absent-observers.ts',
     edits: [['servingMs = lagMs + options.suspectTimeoutMs', 'servingMs = lagMs']],
@@ -39,7 +39,7 @@ export const meshMutants: Mutants = {
     edits: [['!superseded && !detector.isDead(id, now.ms)', 'true']],
     caughtBy: 'observerOfMissingMember',
   },
-  /** Its source remembers that for longer than the other members remember the observer. */
+  /** The source of an observer remembers its graceful stop for longer than the other members remember the observer. */
   goodbyeRemembered: {
     file: 'core/mesh/absent-observers.ts',
     edits: [['2 * servingMs', 'servingMs']],
@@ -64,7 +64,7 @@ export const meshMutants: Mutants = {
     edits: [
       ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
-    caughtBy: ['swarm', 3, 'C2'],
+    caughtBy: ['swarm', 3, 'unreported gap'],
   },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
@@ -72,13 +72,13 @@ export const meshMutants: Mutants = {
     edits: [['if (this.#heldTarget) return', 'return']],
     caughtBy: 'orphansAreDropped',
   },
-  /** It reports that gap only once. */
+  /** A node reports the gap for records that no node can supply only once. */
   lossOnce: {
     file: 'core/mesh/catch-up.ts',
     edits: [['this.#announced.add(peer.state)', '']],
     caughtBy: 'lossIsAnnouncedOnce',
   },
-  /** Promise 2: a page that announces more records is evidence of them, like a heartbeat. */
+  /** A page that announces more records is evidence of them, like a heartbeat. */
   unfinishedCopy: {
     file: 'core/mesh/catch-up.ts',
     edits: [['id === this.#unfinished || ', '']],
@@ -108,13 +108,13 @@ export const meshMutants: Mutants = {
     edits: [['if (this.#heldTarget) return', '']],
     caughtBy: 'memberDiesAtInstall',
   },
-  /** Promise 5: a member that lags behind a greater view is not ready. */
+  /** A member that lags behind a greater view is not ready. */
   laggingIsUnready: {
     file: 'core/mesh/catch-up.ts',
     edits: [['isStuck || isGraceOver ? betterPeer : undefined', 'undefined']],
-    caughtBy: ['weak', 27, 'current'],
+    caughtBy: ['weak', 27, 'stale weak node'],
   },
-  /** Nor does a node without `--join`, because it waits for its leader. */
+  /** A node without `--join` that loses its links while it copies causes no gap, because it waits for its leader. */
   founderAwaitsLeader: {
     file: 'core/mesh/catch-up.ts',
     edits: [['if (isCaughtUp && viewChange.view.id.ballot === 0) return true', '']],
@@ -131,13 +131,13 @@ export const meshMutants: Mutants = {
   stateFileOfOthers: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.#restorer === undefined', '!this.isRestoring']],
-    caughtBy: ['statefiles', 5, 'stateFile'],
+    caughtBy: ['statefiles', 5, 'state file'],
   },
   /** A node without `--join` and without a file has not served while it lacks a quorum. */
   stateFileQuorum: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.#hasQuorum && ', '']],
-    caughtBy: ['statefilesmajority', 12, 'stateFile'],
+    caughtBy: ['statefilesmajority', 12, 'state file'],
   },
   /** A starting node waits until it has committed what another member has restored. */
   stateFileInFlight: {
@@ -149,13 +149,13 @@ export const meshMutants: Mutants = {
   stateFilePartial: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.mesh.isCaughtUp && !this.isRestoring', 'this.mesh.isCaughtUp']],
-    caughtBy: ['statefiles', 2, 'stateFile'],
+    caughtBy: ['statefiles', 2, 'state file'],
   },
   /** New values are ordered after restored ones, even if the clock has gone back. */
   stateFileClock: {
     file: 'core/mesh/durable-state.ts',
     edits: [['clock.witness(lastValue.original.time)', '']],
-    caughtBy: ['statefiles', 10, 'stateFile'],
+    caughtBy: ['statefiles', 10, 'state file'],
   },
   /** Members restore one after the other. */
   stateFileTurns: {
@@ -180,13 +180,13 @@ export const meshMutants: Mutants = {
     edits: [['const jumpMs = this.#jumpMs', 'const jumpMs = 0']],
     caughtBy: 'firstClockIsAhead',
   },
-  /** A wall clock that is behind those of most nodes does not prolong the life of a value. */
+  /** A wall clock that is behind those of most nodes does not prolong the lifetime of a value. */
   stateFileSlowClock: {
     file: 'core/mesh/durable-state.ts',
     edits: [['clocks.checkedWallMs', 'this.wallMs']],
     caughtBy: 'expiredValueStaysAway',
   },
-  /** A wall clock that has gone back does not prolong the life of a value. */
+  /** A wall clock that has gone back does not prolong the lifetime of a value. */
   stateFileClockBack: {
     file: 'core/mesh/durable-state.ts',
     edits: [['stoppedMs >= 0 && ', '']],
@@ -210,7 +210,7 @@ export const meshMutants: Mutants = {
     edits: [['if (isMarker) store', 'if (false) store']],
     caughtBy: 'fileAppliesOwnMarkers',
   },
-  /** They apply while the file is loaded, before a jump of the clock can expire them. */
+  /** The markers of a file apply while it is loaded, before a jump of the clock can expire them. */
   fileMarkersAtLoad: {
     file: 'core/mesh/durable-state.ts',
     edits: [['.filter((value) => !this.#applyPurge(value)).reverse()', '.reverse()']],
@@ -233,7 +233,7 @@ export const meshMutants: Mutants = {
   clockAfterMessages: {
     file: 'core/mesh/gossip.ts',
     edits: [['clock.advanceClock(clock.time / ticksPerMs, now.ms)', '']],
-    caughtBy: ['hours', 60, 'hangup'],
+    caughtBy: ['hours', 60, 'protocol error'],
   },
 
   /** R8: a node without `--join` learns where dead origins end, like any node that joins. */
@@ -254,7 +254,7 @@ export const meshMutants: Mutants = {
     edits: [['if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)', '']],
     caughtBy: 'joinWhileForgetting',
   },
-  /** R10: what a node has accepted while it was cut off does not come late. */
+  /** R10: what a node has accepted while it was partitioned is not delivered late. */
   dropClosed: {
     file: 'core/mesh/install-view.ts',
     edits: [['dropClosed(orderedLog, sync, decision))', 'decision)']],
@@ -264,7 +264,7 @@ export const meshMutants: Mutants = {
   holesComeLast: {
     file: 'core/mesh/install-view.ts',
     edits: [['merge(mesh, trimmedDecisions)', 'merge(mesh, decisions)']],
-    caughtBy: ['majority', 27, 'ids'],
+    caughtBy: ['majority', 27, 'id mismatch'],
   },
   /** Records that the previous view has committed get their ids without the holes that another view has left. */
   holesOfMembersOnly: {
@@ -277,7 +277,7 @@ export const meshMutants: Mutants = {
   rowsNeedLog: {
     file: 'core/mesh/matrix-clock.ts',
     edits: [['if (receivedOf(id) < (pending[member] ?? missing())) continue', '']],
-    caughtBy: ['messages', 6, 'I4'],
+    caughtBy: ['messages', 6, 'commit order'],
   },
 
   /** R4: a node accepts nothing between its STATE message and the new view. */
@@ -287,15 +287,15 @@ export const meshMutants: Mutants = {
       ['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true'],
       ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong'],
     ],
-    caughtBy: ['crashes', 8, 'I2'],
+    caughtBy: ['crashes', 8, 'bad view start'],
   },
   /** R4: publishes during a view change wait for the new view. */
   queueWhileFrozen: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true']],
-    caughtBy: ['crashes', 8, 'I2'],
+    caughtBy: ['crashes', 8, 'bad view start'],
   },
-  /** Promise 2: a node that knows of records that nobody can supply reports a gap. */
+  /** A node that knows of records that nobody can supply reports a gap. */
   knownLoss: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['if (this.catchUp.detectLoss())', 'if (false)']],
@@ -307,17 +307,17 @@ export const meshMutants: Mutants = {
     edits: [['if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()', '']],
     caughtBy: 'orphansFoundCluster',
   },
-  /** The records of a founder's own view are no such copy. */
+  /** The records of a founder's own view do not count as an incomplete copy from a dead cluster. */
   ownViewIsNoOrphan: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['received > 0 && !viewChange.view.members.includes(id)', 'received > 0']],
-    caughtBy: ['dense', 24, 'gap'],
+    caughtBy: ['dense', 24, 'false gap'],
   },
   /** A node is not ready before it has restored its file. */
   stateFileReady: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['super.refusal ?? this.durable.refusal', 'super.refusal']],
-    caughtBy: ['statefiles', 2, 'stateFile'],
+    caughtBy: ['statefiles', 2, 'state file'],
   },
   /** A node without `--join` waits for its cluster before it restores. */
   stateFileFounder: {
@@ -337,7 +337,7 @@ export const meshMutants: Mutants = {
     edits: [['this.now.ms < this.#startedMs + this.options.bootstrapMs', 'false']],
     caughtBy: 'founderRestarts',
   },
-  /** Its source notes that immediately. */
+  /** The source of an observer records immediately that the observer has stopped. */
   goodbyeNoted: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['this.#absentObservers.recordFollowing(input.message.observers)', '{}']],
@@ -348,7 +348,7 @@ export const meshMutants: Mutants = {
   ackAll: {
     file: 'core/mesh/own-log.ts',
     edits: [["ack === 'local' && this.mesh.options.quorum === 1", 'true']],
-    caughtBy: ['crashes', 1, 'I3'],
+    caughtBy: ['crashes', 1, 'log order'],
   },
   /** A batch is delivered once all members hold all of it. */
   wholeBatches: {
@@ -356,13 +356,16 @@ export const meshMutants: Mutants = {
     edits: [['if (first) first.batchRemaining = count - 1', '']],
     caughtBy: 'killInBatch',
   },
-  /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
+  /**
+   * A record says up to which position its origin knew the dedup keys. All nodes decide by that position, and not by
+   * their own options.
+   */
   keysAgreed: {
     file: 'core/mesh/own-log.ts',
     edits: [['completeDedupKeys(orderedLog.committedTime(), Math.ceil(options.retentionMs))', 'completeDedupKeys(0)']],
     caughtBy: 'useKeyAgain',
   },
-  /** A record holds its key for whole milliseconds, because frames carry no other numbers. */
+  /** The lifetime of a dedup key is rounded to whole milliseconds, because frames carry only integers. */
   wholeHoldMs: {
     file: 'core/mesh/own-log.ts',
     edits: [['Math.ceil(options.retentionMs)', 'options.retentionMs']],
@@ -375,15 +378,15 @@ export const meshMutants: Mutants = {
     edits: [
       ['{ have, committed }] of this.states', '{ have, committed }] of [...this.states].filter(([id]) => id === self)'],
     ],
-    caughtBy: ['crashes', 1, 'I2'],
+    caughtBy: ['crashes', 1, 'bad view start'],
   },
   /** A loss concerns only the cursors from before it. The checker must not let the node choose the extent. */
   lossExtent: {
     file: 'core/mesh/proposal.ts',
     edits: [['roster.hasLoss ? time + 1 : 0', 'roster.hasLoss ? time + 60_000 * 1024 : 0']],
-    caughtBy: ['majorityrestarts', 2, 'horizon'],
+    caughtBy: ['majorityrestarts', 2, 'horizon ahead'],
   },
-  /** Promise 5: a node is proposed for a view only when it is current. */
+  /** A node is proposed for a view only when it is current. */
   admitCurrent: {
     file: 'core/mesh/proposal.ts',
     edits: [['return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)', 'return true']],
@@ -396,7 +399,7 @@ export const meshMutants: Mutants = {
         ],
       },
     ],
-    caughtBy: ['weak', 27, 'frozen'],
+    caughtBy: ['weak', 27, 'frozen too long'],
   },
   /** R9: a view change waits the whole suspicion time for a silent member. */
   waitForMembers: {
@@ -429,11 +432,11 @@ export const meshMutants: Mutants = {
     caughtBy: 'emptyNodeCompletesMajority',
   },
 
-  /** A node founds a cluster only if no other node answers, not even to refuse it. */
+  /** A node founds a cluster only if no other node responds, not even to refuse it. */
   oneCluster: {
     file: 'core/mesh/readiness.ts',
     edits: [[' && this.#isAlone', '']],
-    caughtBy: ['names', 7, 'refused'],
+    caughtBy: ['names', 7, 'second cluster'],
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
@@ -447,13 +450,13 @@ export const meshMutants: Mutants = {
     edits: [['this.#isNew || detector.listAlive', 'detector.listAlive']],
     caughtBy: 'firstNodeRestarts',
   },
-  /** Nor does it while it waits for its first view with a ready node. */
+  /** A node that has just started reports no gap while it waits for its first view with a ready node. */
   expectUntilAdmitted: {
     file: 'core/mesh/readiness.ts',
     edits: [['this.#isNew || detector.listAlive(now.ms).some(({ state }) => state.ready)', 'this.#isNew']],
     caughtBy: 'firstNodeRestarts',
   },
-  /** It reports the gap once it has joined a cluster that does not know the cursor either. */
+  /** A node that has just started reports the gap once it has joined a cluster that does not know the cursor either. */
   expectNoMore: {
     file: 'core/mesh/readiness.ts',
     edits: [['if (this.#hadPeer || options.address', 'if (options.address']],
@@ -465,7 +468,7 @@ export const meshMutants: Mutants = {
     edits: [['incompatible ? incompatible < self :', 'incompatible ? false :']],
     caughtBy: 'incompatibleNodeYields',
   },
-  /** The older node goes on. */
+  /** Of two nodes that cannot read each other's frames, the older one keeps serving. */
   olderServes: {
     file: 'core/mesh/readiness.ts',
     edits: [['incompatible ? incompatible < self :', 'incompatible ? true :']],
@@ -488,7 +491,7 @@ export const meshMutants: Mutants = {
   possession: {
     file: 'core/mesh/replication.ts',
     edits: [[`origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)`, 'true']],
-    caughtBy: ['crashes', 1, 'I4'],
+    caughtBy: ['crashes', 1, 'commit order'],
   },
   /** R2: only agreed views exclude members. A node does not ignore members that it cannot reach. */
   agreedViews: {
@@ -500,7 +503,7 @@ export const meshMutants: Mutants = {
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 8, 'C3'],
+    caughtBy: ['messages', 8, 'out of order'],
   },
   /** R1: the first messages of a new cluster are accepted before its clock is known here. */
   admitEarlyMessages: {
@@ -509,14 +512,16 @@ export const meshMutants: Mutants = {
     caughtBy: 'messageBeforeClock',
   },
 
-  /** Promise 5: a member that confirms records, but ever later, is excluded. */
+  /** A member that confirms records, but ever later, is excluded. */
   excludeStragglers: {
     file: 'core/mesh/replicator.ts',
     edits: [['const isHalfKeepingUp = ', 'const isHalfKeepingUp = false && ']],
     caughtBy: 'memberFallsBehind',
   },
 
-  /** A member that is left alone has lost nothing. The checker must not take the node's own report as an excuse. */
+  /**
+   * A member that is left alone has lost nothing. The checker must not accept the node's own report as a justification.
+   */
   loneSurvivor: {
     file: 'core/mesh/view-change.ts',
     edits: [
@@ -525,9 +530,9 @@ export const meshMutants: Mutants = {
         'roster.hasLoss || proposal.hasOrphans || (proposal.members.length === 1 && this.view.members.length > 1)',
       ],
     ],
-    caughtBy: ['crashes', 5, 'gap'],
+    caughtBy: ['crashes', 5, 'false gap'],
   },
-  /** Promise 5: the members agree to exclude a slow member even if it is older than the proposer. */
+  /** The members agree to exclude a slow member even if it is older than the proposer. */
   excludeOldest: {
     file: 'core/mesh/view-change.ts',
     edits: [['(id < from && !isLate)', 'id < from']],
@@ -552,7 +557,7 @@ export const meshMutants: Mutants = {
   majorityViews: {
     file: 'core/mesh/view-change.ts',
     edits: [['members.length < mesh.options.quorum', 'false']],
-    caughtBy: ['majority', 11, 'majority'],
+    caughtBy: ['majority', 11, 'quorum'],
   },
   /** The cursors of a dead cluster get a gap, even if a joining node brings an incomplete copy of its messages. */
   gapAfterOrphans: {
@@ -594,7 +599,7 @@ export const meshMutants: Mutants = {
   readyInNewView: {
     file: 'core/mesh/view-change.ts',
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
-    caughtBy: ['majority', 2845, 'deaf'],
+    caughtBy: ['majority', 2845, 'stale read'],
   },
   /** R10: a node without a majority excludes nobody for being stalled, and readmits those that it has excluded. */
   noExclusionWithoutMajority: {
@@ -604,6 +609,6 @@ export const meshMutants: Mutants = {
       ['excludedUntilMs && this.tooFew === undefined', 'excludedUntilMs'],
       ['wasAway && !differs ? 0 : ', ''],
     ],
-    caughtBy: ['majority', 10754, 'C7'],
+    caughtBy: ['majority', 10754, 'stuck'],
   },
 }

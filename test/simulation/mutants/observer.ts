@@ -9,11 +9,11 @@ export const observerMutants: Mutants = {
     edits: [['results.isStale(pending.publisher, pending.sinceMs)', 'false']],
     caughtBy: 'pausedNodeRefuses',
   },
-  /** An observer answers a publish once it has committed the message itself. */
+  /** An observer acknowledges a publish once it has committed the message itself. */
   showBeforeAck: {
     file: 'core/observer/forwards.ts',
     edits: [['this.#hasCommitted(outcome.ids)', 'true']],
-    caughtBy: ['observers', 1, 'own'],
+    caughtBy: ['observers', 1, 'unreadable write'],
   },
   /** An observer sends a publish to a second node only if the first has refused it. */
   forwardOnce: {
@@ -26,15 +26,15 @@ export const observerMutants: Mutants = {
   wholeAnswers: {
     file: 'core/observer/observer-log.ts',
     edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
-    caughtBy: ['observers', 1, 'C2'],
+    caughtBy: ['observers', 1, 'unreported gap'],
   },
-  /** An observer is as far behind as its source, and the way from there. */
+  /** The lag of an observer includes the lag of its source. */
   lagAddsUp: {
     file: 'core/observer/observer-log.ts',
     edits: [['sentMs - behindMs', 'sentMs']],
     caughtBy: 'observersLoseMembers',
   },
-  /** The lag is the age of the request, not of the answer. */
+  /** The lag of an observer counts from when it sent a ping, and not from when the pong arrived. */
   lagByRoundTrip: {
     file: 'core/observer/observer-log.ts',
     edits: [['sentMs - behindMs', 'this.now.ms - behindMs']],
@@ -46,7 +46,7 @@ export const observerMutants: Mutants = {
     edits: [['return wasBetter && isBetter', 'return false']],
     caughtBy: 'sourceIsCutOff',
   },
-  /** An observer leaves a source through which it hears no member. */
+  /** An observer leaves a source through which it reaches no member. */
   leaveSilentSource: {
     file: 'core/observer/observer-log.ts',
     edits: [['if (this.id) return this.#lastHeartbeatMs', 'if (this.id) return Infinity']],

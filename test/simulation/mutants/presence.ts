@@ -3,13 +3,13 @@
 import type { Mutants } from './mutant.js'
 
 export const presenceMutants: Mutants = {
-  /** A close does not end a lease. */
+  /** A closed connection leaves its lease a grace period. */
   closeLeavesGrace: {
     file: 'core/presence/leases.ts',
     edits: [['write(presenceGraceMs)', 'write(1)']],
     caughtBy: 'tabReloads',
   },
-  /** A close shortens a lease. */
+  /** A closed connection shortens its lease. */
   closeShortens: {
     file: 'core/presence/leases.ts',
     edits: [["if (news === 'closed' && Math.max(", 'if (false && Math.max(']],
@@ -55,11 +55,11 @@ export const presenceMutants: Mutants = {
     ],
     caughtBy: 'pausesInARow',
   },
-  /** The same as the simulator sees it. */
+  /** An outage spares only the leases that were running when it began. Here a seed checks that for a whole cluster. */
   outagesDoNotAddUpInClusters: {
     file: 'core/presence/rooms.ts',
     edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
-    caughtBy: ['ghosts', 4, 'ghost'],
+    caughtBy: ['ghosts', 4, 'stale member'],
   },
   /** A leave waits a moment for the first lease of another tab. */
   handover: {

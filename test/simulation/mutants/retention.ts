@@ -1,19 +1,19 @@
 // The mutants of `src/core/retention`, sorted by file.
-// Each comment states the rule that the mutant breaks.
+// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const retentionMutants: Mutants = {
-  /** A new pattern takes the floors of its channels. */
+  /** A new pattern inherits the floors of its channels. */
   patternTakesFloors: {
     file: 'core/retention/channel-map.ts',
     edits: [['pattern.inheritFloors(channel)\n    this.addHeap', 'this.addHeap']],
-    caughtBy: ['features', 2, 'pattern'],
+    caughtBy: ['features', 2, 'pattern mismatch'],
   },
   /** A pattern learns of new channels. */
   patternLearns: {
     file: 'core/retention/channel-map.ts',
     edits: [['for (const pattern of patterns) this.#link(pattern, channel)', '']],
-    caughtBy: ['features', 1, 'C4'],
+    caughtBy: ['features', 1, 'causality'],
   },
   /** No pattern matches a marker. */
   markersHidden: {
@@ -31,32 +31,32 @@ export const retentionMutants: Mutants = {
   prefixFloors: {
     file: 'core/retention/channel-registry.ts',
     edits: [['origin.floors.addRemovedChannel(channel.tenant, channel.name, seq)', '']],
-    caughtBy: ['crowded', 5, 'silent'],
+    caughtBy: ['crowded', 5, 'unreported eviction'],
   },
 
   /** R8: each channel remembers what it evicted of each origin. */
   floors: {
     file: 'core/retention/channels.ts',
     edits: [['channel.raiseFloor(origin, seq, nowMs)', '']],
-    caughtBy: ['tiny', 4, 'C4'],
+    caughtBy: ['tiny', 4, 'causality'],
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
     file: 'core/retention/channels.ts',
     edits: [['this.forgetting.set(origin, seq)', '']],
-    caughtBy: ['retention', 42, 'I9'],
+    caughtBy: ['retention', 42, 'corrupt ring'],
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
     file: 'core/retention/channels.ts',
     edits: [['for (const pattern of channel.patterns) pattern.inheritFloors(channel)', '']],
-    caughtBy: ['features', 2, 'pattern'],
+    caughtBy: ['features', 2, 'pattern mismatch'],
   },
   /** A message wakes the subscribers of its patterns. */
   patternWakes: {
     file: 'core/retention/channels.ts',
     edits: [['for (const pattern of channel.patterns) this.#markChanged(pattern)', '']],
-    caughtBy: ['features', 1, 'C2'],
+    caughtBy: ['features', 1, 'unreported gap'],
   },
   /** A full ring removes a message from itself only. */
   ownRing: {
@@ -138,7 +138,7 @@ export const retentionMutants: Mutants = {
     edits: [['if (!entry.isRetained) continue\n      for (const channel', 'continue\n      for (const channel']],
     caughtBy: 'purgeOutlastsMerge',
   },
-  /** That holds for a message that arrives after its purge, too. */
+  /** The gap for a message that arrives after its purge has the reason `purged`. */
   purgeReasonLate: {
     file: 'core/retention/channels.ts',
     edits: [['if (marker) marker.missedBefore =', 'if (marker && false) marker.missedBefore =']],
@@ -188,19 +188,22 @@ export const retentionMutants: Mutants = {
     ],
     caughtBy: 'useKeyAgain',
   },
-  /** A holder covers only numbers that are stored. A high-water mark would drop a message that was lost on the way. */
+  /**
+   * A dedup record covers only sequence numbers that are stored. A high-water mark would drop the retry of a message
+   * that was lost in transit.
+   */
   exactRanges: {
     file: 'core/retention/dedup-keys.ts',
     edits: [['dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined', 'dedupRecord']],
     caughtBy: 'retrySkippedNumber',
   },
-  /** The holder of a request covers all of its messages. */
+  /** The dedup record of a request covers all of its messages. */
   wholeRequest: {
     file: 'core/retention/dedup-keys.ts',
     edits: [['entry.since = previous.since\n', '\n']],
-    caughtBy: ['producers', 1, 'key'],
+    caughtBy: ['producers', 1, 'wrong deduplication'],
   },
-  /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
+  /** Settled numbers stay covered, for an old attempt that has waited in a paused node. */
   settledStayCovered: {
     file: 'core/retention/dedup-keys.ts',
     edits: [
@@ -228,13 +231,13 @@ export const retentionMutants: Mutants = {
     edits: [['this.#purges.extended.add(marker)', '']],
     caughtBy: 'extendedMarkerSpreads',
   },
-  /** It does so only once. */
+  /** A member replicates a marker that it has extended only once. */
   markerExtensionEnds: {
     file: 'core/retention/last-values.ts',
     edits: [['this.#purges.extended.delete(marker)', '']],
     caughtBy: 'extendedMarkerSpreads',
   },
-  /** It also saves that marker. */
+  /** A member saves a marker that it has extended. */
   markerExtensionSaved: {
     file: 'core/retention/last-values.ts',
     edits: [['this.changed?.add(record.channelRef as Channel)', '']],
@@ -252,7 +255,7 @@ export const retentionMutants: Mutants = {
     edits: [['this.#formerRule.ageMs = ageMs', '']],
     caughtBy: 'fileRevealsFormerRule',
   },
-  /** That rule is forgotten when all its values have expired. */
+  /** A former rule that a state file reveals is forgotten when all its values have expired. */
   formerRuleForgotten: {
     file: 'core/retention/last-values.ts',
     edits: [['Math.ceil(clockMs) + ageMs', 'Infinity']],
@@ -264,7 +267,7 @@ export const retentionMutants: Mutants = {
     edits: [['Math.max(lifetimeMs, this.#formerRule.ageMs)', 'this.#formerRule.ageMs']],
     caughtBy: 'sameRulesProlongNoMarker',
   },
-  /** Nor does a marker that was extended. */
+  /** An extended marker does not prolong the markers of other channels. */
   markerIsNoFormerRule: {
     file: 'core/retention/last-values.ts',
     edits: [['if (isMarkerName(channel) || kindOf', 'if (kindOf']],

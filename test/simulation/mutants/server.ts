@@ -9,13 +9,13 @@ export const serverMutants: Mutants = {
     edits: [
       ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
     ],
-    caughtBy: ['statefiles', 2, 'stateFile'],
+    caughtBy: ['statefiles', 2, 'state file'],
   },
   /** A save ends only when its header is on disk. */
   stateFileSyncsHeader: {
     file: 'server/node/state-journal.ts',
     edits: [['header, 0)\n    yield this.disk.sync(file)', 'header, 0)']],
-    caughtBy: ['statefiles', 3, 'stateFile'],
+    caughtBy: ['statefiles', 3, 'state file'],
   },
   /** A value that changes during a rewrite goes to the new file, too. */
   stateFileRewrite: {
@@ -27,7 +27,7 @@ export const serverMutants: Mutants = {
   stateFileReset: {
     file: 'server/node/state-journal.ts',
     edits: [['    this.#current = undefined\n', '']],
-    caughtBy: ['statefiles', 4, 'stateFile'],
+    caughtBy: ['statefiles', 4, 'state file'],
   },
   /** The state file is rewritten after a purge. */
   purgeRewritesFile: {
@@ -46,30 +46,30 @@ export const serverMutants: Mutants = {
   recoveryGap: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['page && !page.gap;', 'page;']],
-    caughtBy: ['centrifugo', 2, 'recovered'],
+    caughtBy: ['centrifugo', 2, 'false recovery'],
   },
   /** An offset names one message. The newest message is no substitute for it. */
   recoveryOffset: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['computeOffset(id) === offset', 'id !== ""']],
-    caughtBy: ['centrifugosplits', 1, 'C2'],
+    caughtBy: ['centrifugosplits', 1, 'duplicated'],
   },
   /** No push follows a reply with messages until the client has confirmed it. */
   recoveryConfirmation: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['!missed || missed.messages.length > 0', '!missed']],
-    caughtBy: ['centrifugolate', 4, 'C4'],
+    caughtBy: ['centrifugolate', 4, 'causality'],
   },
   /** A subscribe that replaces a subscription recovers only from the position that was sent last. */
   recoveryReplacement: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['position.epoch !== epoch || position.offset !== offset', 'false']],
-    caughtBy: ['centrifugolate', 4, 'C2'],
+    caughtBy: ['centrifugolate', 4, 'duplicated'],
   },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['findId(offset, maxRecoveryMessages + 1, true)', 'findId(offset, 1, true)']],
-    caughtBy: ['centrifugocalm', 8, 'needless'],
+    caughtBy: ['centrifugocalm', 8, 'failed recovery'],
   },
 }

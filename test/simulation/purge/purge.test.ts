@@ -1,4 +1,4 @@
-// `CARILLON_PURGE_SEEDS` sets how many seeds run, beginning with `CARILLON_TEST_SEED`.
+// Runs the simulation of purges. `CARILLON_PURGE_SEEDS` sets how many seeds run, beginning with `CARILLON_TEST_SEED`.
 import { test } from 'tap'
 import { seed } from '../../support/seed.js'
 import { simulatePurges } from './simulate-purges.js'

@@ -1,5 +1,6 @@
-// Purges in a cluster of three members and an observer, with crashes, partitions, stale state files and changes of
-// retention. It is apart from the main simulator, whose checks expect that a message is lost only by eviction.
+// A separate, smaller simulation for purges: three members and an observer, with crashes, partitions, stale state files
+// and changes of retention. The main simulator cannot run purges, because its checks expect that only eviction removes
+// a message.
 import { joinNames } from '../../../src/core/channels/names.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
@@ -75,7 +76,7 @@ class PurgeRun {
   readonly #readers: { channel: string; from: From; got: Set<unknown>; gapTurn: number }[]
   #isolated: number | undefined
   #turn = 0
-  /** The latest turn in which confirmed messages or dedup keys may have been lost, or been out of reach. */
+  /** The latest turn in which confirmed messages or dedup keys may have been lost, or been unreachable. */
   #lossTurn = -1
   #partitionTurn = 0
   #state: number
@@ -351,7 +352,7 @@ class PurgeRun {
   }
 }
 
-/** Returns the rule that this seed breaks, or undefined. */
+/** Runs one seed. Returns what went wrong, or undefined. */
 export const simulatePurges = (seed: number): string | undefined => {
   try {
     new PurgeRun(seed).run()

@@ -1,3 +1,4 @@
+// Copies the frames that nodes send to each other. That is faster than encoding them, and isolates the nodes as well.
 import { ByteSlice } from '../../../src/core/log/record.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { decode, encode } from '../../../src/server/cluster/wire/codec.js'
@@ -5,28 +6,31 @@ import { PeerError } from '../../../src/server/cluster/wire/peer-error.js'
 import { Violation } from '../checkers/violation.js'
 
 /**
- * What goes over the wire is a value: nothing that the sender does later may change it, and no receiver may change it
- * for another. So a message is copied as it is sent, and the copy frozen.
+ * Returns a frozen deep copy. As on a real network, the sender then cannot change a frame after sending it, and one
+ * receiver cannot change it for another.
  */
 export const copy = <T>(value: T): T => copyOf(value, new Map()) as T
 
-/** Records share their claim and position in a copy as they do after the wire, and their content no longer lies in the sender's store. */
+/**
+ * As after decoding, records that share a dedup key or a position also share its copy, and payloads no longer point
+ * into the sender's arena.
+ */
 const copyOf = (value: unknown, dedupKeys: Map<unknown, unknown>): unknown => {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof ByteSlice) return value.toString()
   if (Array.isArray(value)) return Object.freeze(value.map((each) => copyOf(each, dedupKeys)))
-  const made: Record<string, unknown> = { ...value }
-  for (const name in made) {
-    const field = made[name]
+  const result: Record<string, unknown> = { ...value }
+  for (const name in result) {
+    const field = result[name]
     if (typeof field !== 'object') continue
-    made[name] = dedupKeys.get(field) ?? copyOf(field, dedupKeys)
-    if (name === 'dedupKey' || name === 'position') dedupKeys.set(field, made[name])
+    result[name] = dedupKeys.get(field) ?? copyOf(field, dedupKeys)
+    if (name === 'dedupKey' || name === 'position') dedupKeys.set(field, result[name])
   }
-  return Object.freeze(made)
+  return Object.freeze(result)
 }
 
 /** Checks that peers can decode a message. They would close the link otherwise. */
 export const checkWire = (message: PeerMessage): void => {
   const read = decode(encode(message))
-  if (read instanceof PeerError) throw new Violation('wire', `${message.type}: ${read.message}`)
+  if (read instanceof PeerError) throw new Violation('bad frame', `${message.type}: ${read.message}`)
 }

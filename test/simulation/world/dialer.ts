@@ -1,3 +1,4 @@
+// Opens and reopens the connections of one incarnation, with the backoff and timeouts of a real node.
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Host, Incarnation } from './incarnation.js'
 import type { Link } from './link.js'
@@ -7,11 +8,11 @@ interface Target {
   readonly host: Host
   /** The nodes that are expected at this address. Empty for an address to join. */
   readonly peers: Set<NodeId>
-  /** An address to join. */
+  /** True for an address from `--join`. */
   seed: boolean
-  tries: number
+  attempts: number
   busy: boolean
-  /** How the last attempt ended; undefined before. */
+  /** How the last attempt ended. Undefined until the first attempt has ended. */
   result: 'refused' | 'other' | undefined
   notBeforeMs: number
 }
@@ -19,17 +20,18 @@ interface Target {
 const firstRetryMs = 30
 const lastRetryMs = 800
 const handshakeTimeoutMs = 1000
-const keepAwayMs = 4000
-/** A name is looked up this often. */
+/** How long a node does not dial a peer whose link it has closed on purpose. */
+const hangupBackoffMs = 4000
+/** The longest interval between two DNS lookups. */
 const resolveMs = 500
 
-/** Sees to it that one life has a connection to every address that it was told of, as `Links` of a real node does. */
+/** Maintains a connection to every address that an incarnation knows, as `Links` does in a real node. */
 export class Dialer {
   readonly #targets = new Map<Host, Target>()
-  /** It joins by a name, and its engine learns how dialling goes. */
+  /** True if the node joins by a DNS name. Only then does its engine get `dialled` inputs. */
   #isNamed = false
-  /** What the engine was last told. */
-  #told = JSON.stringify({ refusals: [], isUndecided: false })
+  /** The last `dialled` input, as JSON. */
+  #lastReported = JSON.stringify({ refusals: [], isUndecided: false })
 
   constructor(
     readonly incarnation: Incarnation,
@@ -37,13 +39,13 @@ export class Dialer {
     readonly random: () => number,
     seeds: readonly Host[],
   ) {
-    for (const host of seeds) this.#attempt(this.#target(host, true))
+    for (const host of seeds) this.#attempt(this.#getOrCreateTarget(host, true))
   }
 
-  #target(host: Host, seed: boolean): Target {
+  #getOrCreateTarget(host: Host, seed: boolean): Target {
     const known = this.#targets.get(host)
     if (known) return known
-    const target = { host, peers: new Set<NodeId>(), seed, tries: 0, busy: false, result: undefined, notBeforeMs: 0 }
+    const target = { host, peers: new Set<NodeId>(), seed, attempts: 0, busy: false, result: undefined, notBeforeMs: 0 }
     this.#targets.set(host, target)
     return target
   }
@@ -52,7 +54,7 @@ export class Dialer {
     return this.#targets.get(host)?.seed === true
   }
 
-  /** Joins by a name that leads to any of these hosts: each time to others, and perhaps to this one alone. */
+  /** Joins by a DNS name. Each lookup returns a random subset of these hosts, which may be only the node's own. */
   join(hosts: readonly Host[], isResolved = false): void {
     const { incarnation, network } = this
     this.#isNamed = true
@@ -62,42 +64,44 @@ export class Dialer {
         if (target.peers.size === 0 && !found.includes(host)) this.#targets.delete(host)
       for (const host of found) {
         if (host === incarnation.host) continue
-        const target = this.#target(host, true)
+        const target = this.#getOrCreateTarget(host, true)
         target.seed = true
         this.#attempt(target)
       }
     }
-    this.#tell(!isResolved)
-    network.schedule.after(resolveMs * this.random(), () => network.when(incarnation, () => this.join(hosts, true)))
+    this.#notifyEngine(!isResolved)
+    network.schedule.after(resolveMs * this.random(), () =>
+      network.whenRunning(incarnation, () => this.join(hosts, true)),
+    )
   }
 
-  /** Hosts that answered the last attempt with a refusal, and have not linked to this one since. */
+  /** The hosts that refused the last attempt, and have not connected to this node since. */
   get refusedBy(): readonly Host[] {
-    const refusing = [...this.#targets.values()].filter((each) => each.result === 'refused' && !this.#linked(each))
+    const refusing = [...this.#targets.values()].filter((each) => each.result === 'refused' && !this.#isLinked(each))
     return refusing.map(({ host }) => host)
   }
 
-  /** A link ends the refusal of its host, as in a real node. */
-  opened(): void {
-    for (const target of this.#targets.values()) if (this.#linked(target)) target.result = 'other'
-    if (this.#isNamed) this.#tell()
+  /** Called when a link opens. That clears the refusal of its host, as in a real node. */
+  onLinkOpened(): void {
+    for (const target of this.#targets.values()) if (this.#isLinked(target)) target.result = 'other'
+    if (this.#isNamed) this.#notifyEngine()
   }
 
-  #tell(isUndecided = false): void {
+  #notifyEngine(isUndecided = false): void {
     const seeds = [...this.#targets.values()].filter(({ seed }) => seed)
     const refusals = this.refusedBy.map(({ address }) => ({ address, reason: 'bad_secret' }))
     const dialled = {
       refusals,
-      isUndecided: isUndecided || seeds.some((each) => each.result === undefined && !this.#linked(each)),
+      isUndecided: isUndecided || seeds.some((each) => each.result === undefined && !this.#isLinked(each)),
     }
     const text = JSON.stringify(dialled)
-    if (text === this.#told) return
-    this.#told = text
+    if (text === this.#lastReported) return
+    this.#lastReported = text
     this.network.input(this.incarnation, { type: 'dialled', ...dialled })
   }
 
   dial(host: Host, peer: NodeId): void {
-    const target = this.#target(host, false)
+    const target = this.#getOrCreateTarget(host, false)
     target.peers.add(peer)
     this.#attempt(target)
   }
@@ -114,26 +118,26 @@ export class Dialer {
     if (!link) return
     const { host } = link.ends[link.sideOf(this.incarnation) === 0 ? 1 : 0].incarnation
     const target = this.#targets.get(host)
-    if (target) target.notBeforeMs = this.network.schedule.nowMs + keepAwayMs
+    if (target) target.notBeforeMs = this.network.schedule.nowMs + hangupBackoffMs
     link.close(this.incarnation, true)
   }
 
-  closed({ host }: Incarnation): void {
+  onLinkClosed({ host }: Incarnation): void {
     const target = this.#targets.get(host)
     if (!target) return
-    target.tries = 0
-    this.#later(target)
+    target.attempts = 0
+    this.#scheduleRetry(target)
   }
 
-  /** Dials beside a link that is quiet. The new one takes its place, if it still is quiet then. */
-  again(quiet: Link): void {
+  /** Opens a second connection beside a silent link. The new one replaces the link if that is still silent then. */
+  redial(quiet: Link): void {
     const { incarnation, network } = this
     const { host } = quiet.ends[quiet.sideOf(incarnation) === 0 ? 1 : 0].incarnation
-    if (network.blocked(incarnation.host, host) || network.blocked(host, incarnation.host)) return
+    if (network.isBlocked(incarnation.host, host) || network.isBlocked(host, incarnation.host)) return
     network.schedule.after(network.delayMs(incarnation.host, host) * 2, () =>
-      network.when(incarnation, () => {
-        const there = host.incarnation
-        if (there && this.#mayMeet(there)) network.connect(incarnation, there)
+      network.whenRunning(incarnation, () => {
+        const remote = host.incarnation
+        if (remote && this.#canConnect(remote)) network.connect(incarnation, remote)
       }),
     )
   }
@@ -142,26 +146,26 @@ export class Dialer {
     return host.incarnation !== undefined && this.incarnation.host.refusals + host.refusals > 0
   }
 
-  #mayMeet(there: Incarnation): boolean {
+  #canConnect(remote: Incarnation): boolean {
     const { incarnation, network } = this
-    if (this.#isRefusedBy(there.host)) return false
-    return network.schedule.nowMs >= there.host.pausedUntilMs && !incarnation.leaving && !there.leaving
+    if (this.#isRefusedBy(remote.host)) return false
+    return network.schedule.nowMs >= remote.host.pausedUntilMs && !incarnation.leaving && !remote.leaving
   }
 
-  #later(target: Target): void {
+  #scheduleRetry(target: Target): void {
     if (target.busy) return
     target.busy = true
     const { schedule } = this.network
-    const backoffMs = Math.min(lastRetryMs, firstRetryMs * 2 ** target.tries++) * (0.5 + this.random())
+    const backoffMs = Math.min(lastRetryMs, firstRetryMs * 2 ** target.attempts++) * (0.5 + this.random())
     schedule.at(Math.max(schedule.nowMs + backoffMs, target.notBeforeMs), () =>
-      this.network.when(this.incarnation, () => {
+      this.network.whenRunning(this.incarnation, () => {
         target.busy = false
         this.#attempt(target)
       }),
     )
   }
 
-  #linked({ host }: Target): boolean {
+  #isLinked({ host }: Target): boolean {
     for (const link of this.incarnation.links.values())
       if (link.ends[0].incarnation.host === host || link.ends[1].incarnation.host === host) return true
     return false
@@ -169,27 +173,27 @@ export class Dialer {
 
   #attempt(target: Target): void {
     const { incarnation, network } = this
-    if (target.busy || this.#linked(target) || this.#targets.get(target.host) !== target) return
+    if (target.busy || this.#isLinked(target) || this.#targets.get(target.host) !== target) return
     target.busy = true
-    const ways = network.delayMs(incarnation.host, target.host)
-    const cut = network.blocked(incarnation.host, target.host) || network.blocked(target.host, incarnation.host)
-    const lateMs = cut ? handshakeTimeoutMs : ways * 2
+    const oneWayMs = network.delayMs(incarnation.host, target.host)
+    const cut = network.isBlocked(incarnation.host, target.host) || network.isBlocked(target.host, incarnation.host)
+    const lateMs = cut ? handshakeTimeoutMs : oneWayMs * 2
     network.schedule.after(lateMs, () =>
-      network.when(incarnation, () => {
+      network.whenRunning(incarnation, () => {
         target.busy = false
         target.result = !cut && this.#isRefusedBy(target.host) ? 'refused' : 'other'
-        if (!cut) this.#arrive(target)
-        if (this.#isNamed) this.#tell()
-        if (!this.#linked(target)) this.#later(target)
+        if (!cut) this.#finishHandshake(target)
+        if (this.#isNamed) this.#notifyEngine()
+        if (!this.#isLinked(target)) this.#scheduleRetry(target)
       }),
     )
   }
 
-  #arrive(target: Target): void {
+  #finishHandshake(target: Target): void {
     const { incarnation, network } = this
-    const there = target.host.incarnation
-    if (there === undefined) {
+    const remote = target.host.incarnation
+    if (remote === undefined) {
       for (const peer of [...target.peers]) network.input(incarnation, { type: 'refused', peer })
-    } else if (this.#mayMeet(there)) network.connect(incarnation, there)
+    } else if (this.#canConnect(remote)) network.connect(incarnation, remote)
   }
 }

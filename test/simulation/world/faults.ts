@@ -1,16 +1,26 @@
+// The kinds of faults, and the random plan of faults for a run. `fault-injector.ts` executes that plan.
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import type { Weakness } from './incarnation.js'
 
-/** A fault with its start and duration. `host` is an index. */
-export type Fault = { readonly atMs: number; readonly forMs: number } /**
- * The process ends after `effects` more effects, and restarts after `forMs`. With `silent` its peers see no closed
- * socket, as after a power cut. With `lost` its last frames do not arrive.
- */ & (
+/** When a fault begins, and how long it lasts. */
+interface Span {
+  readonly atMs: number
+  readonly forMs: number
+}
+
+export type Fault = Span & FaultDetail
+
+/** What a fault does. Hosts are given by their index. */
+type FaultDetail =
+  /** The process crashes, and restarts at the end of the span. */
   | {
       readonly kind: 'crash'
       readonly host: number
+      /** True if its peers see no closed socket, as after a power failure. */
       readonly silent: boolean
+      /** True if the frames that it has in flight are dropped. */
       readonly lost: boolean
+      /** The number of effects that it still executes, so that it can crash in the middle of a step. */
       readonly effects: number
     }
   /** A paused process, as by a long garbage collection. Frames that arrive meanwhile wait for it. */
@@ -20,29 +30,37 @@ export type Fault = { readonly atMs: number; readonly forMs: number } /**
    * the end.
    */
   | { readonly kind: 'suspend'; readonly host: number; readonly lagMs: number }
-  /** Nothing passes from `a` to `b`, or in neither direction. */
+  /** All frames from `a` to `b` are blocked. Unless `oneWay` is set, so are those from `b` to `a`. */
   | { readonly kind: 'cut'; readonly a: number; readonly b: number; readonly oneWay: boolean }
-  /** Nothing passes between these and all others. */
+  /** All frames between the hosts of `side` and the other hosts are blocked. */
   | { readonly kind: 'partition'; readonly side: readonly number[] }
   /** The host has another secret, or its peer port is busy: all new connections from and to it are refused. */
   | { readonly kind: 'refuse'; readonly host: number }
-  /** The connection between two breaks, with all that was under way; they may connect again. */
+  /** The connection between two hosts is reset, and its frames in flight are dropped. The hosts may reconnect. */
   | { readonly kind: 'reset'; readonly a: number; readonly b: number }
-  /** Everything to, from and on this host takes longer. */
+  /** The frames to and from this host, and its timers, are delayed. */
   | { readonly kind: 'slow'; readonly host: number; readonly byMs: number }
-  /** The host is far away, behind a slow link, and slow at taking records. */
+  /** The host has a high latency, a low bandwidth and a slow CPU. */
   | { readonly kind: 'weak'; readonly host: number; readonly weakness: Weakness }
-  /** The wall clock is set to another time. */
+  /** The wall clock jumps forward or back. */
   | { readonly kind: 'jump'; readonly host: number; readonly byMs: number }
-  /** The wall clock is set right. */
+  /** The wall clock is corrected. */
   | { readonly kind: 'ntp'; readonly host: number }
-  /** A graceful stop: drain, leave, gone; then a new life. */
+  /** A graceful restart: the node drains, leaves the cluster and exits. Then a new incarnation starts. */
   | { readonly kind: 'leave'; readonly host: number; readonly drainMs: number }
-)
 
+/**
+ * What a profile can select. The last four stand for several faults:
+ * - `swizzle` isolates hosts one after the other, and reconnects them in another order.
+ * - `twice` crashes two hosts in quick succession.
+ * - `blackout` crashes all hosts.
+ * - `amnesia` lets a restarted node meet only a stale minority.
+ */
 export type FaultKind = Fault['kind'] | 'swizzle' | 'twice' | 'blackout' | 'amnesia'
 
-/** All that a swarm draws from; a blackout it may come to by itself. */
+/**
+ * The kinds from which the profile `swarm` draws a subset. It needs no `blackout`, because crashes can add up to one.
+ */
 export const faultKinds: readonly FaultKind[] = [
   'crash',
   'twice',
@@ -60,17 +78,18 @@ export const faultKinds: readonly FaultKind[] = [
 export interface FaultPlan {
   readonly kinds: readonly FaultKind[]
   readonly hosts: number
-  /** From the start of the load to the time when everything heals. */
+  /** The period in which faults begin. */
   readonly fromMs: number
   readonly untilMs: number
   /** Mean time from one fault to the next. */
   readonly everyMs: number
+  /** The longest duration of a fault. */
   readonly longestMs: number
   /** The most that a wall clock is set forward or back. */
   readonly maxJumpMs: number
 }
 
-/** All faults of a run, decided before it starts. */
+/** Draws all faults of a run before it starts, so that `minimize` can omit some without changing the others. */
 export const planFaults = (plan: FaultPlan, prng: Prng): Fault[] => {
   const faults: Fault[] = []
   if (plan.kinds.length === 0) return faults
@@ -79,16 +98,13 @@ export const planFaults = (plan: FaultPlan, prng: Prng): Fault[] => {
     atMs < plan.untilMs;
     atMs += prng.exponential(plan.everyMs)
   )
-    faults.push(...make(prng.pick(plan.kinds), { atMs, forMs: prng.logUniform(20, plan.longestMs) }, plan, prng))
+    faults.push(
+      ...createFaults(prng.pick(plan.kinds), { atMs, forMs: prng.logUniform(20, plan.longestMs) }, plan, prng),
+    )
   return faults
 }
 
-interface Span {
-  readonly atMs: number
-  readonly forMs: number
-}
-
-const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[] => {
+const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[] => {
   const host = prng.below(plan.hosts)
   const other = plan.hosts > 1 ? (host + 1 + prng.below(plan.hosts - 1)) % plan.hosts : host
   switch (kind) {
@@ -145,15 +161,15 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
 }
 
 /**
- * One node, or one on each side of a partition, starts and dies again and again; then, if there was no partition, all
- * others are restarted, too.
+ * Plans a crash loop of one node, or of one node on each side of a partition. Without a partition, all other nodes are
+ * restarted afterwards.
  */
-export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng): Fault[] => {
+export const planCrashLoop = (hosts: number, incarnations: number, prng: Prng): Fault[] => {
   const lifetimeMs = 1200
   const forMs = incarnations * lifetimeMs
-  const isSplit = hosts > 3 && prng.chance(0.5)
+  const isPartitioned = hosts > 3 && prng.chance(0.5)
   const faults = Array.from({ length: incarnations }, (_, i) =>
-    (isSplit ? [1, 3] : [1]).map((host): Fault => {
+    (isPartitioned ? [1, 3] : [1]).map((host): Fault => {
       return {
         kind: 'crash',
         host,
@@ -165,7 +181,7 @@ export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng
       }
     }),
   ).flat()
-  if (isSplit) return [{ kind: 'partition', side: [0, 1], atMs: 2500, forMs }, ...faults]
+  if (isPartitioned) return [{ kind: 'partition', side: [0, 1], atMs: 2500, forMs }, ...faults]
   const others = Array.from({ length: hosts }, (_, host) => host).filter((host) => host !== 1)
   const leave = (host: number, i: number): Fault => {
     return { kind: 'leave', host, drainMs: 10, atMs: 3000 + forMs + i * 3000, forMs: 10 }
@@ -173,8 +189,8 @@ export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng
   return [...faults, ...others.map(leave)]
 }
 
-/** One node is paused again and again, like a program with a long handler. It is too short a time to be excluded. */
-export const pausesInARow = (hosts: number, untilMs: number, prng: Prng): Fault[] => {
+/** Plans repeated pauses of one node, as by a blocked event loop. Each is too short for the node to be excluded. */
+export const planRepeatedPauses = (hosts: number, untilMs: number, prng: Prng): Fault[] => {
   const [host, forMs, everyMs] = [prng.below(hosts), prng.pick([700, 1700, 1700]), prng.between(5500, 9000)]
   const count = prng.chance(0.8) ? Math.floor(untilMs / everyMs) : 0
   return Array.from({ length: count }, (_, i) => ({ kind: 'pause', host, atMs: (i + 1) * everyMs, forMs }))
@@ -186,8 +202,8 @@ const drawWeakness = (prng: Prng): Weakness => ({
   recordMs: prng.chance(0.5) ? prng.logUniform(0.5, 30) : 0,
 })
 
-/** One host is weak until everything heals. Now and then it dies, is restarted, or is paused. */
-export const weakIncarnation = (host: number, untilMs: number, prng: Prng): Fault[] => {
+/** Plans a host that is weak until all faults end. It also crashes, restarts or is paused from time to time. */
+export const planWeakHost = (host: number, untilMs: number, prng: Prng): Fault[] => {
   const faults: Fault[] = [
     { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.logUniform(1, 8000), forMs: untilMs },
   ]
@@ -213,7 +229,10 @@ const crash = (host: number, span: Span, prng: Prng): Fault => ({
   ...span,
 })
 
-/** A minority is cut off while the others go on. Then one of those restarts, and reaches only the minority. */
+/**
+ * A minority is partitioned while the majority continues. Then a node of the majority restarts, and reaches only the
+ * minority.
+ */
 const amnesia = ({ atMs, forMs }: Span, { hosts }: FaultPlan, prng: Prng): Fault[] => {
   const restarted = prng.below(hosts)
   const side = Array.from({ length: Math.floor((hosts - 1) / 2) }, (_, i) => (restarted + 1 + i) % hosts)
@@ -232,7 +251,7 @@ const someHosts = (hosts: number, prng: Prng): number[] =>
     hosts - 1,
   )
 
-/** Clogs one host after the other, and unclogs them in another order: it finds more than any other fault. */
+/** Isolates one host after the other, and reconnects them in another order, like FoundationDB's "swizzle-clogging". */
 const swizzle = (span: Span, plan: FaultPlan, prng: Prng): Fault[] =>
   someHosts(plan.hosts + 1, prng)
     .filter((host) => host < plan.hosts)
@@ -241,7 +260,7 @@ const swizzle = (span: Span, plan: FaultPlan, prng: Prng): Fault[] =>
       return { kind: 'partition', side: [host], atMs, forMs: prng.next() * span.forMs + 10 }
     })
 
-export const faultText = (fault: Fault): string => {
+export const formatFault = (fault: Fault): string => {
   const { kind, atMs, forMs, ...rest } = fault
   return `${atMs.toFixed(0)} ms: ${kind} for ${forMs.toFixed(0)} ms ${JSON.stringify(rest)}`
 }

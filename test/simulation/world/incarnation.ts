@@ -1,32 +1,37 @@
+// `Host` is a simulated machine with its clocks. `Incarnation` is one process on it, from its start to its exit.
+// "True time" is the simulator's virtual time, from which the clocks of each host deviate.
 import type { Engine } from '../../../src/core/engine.js'
 import type { Now } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Dialer } from './dialer.js'
 import type { Link } from './link.js'
 
-/** A client that waits for a response. `failed` is called if the process ends first. */
+/** A client that waits for a response. `onNodeExit` is called if the process ends first. */
 export interface Pending {
-  failed(): void
+  onNodeExit(): void
 }
 
-/** As true time begins: 2023. */
+/** The wall time at which every run begins, in November 2023. */
 const epochMs = 1_700_000_000_000
 
-/** What a weak host lacks: it is far from the others, its link is slow, and it needs time for each record. */
+/** The limits of a weak host. */
 export interface Weakness {
-  /** One way. */
+  /** The additional one-way latency. */
   readonly farMs: number
+  /** The bandwidth of its link. */
   readonly bytesPerMs: number
+  /** The CPU time for each record that it receives. */
   readonly recordMs: number
 }
 
-/** A machine: it keeps its name, address and clocks, while lives come and go. */
+/** A machine. Its name, address and clocks outlast its incarnations. */
 export class Host {
   incarnation: Incarnation | undefined
-  /** What its wall clock is off by. */
+  /** The error of its wall clock. */
   skewMs: number
+  /** The additional delay of its frames and timers. */
   slowMs = 0
-  /** The slowest it ever was. */
+  /** The highest `slowMs` so far. */
   slowestMs = 0
   pausedUntilMs = 0
   weakness: Weakness | undefined
@@ -35,21 +40,21 @@ export class Host {
   /** True if the host stays down. */
   abandoned = false
   incarnations = 0
-  /** What its wall clock showed when it was last started. */
+  /** Its wall time at the start of its latest incarnation. */
   startedWall = 0
   /** How long its monotonic clock was stopped, in all suspends together. */
-  #stoodMs = 0
+  #totalSuspendedMs = 0
   /** When the present suspend began, in true time. */
-  #suspendedMs = Number.POSITIVE_INFINITY
+  #suspendedSinceMs = Number.POSITIVE_INFINITY
   readonly name: string
   readonly address: string
 
   constructor(
     readonly index: number,
     skewMs: number,
-    /** Its monotonic clock runs so much faster than true time. */
+    /** The speed of its monotonic clock, relative to true time. */
     readonly rate: number,
-    /** It follows members, and takes no part in views. */
+    /** True if it runs an observer, which copies from members and is in no view. */
     readonly isObserver = false,
   ) {
     this.skewMs = skewMs
@@ -61,60 +66,63 @@ export class Host {
     return Math.floor(epochMs + trueMs + this.skewMs)
   }
 
-  /** True time without the suspends. */
+  /** Returns the host's monotonic time, which stops while the host is suspended. */
   monotonic(trueMs: number): number {
-    return Math.min(trueMs, this.#suspendedMs) - this.#stoodMs
+    return Math.min(trueMs, this.#suspendedSinceMs) - this.#totalSuspendedMs
   }
 
   /** The inverse of `monotonic`, while the machine runs. */
   trueMs(monotonicMs: number): number {
-    return monotonicMs + this.#stoodMs
+    return monotonicMs + this.#totalSuspendedMs
   }
 
   suspend(nowMs: number): void {
-    this.#suspendedMs = Math.min(nowMs, this.#suspendedMs)
+    this.#suspendedSinceMs = Math.min(nowMs, this.#suspendedSinceMs)
   }
 
-  /** Returns how long the monotonic clock was stopped. */
-  wake(nowMs: number): number {
-    const stoodMs = Math.max(0, nowMs - this.#suspendedMs)
-    this.#stoodMs += stoodMs
-    this.#suspendedMs = Number.POSITIVE_INFINITY
-    return stoodMs
+  /** Ends a suspension. Returns how long the monotonic clock was stopped. */
+  endSuspension(nowMs: number): number {
+    const suspendedMs = Math.max(0, nowMs - this.#suspendedSinceMs)
+    this.#totalSuspendedMs += suspendedMs
+    this.#suspendedSinceMs = Number.POSITIVE_INFINITY
+    return suspendedMs
   }
 }
 
-/** One life of a node: an engine with its connections, from start to crash. */
+/** One process of a node: an engine with its connections. */
 export class Incarnation {
   alive = true
-  /** It takes part in no new connections and ends soon. */
+  /** True during a graceful stop. The node then accepts no new connections. */
   leaving = false
-  /** What came while it was paused. */
+  /** The events that have arrived while it is paused. */
   readonly inbox: (() => void)[] = []
   readonly links = new Map<NodeId, Link>()
   readonly pending = new Set<Pending>()
-  /** Effects that are still carried out before it crashes. */
+  /** The number of effects that it still executes before it crashes. */
   effectsLeft = Number.POSITIVE_INFINITY
-  /** When the alarm is set to ring, in true time. */
-  alarmMs = Number.POSITIVE_INFINITY
+  /** When its timer is due, in true time. */
+  timerMs = Number.POSITIVE_INFINITY
   engine: Engine
   dialer: Dialer | undefined
-  /** When it was last known to be in time, for judging how late it is. */
+  /** When it started, or last resumed from a pause. Deadlines of requests count from then. */
   resumedMs: number
-  /** By the monotonic clock of its host. */
-  readonly #acceptedAtMs: number
+  /** The start time on the monotonic clock of its host. */
+  readonly #startedMonotonicMs: number
 
   constructor(
     readonly host: Host,
-    readonly acceptedAtMs: number,
-    make: (now: Now) => Engine,
+    readonly startedMs: number,
+    createEngine: (now: Now) => Engine,
   ) {
-    this.resumedMs = acceptedAtMs
-    this.#acceptedAtMs = host.monotonic(acceptedAtMs)
-    this.engine = make(this.now(acceptedAtMs))
+    this.resumedMs = startedMs
+    this.#startedMonotonicMs = host.monotonic(startedMs)
+    this.engine = createEngine(this.now(startedMs))
   }
 
-  /** Members link among themselves. An observer is only told of nodes that it was given to follow. */
+  /**
+   * True if the engine is notified of a link to this peer. A member is notified only of other members, and an observer
+   * only of the nodes in its `--join`.
+   */
   isToFollow({ host }: Incarnation): boolean {
     return this.host.isObserver ? this.dialer?.isSeed(host) === true : !host.isObserver
   }
@@ -125,10 +133,10 @@ export class Incarnation {
 
   now(trueMs: number): Now {
     const { host } = this
-    return { ms: 40 + (host.monotonic(trueMs) - this.#acceptedAtMs) * host.rate, wall: host.wall(trueMs) }
+    return { ms: 40 + (host.monotonic(trueMs) - this.#startedMonotonicMs) * host.rate, wall: host.wall(trueMs) }
   }
 
   trueMs(ms: number): number {
-    return this.host.trueMs(this.#acceptedAtMs + (ms - 40) / this.host.rate)
+    return this.host.trueMs(this.#startedMonotonicMs + (ms - 40) / this.host.rate)
   }
 }

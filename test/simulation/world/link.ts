@@ -1,39 +1,42 @@
+// A model of one TCP connection between two incarnations.
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Incarnation } from './incarnation.js'
 import type { Network } from './network.js'
 
-/** One end of a connection, with what is on its way from here to the other end. */
+/** One end of a connection, and the frames in flight from it to the other end. */
 interface End {
   readonly incarnation: Incarnation
   open: boolean
   closed: boolean
-  /** What is under way was sent in this generation; it is lost once the generation is over. */
+  /**
+   * Incrementing this drops the frames in flight, because a frame arrives only in the generation in which it was sent.
+   */
   generation: number
-  /** When the last of it arrives: what is sent later arrives later. */
+  /** When the last frame in flight arrives. Later frames cannot overtake it. */
   arrivesMs: number
-  /** When a slow link, or a slow node at the other end, is done with all of it. */
+  /** When a slow link, or a slow receiver, has processed all frames in flight. */
   freeMs: number
-  /** Stuck in a cut; goes on in order when the cut heals. */
-  stuck: (() => void)[]
-  /** When the first of them got stuck. */
-  stuckMs: number
-  /** When anything last came to this end. */
-  heardMs: number
+  /** The frames that a cut has blocked. They arrive in order after the cut has ended. */
+  blocked: (() => void)[]
+  /** When the first of those frames was blocked. */
+  blockedMs: number
+  /** When this end last received a frame. */
+  receivedMs: number
 }
 
-/** After this silence, an end opens a second connection, and repeats that every `againMs`. */
+/** After this silence, an end opens a second connection, and repeats that every `redialMs`. */
 const quietMs = 1000
-const againMs = 250
+const redialMs = 250
 
 type Side = 0 | 1
 
 /**
- * A connection between two lives. It keeps the order of what is sent and loses nothing while it lives, even through
- * short cuts, as TCP does; its ends learn of its death at different times.
+ * Like TCP, an open link loses and reorders nothing, even during a short cut, unless the run's `Conditions` say so. Its
+ * two ends learn at different times that it has closed.
  */
 export class Link {
   readonly ends: readonly [End, End]
-  /** Since when something can't pass, for the ping timeout. */
+  /** When the current cut began, from which the ping timeout counts. */
   #cutMs: number | undefined
 
   constructor(
@@ -48,31 +51,31 @@ export class Link {
       generation: 0,
       arrivesMs: 0,
       freeMs: 0,
-      stuck: [],
-      stuckMs: 0,
-      heardMs: network.schedule.nowMs,
+      blocked: [],
+      blockedMs: 0,
+      receivedMs: network.schedule.nowMs,
     })
     this.ends = [end(dialer), end(acceptor)]
   }
 
-  /** The acceptor has it immediately, the dialer when the last word of the handshake is there. */
+  /** Opens the link: immediately for the acceptor, and for the dialer when the last frame of the handshake arrives. */
   open(): void {
-    this.#opened(1)
-    this.#carry(1, () => this.#opened(0))
-    if (this.network.isCut(this)) this.interrupted()
+    this.#openEnd(1)
+    this.#transmit(1, () => this.#openEnd(0))
+    if (this.network.isCut(this)) this.onCut()
   }
 
-  #opened(side: Side): void {
+  #openEnd(side: Side): void {
     const end = this.ends[side]
     const peer = this.ends[other(side)].incarnation
     const old = end.incarnation.links.get(peer.id)
     if (old === this || end.closed || !end.incarnation.alive) return
-    // The other end may have kept the old one: both can dial at the same time.
+    // There may be an older link to the same peer, because both nodes can dial at the same time.
     if (old) old.close(end.incarnation, true)
     end.open = true
     end.incarnation.links.set(peer.id, this)
     if (end.incarnation.isToFollow(peer)) this.network.input(end.incarnation, { type: 'linked', peer: peer.id })
-    end.incarnation.dialer?.opened()
+    end.incarnation.dialer?.onLinkOpened()
   }
 
   sideOf(incarnation: Incarnation): Side {
@@ -86,29 +89,33 @@ export class Link {
   send(from: Incarnation, message: PeerMessage): void {
     const side = this.sideOf(from)
     const { network } = this
-    const originStatus = network.originStatus()
+    const { copies, reorderMs } = network.drawFrameFaults()
     const end = this.ends[side]
     const { nowMs } = network.schedule
     end.freeMs =
       Math.max(end.freeMs, nowMs) + network.busyMs(from.host, this.ends[other(side)].incarnation.host, message)
-    for (let i = 0; i < originStatus.replicas; i++)
-      this.#carry(
+    for (let i = 0; i < copies; i++)
+      this.#transmit(
         side,
         () => {
           const to = this.ends[other(side)]
           if (to.open) network.input(to.incarnation, { type: 'received', from: from.id, message })
         },
-        originStatus.delayMs,
+        reorderMs,
       )
   }
 
-  /** The process at the other end is dead. A new one there knows nothing of this connection; else nothing answers. */
-  #isDead(side: Side): void {
+  /**
+   * Called when a frame reaches a host whose process has exited. A new process there resets the connection. Without
+   * one, there is no response.
+   */
+  #onPeerDead(side: Side): void {
     if (this.ends[other(side)].incarnation.host.incarnation) this.close(this.ends[side].incarnation, false)
-    else this.interrupted()
+    else this.onCut()
   }
 
-  #carry(side: Side, arrive: () => void, reorderMs = 0): void {
+  /** Calls `arrive` at the other end after the network's delay, or after a cut has ended. */
+  #transmit(side: Side, arrive: () => void, reorderMs = 0): void {
     const from = this.ends[side]
     const to = this.ends[other(side)]
     const { network } = this
@@ -119,65 +126,68 @@ export class Link {
       atMs = Math.max(atMs, from.arrivesMs)
       from.arrivesMs = atMs
     }
-    const land = () => {
+    const deliver = () => {
       if (from.generation !== generation) return
-      to.heardMs = network.schedule.nowMs
-      if (to.incarnation.alive) network.when(to.incarnation, arrive)
-      else network.when(from.incarnation, () => this.#isDead(side))
+      to.receivedMs = network.schedule.nowMs
+      if (to.incarnation.alive) network.whenRunning(to.incarnation, arrive)
+      else network.whenRunning(from.incarnation, () => this.#onPeerDead(side))
     }
     network.schedule.at(atMs, () => {
-      if (from.stuck.length === 0 && !network.blocked(from.incarnation.host, to.incarnation.host)) land()
+      if (from.blocked.length === 0 && !network.isBlocked(from.incarnation.host, to.incarnation.host)) deliver()
       else {
-        if (from.stuck.length === 0) from.stuckMs = network.schedule.nowMs
-        from.stuck.push(land)
+        if (from.blocked.length === 0) from.blockedMs = network.schedule.nowMs
+        from.blocked.push(deliver)
       }
     })
   }
 
-  /** A cut has begun somewhere between the ends. */
-  interrupted(): void {
+  /** Called at the start of a cut. Both ends close the link if the cut outlasts their ping timeout. */
+  onCut(): void {
     if (this.#cutMs !== undefined) return
     const { network } = this
     const sinceMs = network.schedule.nowMs
     this.#cutMs = sinceMs
     for (const end of this.ends) {
       network.schedule.after(network.pingTimeoutMs(), () => {
-        if (this.#cutMs === sinceMs) network.when(end.incarnation, () => this.close(end.incarnation, true))
+        if (this.#cutMs === sinceMs) network.whenRunning(end.incarnation, () => this.close(end.incarnation, true))
       })
-      network.schedule.after(quietMs, () => this.#dialAnew(end))
+      network.schedule.after(quietMs, () => this.#redial(end))
     }
   }
 
-  /** TCP may not notice for seconds that a short cut is over: a new connection does. */
-  #dialAnew(end: End): void {
+  /**
+   * Dials again while the link is silent. A new connection works as soon as a cut ends, but TCP may take seconds to
+   * retransmit on the old one.
+   */
+  #redial(end: End): void {
     const { network } = this
     if (end.closed || (this.#cutMs === undefined && !this.isQuiet)) return
-    if (this.isQuiet) network.when(end.incarnation, () => end.incarnation.dialer?.again(this))
-    network.schedule.after(againMs, () => this.#dialAnew(end))
+    if (this.isQuiet) network.whenRunning(end.incarnation, () => end.incarnation.dialer?.redial(this))
+    network.schedule.after(redialMs, () => this.#redial(end))
   }
 
-  /** At one end at least nothing has come for a while. */
+  /** True if at least one end has received nothing for `quietMs`. */
   get isQuiet(): boolean {
     const { nowMs } = this.network.schedule
-    return this.ends.some(({ heardMs }) => nowMs - heardMs >= quietMs)
+    return this.ends.some(({ receivedMs }) => nowMs - receivedMs >= quietMs)
   }
 
   /** Called at the end of a cut. Delayed bytes arrive at the next retransmission of TCP. */
-  resumed(): void {
+  onCutEnded(): void {
     const { network } = this
     if (!network.isCut(this)) this.#cutMs = undefined
     for (const side of [0, 1] as const) {
       const from = this.ends[side]
-      if (from.stuck.length === 0) continue
-      network.schedule.at(resentMs(from.stuckMs, network.schedule.nowMs), () => {
-        if (network.blocked(from.incarnation.host, this.ends[other(side)].incarnation.host)) return
-        for (const land of from.stuck.splice(0)) land()
+      if (from.blocked.length === 0) continue
+      network.schedule.at(nextRetransmissionMs(from.blockedMs, network.schedule.nowMs), () => {
+        if (network.isBlocked(from.incarnation.host, this.ends[other(side)].incarnation.host)) return
+        for (const deliver of from.blocked.splice(0)) deliver()
       })
     }
   }
 
-  /** This end gives it up, or is told that it is over; `push` sends word to the other end. */
-  close(incarnation: Incarnation, tell: boolean): void {
+  /** Closes this end. With `notifiesPeer`, the other end closes after the frames in flight have arrived. */
+  close(incarnation: Incarnation, notifiesPeer: boolean): void {
     const side = this.sideOf(incarnation)
     const end = this.ends[side]
     const wasOpen = end.open
@@ -185,59 +195,62 @@ export class Link {
     end.closed = true
     if (!wasOpen) return
     const peer = this.ends[other(side)].incarnation
-    if (tell) this.#carry(side, () => this.close(peer, false))
+    if (notifiesPeer) this.#transmit(side, () => this.close(peer, false))
     if (incarnation.links.get(peer.id) !== this) return
     incarnation.links.delete(peer.id)
     if (!incarnation.alive) return
     this.network.input(incarnation, { type: 'unlinked', peer: peer.id })
-    incarnation.dialer?.closed(peer)
+    incarnation.dialer?.onLinkClosed(peer)
   }
 
-  /** This end drops the connection with all that it has sent. */
+  /** Closes this end, and drops the frames that it has in flight. */
   destroy(incarnation: Incarnation): void {
     const end = this.ends[this.sideOf(incarnation)]
     end.generation++
     end.arrivesMs = 0
     end.freeMs = 0
-    this.network.schedule.after(0, () => this.network.when(incarnation, () => this.close(incarnation, true)))
+    this.network.schedule.after(0, () => this.network.whenRunning(incarnation, () => this.close(incarnation, true)))
   }
 
-  /** The life at this end is over. */
-  died(incarnation: Incarnation, how: { readonly silent: boolean; readonly lost: boolean }): void {
+  /** Called when the process at this end exits. */
+  onExit(incarnation: Incarnation, how: { readonly silent: boolean; readonly lost: boolean }): void {
     const side = this.sideOf(incarnation)
     if (how.lost) this.ends[side].generation++
     this.close(incarnation, !how.silent)
-    if (how.silent) this.interrupted()
+    if (how.silent) this.onCut()
   }
 
-  /** Breaks with all that is under way. */
-  break(): void {
+  /** Closes the connection, and drops the frames in flight. */
+  reset(): void {
     for (const side of [0, 1] as const) {
       const end = this.ends[side]
       end.generation++
       this.network.schedule.after(this.network.delayMs(end.incarnation.host, end.incarnation.host), () =>
-        this.network.when(end.incarnation, () => this.close(end.incarnation, true)),
+        this.network.whenRunning(end.incarnation, () => this.close(end.incarnation, true)),
       )
     }
   }
 
-  /** Neither end will use it again. */
-  get over(): boolean {
+  /** True if both ends have closed. */
+  get isClosed(): boolean {
     return this.ends[0].closed && this.ends[1].closed
   }
 
-  /** Both ends use it, or are about to. */
-  get sound(): boolean {
+  /** True if neither end has closed. */
+  get isOpen(): boolean {
     return !this.ends[0].closed && !this.ends[1].closed
   }
 }
 
-const firstResendMs = 200
+const firstRetransmissionMs = 200
 
-/** TCP sends a lost segment again after 0.2, 0.6, 1.4, 3.0 s and so on: the first such moment after `nowMs`. */
-const resentMs = (lostMs: number, nowMs: number): number => {
-  let atMs = lostMs + firstResendMs
-  for (let waitMs = 2 * firstResendMs; atMs < nowMs; waitMs *= 2) atMs += waitMs
+/**
+ * Returns the first retransmission from `nowMs` on. TCP retransmits a lost segment after 0.2, 0.6, 1.4, 3.0 s and so
+ * on.
+ */
+const nextRetransmissionMs = (lostMs: number, nowMs: number): number => {
+  let atMs = lostMs + firstRetransmissionMs
+  for (let waitMs = 2 * firstRetransmissionMs; atMs < nowMs; waitMs *= 2) atMs += waitMs
   return atMs
 }
 

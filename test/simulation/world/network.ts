@@ -1,3 +1,4 @@
+// The simulated network between the hosts: its delays, its cuts, and the links that run over it.
 import { countAll } from '../../../src/core/log/block.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Input } from '../../../src/core/step.js'
@@ -8,17 +9,17 @@ import type { Host, Incarnation } from './incarnation.js'
 import { Link } from './link.js'
 import type { Schedule } from './schedule.js'
 
-interface Parts {
+interface NetworkOptions {
   readonly schedule: Schedule
   readonly hosts: readonly Host[]
   readonly conditions: Conditions
   readonly prng: Prng
   input(incarnation: Incarnation, input: Input): void
-  /** Does it now, or when the life wakes from its pause; never if it is dead. */
-  when(incarnation: Incarnation, run: () => void): void
+  /** See `World.whenRunning`. */
+  whenRunning(incarnation: Incarnation, run: () => void): void
 }
 
-/** The shortest ping timeout of an end, as a share of the scenario's. */
+/** The shortest ping timeout of a link's end, as a fraction of `Conditions.pingTimeoutMs`. */
 export const minPingTimeout = 0.7
 
 const countRecords = (message: PeerMessage): number => {
@@ -34,38 +35,38 @@ export const copiedRecords = (message: PeerMessage) => {
   return []
 }
 
-/** The wires between hosts: how long they take, which are cut, and the connections over them. */
+/** A route leads from one host to another, and can be cut independently of the opposite route. */
 export class Network {
   readonly schedule: Schedule
-  readonly input: Parts['input']
-  readonly when: Parts['when']
+  readonly input: NetworkOptions['input']
+  readonly whenRunning: NetworkOptions['whenRunning']
   readonly #hosts: readonly Host[]
   readonly #conditions: Conditions
   readonly #prng: Prng
-  /** By ordered pair of hosts: how many cuts lie between them. */
+  /** For each route, the number of faults that currently cut it. */
   readonly #cuts: number[]
   #links: Link[] = []
   #healed = false
 
-  constructor({ schedule, hosts, conditions, prng, input, when }: Parts) {
+  constructor({ schedule, hosts, conditions, prng, input, whenRunning }: NetworkOptions) {
     this.schedule = schedule
     this.input = input
-    this.when = when
+    this.whenRunning = whenRunning
     this.#hosts = hosts
     this.#conditions = conditions
     this.#prng = prng
     this.#cuts = hosts.flatMap(() => hosts.map(() => 0))
   }
 
-  blocked(from: Host, to: Host): boolean {
+  isBlocked(from: Host, to: Host): boolean {
     return (this.#cuts[from.index * this.#hosts.length + to.index] ?? 0) > 0
   }
 
   isCut({ ends: [a, b] }: Link): boolean {
-    const away = (incarnation: Incarnation): boolean => !incarnation.alive
+    const isDown = (incarnation: Incarnation): boolean => !incarnation.alive
     const { host: one } = a.incarnation
     const { host: two } = b.incarnation
-    return this.blocked(one, two) || this.blocked(two, one) || away(a.incarnation) || away(b.incarnation)
+    return this.isBlocked(one, two) || this.isBlocked(two, one) || isDown(a.incarnation) || isDown(b.incarnation)
   }
 
   delayMs(from: Host, to: Host): number {
@@ -80,7 +81,7 @@ export class Network {
     )
   }
 
-  /** How long a message occupies the link of a weak host, and the CPU of a weak receiver. */
+  /** Returns how long a frame occupies the link of a weak host, and the CPU of a weak receiver. */
   busyMs(from: Host, to: Host, message: PeerMessage): number {
     const bytesPerMs = Math.min(
       from.weakness?.bytesPerMs ?? Number.POSITIVE_INFINITY,
@@ -94,17 +95,17 @@ export class Network {
     return this.#conditions.pingTimeoutMs * this.#prng.between(minPingTimeout, 2 - minPingTimeout)
   }
 
-  /** What becomes of one message. */
-  originStatus(): { replicas: number; delayMs: number } {
+  /** Draws how many copies of a frame arrive (0 to 2), and a delay that lets later frames overtake it. */
+  drawFrameFaults(): { copies: number; reorderMs: number } {
     const { drop, duplicate, reorder, jitterMs, baseMs } = this.#conditions
-    if (this.isSound) return { replicas: 1, delayMs: 0 }
-    let replicas = 0
-    if (!this.#prng.chance(drop)) replicas = this.#prng.chance(duplicate) ? 2 : 1
-    return { replicas, delayMs: this.#prng.chance(reorder) ? this.#prng.exponential(4 * (jitterMs + baseMs)) : 0 }
+    if (this.isReliable) return { copies: 1, reorderMs: 0 }
+    let copies = 0
+    if (!this.#prng.chance(drop)) copies = this.#prng.chance(duplicate) ? 2 : 1
+    return { copies, reorderMs: this.#prng.chance(reorder) ? this.#prng.exponential(4 * (jitterMs + baseMs)) : 0 }
   }
 
-  /** No message is lost, doubled or out of order, but by cuts. */
-  get isSound(): boolean {
+  /** True if no frame is dropped, duplicated or reordered, except by a cut. */
+  get isReliable(): boolean {
     const { drop, duplicate, reorder } = this.#conditions
     return this.#healed || drop + duplicate + reorder === 0
   }
@@ -113,24 +114,25 @@ export class Network {
     return this.#healed
   }
 
-  /** From now on every message arrives, once and in order. */
+  /** From now on, every frame arrives once and in order. */
   heal(): void {
     this.#healed = true
   }
 
+  /** Adds a cut to the route from one host to another, or removes one. */
   cut(from: Host, to: Host, by: 1 | -1): void {
     const index = from.index * this.#hosts.length + to.index
     const count = (this.#cuts[index] ?? 0) + by
     this.#cuts[index] = count
     if (by > 0 ? count !== 1 : count !== 0) return
     for (const link of this.#between(from, to)) {
-      if (by > 0) link.interrupted()
-      else link.resumed()
+      if (by > 0) link.onCut()
+      else link.onCutEnded()
     }
   }
 
-  break(a: Host, b: Host): void {
-    for (const link of this.#between(a, b)) link.break()
+  reset(a: Host, b: Host): void {
+    for (const link of this.#between(a, b)) link.reset()
   }
 
   #between(a: Host, b: Host): Link[] {
@@ -140,13 +142,13 @@ export class Network {
     })
   }
 
-  /** A connection from a handshake that has come through; nothing if the two have one that both ends use and hear over. */
+  /** Opens a link after a successful handshake, unless the two nodes already have one that is open and not silent. */
   connect(dialer: Incarnation, acceptor: Incarnation): void {
     const known = this.#between(dialer.host, acceptor.host).some(
-      (link) => link.sound && !link.isQuiet && link.joins(dialer) && link.joins(acceptor),
+      (link) => link.isOpen && !link.isQuiet && link.joins(dialer) && link.joins(acceptor),
     )
     if (known) return
-    this.#links = this.#links.filter((link) => !link.over)
+    this.#links = this.#links.filter((link) => !link.isClosed)
     const link = new Link(this, dialer, acceptor)
     this.#links.push(link)
     link.open()

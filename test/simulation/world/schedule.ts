@@ -1,3 +1,5 @@
+// Virtual time: a queue of events, and a clock that jumps from each event to the next.
+
 interface Event {
   readonly atMs: number
   readonly order: number
@@ -6,7 +8,7 @@ interface Event {
 
 const sooner = (a: Event, b: Event): boolean => a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order)
 
-/** Virtual time: a binary heap of what happens when. Of two events at one moment the first scheduled comes first. */
+/** A binary heap of events. Events for the same time run in the order in which they were scheduled. */
 export class Schedule {
   #nowMs = 0
   #order = 0
@@ -35,7 +37,7 @@ export class Schedule {
     heap[i] = event
   }
 
-  /** Runs what is due up to `untilMs`, and leaves the clock there. */
+  /** Runs all events up to `untilMs`, and advances the clock to that time. */
   run(untilMs: number): void {
     for (let first = this.#events[0]; first && first.atMs <= untilMs; first = this.#events[0]) {
       this.#shift()

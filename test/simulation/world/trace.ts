@@ -1,7 +1,6 @@
-/**
- * What happened, folded into one number, so that two runs of one seed can be compared ("unseed"); in words only if
- * somebody wants to read it.
- */
+// The record of a run: a hash of all steps, and with `--trace` a line of text for each event.
+
+/** Two runs of the same seed must have the same hash. Otherwise something other than the seed affects the run. */
 export class Trace {
   #hash = 0x811c9dc5
   readonly lines: string[] = []
@@ -17,13 +16,14 @@ export class Trace {
     this.#hash ^= this.#hash >>> 15
   }
 
-  note(atMs: number, host: number, type: string, count: number): void {
+  recordStep(atMs: number, host: number, type: string, count: number): void {
     this.mix(atMs * 1000)
     this.mix(host * 64 + type.length * 8 + type.charCodeAt(0))
     this.mix(count)
   }
 
-  tell(atMs: number, line: () => string): void {
+  /** Adds a line of text. `line` is called only if the trace is verbose, because formatting is slow. */
+  log(atMs: number, line: () => string): void {
     if (this.verbose) this.lines.push(`${atMs.toFixed(3).padStart(10)} ${line()}`)
   }
 }

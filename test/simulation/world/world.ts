@@ -1,3 +1,5 @@
+// `World` runs real engines on simulated hosts in virtual time. It replaces the shell of a node: it passes inputs to
+// each engine, executes the engine's effects, and fires its timer.
 import { Engine } from '../../../src/core/engine.js'
 import { ByteSlice } from '../../../src/core/log/record.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
@@ -6,8 +8,8 @@ import { coreDefaults } from '../../../src/core/options.js'
 import type { Effect, Input, Subscribe, Subscriber } from '../../../src/core/step.js'
 import { Prng } from '../../../src/tools/verify/prng.js'
 import { Deferrals } from '../../support/deferrals.js'
-import { Violation } from '../checkers/violation.js'
-import type { Scenario } from '../settings.js'
+import { createInvariantViolation, Violation } from '../checkers/violation.js'
+import type { Settings } from '../settings.js'
 import { checkWire, copy } from './copy.js'
 import { Dialer } from './dialer.js'
 import { Host, Incarnation, type Pending } from './incarnation.js'
@@ -19,63 +21,61 @@ import type { Trace } from './trace.js'
 const wireEvery = 8
 
 /** Receives the events of a world, for the checkers. */
-export interface Witness {
-  /** A step was taken; nothing of it has been carried out yet. */
-  stepped(incarnation: Incarnation, effects: readonly Effect[], input: Input): void
-  /** One of its effects is carried out, which is the moment when it counts. */
-  done(incarnation: Incarnation, effect: Effect): void
-  started(incarnation: Incarnation): void
-  died(incarnation: Incarnation): void
-  /** A way or a host is not as it was: it was cut, stopped or slowed down, or is well again. */
-  changed(): void
+export interface WorldListener {
+  /** Called after each step of an engine, before any of its effects is executed. */
+  onStep(incarnation: Incarnation, effects: readonly Effect[], input: Input): void
+  /** Called when an effect other than `send` is executed. After a crash in the middle of a step, the rest never are. */
+  onEffect(incarnation: Incarnation, effect: Effect): void
+  onStart(incarnation: Incarnation): void
+  onExit(incarnation: Incarnation): void
+  /** Called when a route or a host has changed: it was cut, stopped or slowed down, or has recovered. */
+  onChange(): void
 }
 
 /** Maximum delay of a timer. */
-const alarmLateMs = 1.5
+const maxTimerDelayMs = 1.5
 const auditMs = 1000
 /** The greatest fraction by which a host's monotonic clock runs fast or slow. */
 export const maxDrift = 1e-4
 
-/**
- * Hosts with their lives, in virtual time. It carries out what engines ask for, as `Node` does; nothing else happens.
- */
+/** The hosts, the network and the clock of one run. It has no clients and no faults of its own. */
 export class World {
   readonly schedule = new Schedule()
   readonly hosts: readonly Host[]
   readonly network: Network
   readonly prng: Prng
   steps = 0
-  #witness: Witness | undefined
+  #listener: WorldListener | undefined
 
   constructor(
-    readonly scenario: Scenario,
+    readonly settings: Settings,
     readonly trace: Trace,
   ) {
-    this.prng = new Prng(`world:${scenario.profile}:${scenario.seed}`)
+    this.prng = new Prng(`world:${settings.profile}:${settings.seed}`)
     const clocks = this.prng.fork('clocks')
-    this.hosts = Array.from({ length: scenario.hosts + scenario.observers }, (_, i) => {
-      const skewMs = scenario.aheadMs + clocks.between(-1, 1) * scenario.skewMs
-      return new Host(i, Math.round(skewMs), 1 + clocks.between(-maxDrift, maxDrift), i >= scenario.hosts)
+    this.hosts = Array.from({ length: settings.hosts + settings.observers }, (_, i) => {
+      const skewMs = settings.aheadMs + clocks.between(-1, 1) * settings.skewMs
+      return new Host(i, Math.round(skewMs), 1 + clocks.between(-maxDrift, maxDrift), i >= settings.hosts)
     })
     this.network = new Network({
       schedule: this.schedule,
       hosts: this.hosts,
-      conditions: scenario.conditions,
+      conditions: settings.conditions,
       prng: this.prng.fork('network'),
       input: (incarnation, input) => this.input(incarnation, input),
-      when: (incarnation, run) => this.when(incarnation, run),
+      whenRunning: (incarnation, run) => this.whenRunning(incarnation, run),
     })
   }
 
-  set witness(witness: Witness) {
-    this.#witness = witness
+  set listener(witness: WorldListener) {
+    this.#listener = witness
   }
 
   get incarnations(): Incarnation[] {
     return this.hosts.map(({ incarnation }) => incarnation).filter((incarnation) => incarnation !== undefined)
   }
 
-  /** Without observers. */
+  /** The running incarnations, without observers. */
   get members(): Incarnation[] {
     return this.incarnations.filter(({ host }) => !host.isObserver)
   }
@@ -86,14 +86,15 @@ export class World {
 
   start(host: Host): void {
     if (host.incarnation || host.abandoned) return
-    const { scenario } = this
-    const founder = !host.isObserver && (scenario.hosts === 1 || (scenario.founder && host.index === 0))
+    const { settings } = this
+    const founder = !host.isObserver && (settings.hosts === 1 || (settings.founder && host.index === 0))
     const { name, address } = host
-    host.wake(this.nowMs)
+    host.endSuspension(this.nowMs)
     this.#setClock(host)
-    const { retentionMs = coreDefaults.retentionMs } = scenario.core
-    const own = host.index % 2 === 1 ? { retentionMs: retentionMs * scenario.longerRetention } : {}
-    const options = { ...coreDefaults, ...scenario.core, ...own, name, address, url: `http://${name}:7400`, founder }
+    const { retentionMs = coreDefaults.retentionMs } = settings.core
+    const own = host.index % 2 === 1 ? { retentionMs: retentionMs * settings.longerRetention } : {}
+    const options = { ...coreDefaults, ...settings.core, ...own, name, address, url: `http://${name}:7400`, founder }
+    // The name of a fork selects its random numbers, so another name would change the run of every seed.
     const prng = this.prng.fork(`life:${host.index}:${host.incarnations++}`)
     const Log = host.isObserver ? ObserverLog : MeshLog
     const incarnation = new Incarnation(
@@ -103,55 +104,60 @@ export class World {
     )
     host.incarnation = incarnation
     host.pausedUntilMs = 0
-    this.trace.tell(this.nowMs, () => `${name} starts as ${incarnation.id}`)
-    this.#witness?.started(incarnation)
-    const others = founder || scenario.isNamed ? [] : this.#seedsOf(host)
+    this.trace.log(this.nowMs, () => `${name} starts as ${incarnation.id}`)
+    this.#listener?.onStart(incarnation)
+    const others = founder || settings.isNamed ? [] : this.#seedsOf(host)
     incarnation.dialer = new Dialer(incarnation, this.network, prng.fork('dialer').next, others)
-    if (scenario.isNamed && !founder) incarnation.dialer.join(this.hosts)
-    this.#setAlarm(incarnation)
-    this.#audit(incarnation)
-    this.changed()
+    if (settings.isNamed && !founder) incarnation.dialer.join(this.hosts)
+    this.#setTimer(incarnation)
+    this.#scheduleAudit(incarnation)
+    this.notifyChange()
   }
 
-  /** The first observer follows members. Each further one follows members, or other observers, perhaps in a ring. */
+  /**
+   * Returns the hosts in a node's `--join`. Members and the first observer get the members. Each further observer gets
+   * the members, or other observers, which may form a ring.
+   */
   #seedsOf(host: Host): Host[] {
     const members = this.hosts.filter((other) => other !== host && !other.isObserver)
-    const first = this.scenario.hosts
-    const prng = new Prng(`seeds:${this.scenario.seed}:${host.index}`)
+    const first = this.settings.hosts
+    const prng = new Prng(`seeds:${this.settings.seed}:${host.index}`)
     if (host.index <= first || prng.chance(0.6)) return members
     const others = this.hosts.slice(first).filter((other) => other !== host && prng.chance(0.3))
     const before = this.hosts[prng.integer(first, host.index - 1)]
     return before && !others.includes(before) ? [before, ...others] : others
   }
 
-  changed(): void {
-    this.#witness?.changed()
+  notifyChange(): void {
+    this.#listener?.onChange()
   }
 
   /**
-   * A life's id begins with the wall time of its start, and the younger life must have the greater: see `clockBack`.
+   * Advances the wall clock if it is behind the host's previous start, unless the run allows that. An incarnation's id
+   * begins with its start time, and a later incarnation normally has the greater id.
    */
   #setClock(host: Host): void {
     const behind = host.startedWall + 1 - host.wall(this.nowMs)
-    if (behind > 0 && !this.scenario.clockBack) host.skewMs += behind
+    if (behind > 0 && !this.settings.clockBack) host.skewMs += behind
     host.startedWall = host.wall(this.nowMs)
   }
 
-  /** Asks it regularly whether its invariants hold. */
-  #audit(incarnation: Incarnation): void {
+  /** Checks the invariants of an engine at intervals, for as long as it runs. */
+  #scheduleAudit(incarnation: Incarnation): void {
     this.schedule.after(auditMs, () => {
       if (!incarnation.alive) return
       this.audit(incarnation)
-      this.#audit(incarnation)
+      this.#scheduleAudit(incarnation)
     })
   }
 
   audit(incarnation: Incarnation): void {
     const [broken] = incarnation.engine.audit()
-    if (broken !== undefined) throw new Violation(broken.split(':')[0] ?? 'I', `${broken} at ${incarnation.host.name}`)
+    if (broken !== undefined) throw createInvariantViolation(incarnation.host.name, broken)
   }
 
-  when(incarnation: Incarnation, run: () => void): void {
+  /** Calls `run` now, or when the incarnation resumes from its pause. Never calls it if the incarnation has exited. */
+  whenRunning(incarnation: Incarnation, run: () => void): void {
     if (!incarnation.alive) return
     if (this.nowMs < incarnation.host.pausedUntilMs) incarnation.inbox.push(run)
     else run()
@@ -161,7 +167,7 @@ export class World {
     if (!host.incarnation) return
     host.pausedUntilMs = Math.max(host.pausedUntilMs, this.nowMs + forMs)
     const { incarnation } = host
-    this.changed()
+    this.notifyChange()
     this.schedule.at(host.pausedUntilMs, () => this.#resume(incarnation))
   }
 
@@ -170,37 +176,37 @@ export class World {
     if (host.incarnation) this.#resume(host.incarnation)
   }
 
-  /** Timers come before sockets: first what is due, then what has come. */
+  /** Ends a pause. As in Node.js, a timer that is due fires before the waiting input is read. */
   #resume(incarnation: Incarnation): void {
     if (!incarnation.alive || this.nowMs < incarnation.host.pausedUntilMs) return
     incarnation.resumedMs = this.nowMs
-    this.changed()
+    this.notifyChange()
     if (incarnation.engine.wakeAt <= incarnation.now(this.nowMs).ms) this.input(incarnation, { type: 'tick' })
-    else this.#setAlarm(incarnation)
+    else this.#setTimer(incarnation)
     for (const run of incarnation.inbox.splice(0)) if (incarnation.alive) run()
   }
 
   crash(host: Host, how: { readonly silent: boolean; readonly lost: boolean }): void {
     const { incarnation } = host
     if (!incarnation) return
-    this.trace.tell(this.nowMs, () => `${host.name} dies`)
+    this.trace.log(this.nowMs, () => `${host.name} exits`)
     incarnation.alive = false
     host.incarnation = undefined
-    for (const link of [...incarnation.links.values()]) link.died(incarnation, how)
-    this.#witness?.died(incarnation)
+    for (const link of [...incarnation.links.values()]) link.onExit(incarnation, how)
+    this.#listener?.onExit(incarnation)
     if (!how.silent) for (const pending of incarnation.pending) this.#fail(pending)
     incarnation.pending.clear()
-    this.changed()
+    this.notifyChange()
   }
 
   #fail(pending: Pending): void {
-    this.schedule.after(this.prng.between(0.1, 20), () => pending.failed())
+    this.schedule.after(this.prng.between(0.1, 20), () => pending.onNodeExit())
   }
 
   readonly #deferrals = new Deferrals()
   readonly #pollEndsMs = new WeakMap<Subscriber, number>()
 
-  /** Takes one step of an engine, now; never from within another one. */
+  /** Runs one step of an engine, and executes its effects. Must not be called from within a step. */
   input(incarnation: Incarnation, input: Input): void {
     if (!incarnation.alive) return
     this.steps++
@@ -209,13 +215,13 @@ export class World {
       effects = incarnation.engine.step(input, incarnation.now(this.nowMs))
     } catch (error) {
       const what = error instanceof Error ? error.stack : String(error)
-      throw new Violation('throw', `${input.type} at ${incarnation.host.name}: ${what}`, { cause: error })
+      throw new Violation('exception', `${input.type} at ${incarnation.host.name}: ${what}`, { cause: error })
     }
-    this.trace.note(this.nowMs, incarnation.host.index, input.type, effects.length)
-    this.#tell(incarnation, input)
-    this.#witness?.stepped(incarnation, effects, input)
-    for (const effect of effects) this.#carryOut(incarnation, effect)
-    if (incarnation.alive) this.#setAlarm(incarnation)
+    this.trace.recordStep(this.nowMs, incarnation.host.index, input.type, effects.length)
+    this.#logInput(incarnation, input)
+    this.#listener?.onStep(incarnation, effects, input)
+    for (const effect of effects) this.#execute(incarnation, effect)
+    if (incarnation.alive) this.#setTimer(incarnation)
     if (input.type === 'subscribe') this.#pollEndsMs.set(input.subscriber, this.nowMs + input.waitMs)
     for (const poll of this.#deferrals.take(input, effects))
       if (this.#deferrals.isDue(poll)) this.#resend(incarnation, poll)
@@ -227,72 +233,75 @@ export class World {
     this.input(incarnation, poll.isPush ? poll : { ...poll, waitMs })
   }
 
-  #tell(incarnation: Incarnation, input: Input): void {
+  #logInput(incarnation: Incarnation, input: Input): void {
     if (!this.trace.verbose || input.type === 'tick') return
     const message = input.type === 'received' ? input.message : undefined
     if (message?.type === 'heartbeat') return
-    this.trace.tell(this.nowMs, () => `${incarnation.host.name} <- ${textOf(message ?? input)}`)
+    this.trace.log(this.nowMs, () => `${incarnation.host.name} input ${formatJson(message ?? input)}`)
   }
 
-  #carryOut(incarnation: Incarnation, effect: Effect): void {
+  #execute(incarnation: Incarnation, effect: Effect): void {
     if (!incarnation.alive) return
     if (effect.type === 'send') {
       const message = copy(effect.message)
-      if (this.scenario.seed % wireEvery === 0) checkWire(message)
+      if (this.settings.seed % wireEvery === 0) checkWire(message)
       for (const peer of effect.to) {
         if (!incarnation.alive) return
         incarnation.links.get(peer)?.send(incarnation, message)
-        this.#spend(incarnation)
+        this.#countEffect(incarnation)
       }
       return
     }
-    this.#witness?.done(incarnation, effect)
+    this.#listener?.onEffect(incarnation, effect)
     if (effect.type === 'dial') this.#dial(incarnation, effect)
     else if (effect.type === 'forget') this.#dial(incarnation, effect)
     else if (effect.type === 'hangup') this.#hangup(incarnation, effect)
     else if (effect.type === 'reconnect') incarnation.links.get(effect.peer)?.destroy(incarnation)
     else if (effect.type === 'report')
-      this.trace.tell(this.nowMs, () => `${incarnation.host.name} !! ${textOf(effect.report)}`)
-    this.#spend(incarnation)
+      this.trace.log(this.nowMs, () => `${incarnation.host.name} logs ${formatJson(effect.report)}`)
+    this.#countEffect(incarnation)
   }
 
   #dial(incarnation: Incarnation, effect: Effect & { readonly type: 'dial' | 'forget' }): void {
     const host = this.hosts.find(({ address }) => address === effect.address)
-    if (!host || !incarnation.dialer) throw new Violation('shell', `${effect.type} of ${effect.address}`)
+    if (!host || !incarnation.dialer) throw new Violation('unknown address', `${effect.type} of ${effect.address}`)
     if (effect.type === 'dial') incarnation.dialer.dial(host, effect.peer)
     else incarnation.dialer.forget(host, effect.peer)
   }
 
   /** Nodes close a link only after a protocol violation, so that fails the run. */
   #hangup(incarnation: Incarnation, effect: Effect & { readonly type: 'hangup' }): void {
-    throw new Violation('hangup', `${incarnation.host.name} hangs up on ${effect.peer}: ${effect.reason}`)
+    throw new Violation(
+      'protocol error',
+      `${incarnation.host.name} closes its link to ${effect.peer}: ${effect.reason}`,
+    )
   }
 
-  /** A crash may come between any two effects of one step. */
-  #spend(incarnation: Incarnation): void {
+  /** Counts an executed effect, and crashes the node if a fault has planned that for this point of a step. */
+  #countEffect(incarnation: Incarnation): void {
     if (--incarnation.effectsLeft > 0) return
     this.crash(incarnation.host, { silent: this.prng.chance(0.3), lost: this.prng.chance(0.5) })
   }
 
-  #setAlarm(incarnation: Incarnation): void {
+  #setTimer(incarnation: Incarnation): void {
     const { wakeAt } = incarnation.engine
     const dueMs = Math.max(incarnation.trueMs(wakeAt), this.nowMs)
-    if (!Number.isFinite(dueMs) || dueMs >= incarnation.alarmMs) return
-    const atMs = dueMs + this.prng.next() * alarmLateMs + incarnation.host.slowMs
-    incarnation.alarmMs = dueMs
-    this.schedule.at(atMs, () => this.#ring(incarnation, dueMs))
+    if (!Number.isFinite(dueMs) || dueMs >= incarnation.timerMs) return
+    const atMs = dueMs + this.prng.next() * maxTimerDelayMs + incarnation.host.slowMs
+    incarnation.timerMs = dueMs
+    this.schedule.at(atMs, () => this.#onTimer(incarnation, dueMs))
   }
 
-  #ring(incarnation: Incarnation, dueMs: number): void {
-    if (!incarnation.alive || incarnation.alarmMs !== dueMs) return
-    incarnation.alarmMs = Number.POSITIVE_INFINITY
+  #onTimer(incarnation: Incarnation, dueMs: number): void {
+    if (!incarnation.alive || incarnation.timerMs !== dueMs) return
+    incarnation.timerMs = Number.POSITIVE_INFINITY
     if (this.nowMs < incarnation.host.pausedUntilMs) return
     if (incarnation.engine.wakeAt <= incarnation.now(this.nowMs).ms) this.input(incarnation, { type: 'tick' })
-    else this.#setAlarm(incarnation)
+    else this.#setTimer(incarnation)
   }
 }
 
-const textOf = (value: object): string =>
+const formatJson = (value: object): string =>
   JSON.stringify(value, (name, each: unknown) => {
     if (each instanceof ByteSlice) return each.toString()
     if (each instanceof Uint8Array) return new TextDecoder().decode(each)
