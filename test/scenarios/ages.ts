@@ -60,7 +60,7 @@ export const ruleIsNew = scenario(
   },
 )
 
-/** A node is retired while it is only cut off. */
+/** A node is retired while it is only partitioned. */
 export const retiredNodeReturns = scenario(
   'the messages of a retired node that returns are read once, from any cursor',
   () => {

@@ -5,7 +5,7 @@ import type { From } from '../../src/core/step.js'
 import { message, SingleNode } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
 
-/** Returns the texts up to the present, with `gap` in its place. */
+/** Returns the texts up to the end of the log. A gap appears as `gap`. */
 export const readAll = (node: SingleNode, start: From, channels: readonly string[], limit = 100): string => {
   const all: unknown[] = []
   for (let from = start; ; ) {
@@ -82,6 +82,8 @@ export const searchStops = scenario(
     const from = tipOf(node)
     node.publish([1, 2, 3].map((n) => message('other', n)).concat(message('a1', 4)))
     const { delivery, cursor } = node.poll(from, [patternName('a*')])
-    return delivery ? expect(readAll(node, { cursor }, [patternName('a*')]), '4') : 'it waits, and passes a message'
+    return delivery
+      ? expect(readAll(node, { cursor }, [patternName('a*')]), '4')
+      : 'the poll waits, and skips a message'
   },
 )

@@ -15,18 +15,21 @@ const publish = (net: ScriptedNetwork, node: ScriptedNode): boolean | undefined 
   return outcome?.ok ? outcome.duplicates[0] : undefined
 }
 
-/** A key is used again after the retention time of its node. The other node keeps messages for longer. */
-export const useKeyAgain = scenario('a key that is used again is shown on a node with a longer retention time', () => {
-  const net = new ScriptedNetwork()
-  const a = net.add('a', { retentionMs: 5000 })
-  const b = net.add('b', { retentionMs: 60_000, founder: false })
-  net.link(a, b)
-  net.until(() => b.view === 'ab' && b.engine.ready)
-  publish(net, a)
-  net.pass(5000)
-  if (publish(net, a) !== false) return 'the key is not free after the retention time'
-  return b.texts().length === 2 ? undefined : 'a message was acknowledged, and one node does not show it'
-})
+/** A key is used again after the retention time of its node. The other node retains messages for longer. */
+export const useKeyAgain = scenario(
+  'a key that is used again is delivered at a node with a longer retention time',
+  () => {
+    const net = new ScriptedNetwork()
+    const a = net.add('a', { retentionMs: 5000 })
+    const b = net.add('b', { retentionMs: 60_000, founder: false })
+    net.link(a, b)
+    net.until(() => b.view === 'ab' && b.engine.ready)
+    publish(net, a)
+    net.pass(5000)
+    if (publish(net, a) !== false) return 'the key is not free after the retention time'
+    return b.texts().length === 2 ? undefined : 'a message was acknowledged, but one node does not deliver it'
+  },
+)
 
 /** One request of a producer. Each message has its number as text. */
 export const numbered = (from: number, count: number, ackedBelow: number | undefined = from, key = 'p', user = '') => {
@@ -37,7 +40,7 @@ export const numbered = (from: number, count: number, ackedBelow: number | undef
 /** A retry by the key that names this number. */
 export const retried = (number: number) => [message('a', number, { dedupKey: { user: '', key: 'p' }, number })]
 
-/** Sends the requests to one node in turn, and says if it then has other messages than these. */
+/** Sends the requests to one node in turn. Returns a failure unless the node then has exactly the `wanted` messages. */
 const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly number[]): string | undefined => {
   const net = new ScriptedNetwork()
   const [node] = net.start(['a']) as [ScriptedNode]
@@ -48,12 +51,12 @@ const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly 
   return `${node.texts()}` === `${wanted}` ? undefined : `the node has stored ${node.texts()} instead of ${wanted}`
 }
 
-/** A message was lost on its way, later ones were stored, and then the program retries it. */
+/** A message was lost in transit, later ones were stored, and then the application retries it. */
 export const retrySkippedNumber = scenario("a producer's number that was never stored is not a duplicate", () =>
   expectStored([numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)], [0, 1, 3, 4, 2]),
 )
 
-/** An old attempt wakes up in a paused node, long after its producer has settled it. */
+/** An old attempt has waited in a paused node, and arrives long after its producer has settled it. */
 export const retrySettledNumber = scenario(
   "a producer's number remains a duplicate after the producer has settled it",
   () => expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4]),

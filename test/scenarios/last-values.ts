@@ -70,7 +70,7 @@ export const copyMeetsNewerValue = scenario('a carried value never replaces a ne
   return expect(`${cluster.read('a')}, ${cluster.read('b')}`, 'kept new, kept new')
 })
 
-/** A machine sleeps until the deletion has been carried over, or until even its tombstone has ended. */
+/** A machine is suspended until the deletion has been carried over, or until even its tombstone has ended. */
 export const suspendedNodeHasDeletedValue = scenario(
   'a machine that resumes from suspension does not bring a deleted value back',
   () => {

@@ -29,17 +29,17 @@ const resultOf = (node: ScriptedNode, publisher: object): string => {
 export const pausedNodeRefuses = scenario(
   "a write that has waited through a node's pause is refused, and a later write is accepted",
   () => {
-    for (const [paused, asked] of ['aa', 'ao', 'oo'])
+    for (const [paused, target] of ['aa', 'ao', 'oo'])
       for (const [pauseMs, isInProcess, wanted] of [
         [1500, false, 'refused'],
         [700, false, 'stored'],
-        [1500, true, paused === asked ? 'stored' : 'refused'],
+        [1500, true, paused === target ? 'stored' : 'refused'],
       ] as const) {
         const net = new ScriptedNetwork()
         const [a] = net.start(['a', 'b']) as Three
         const observer = net.observe('o', [a])
         net.until(() => observer.engine.ready)
-        const node = asked === 'a' ? a : observer
+        const node = target === 'a' ? a : observer
         pause(paused === 'a' ? a : observer, pauseMs)
         net.pass(200)
         const publisher = isInProcess ? { isInProcess } : {}
@@ -48,7 +48,7 @@ export const pausedNodeRefuses = scenario(
         net.pass(coreDefaults.pauseBacklogMs)
         const later = resultOf(node, node.publish(message('a', 'later')))
         if (result !== wanted || later !== 'stored' || a.texts().includes('waited') !== (wanted === 'stored'))
-          return `after ${pauseMs} ms at ${paused}, a write at ${asked} is ${result}, and a later one is ${later}`
+          return `after ${pauseMs} ms at ${paused}, a write at ${target} is ${result}, and a later one is ${later}`
       }
     return undefined
   },
@@ -183,12 +183,12 @@ export const stalledMemberDelaysReadsBriefly = scenario(
     c.up = false
     a.publish(message('a', 'stalled'))
     net.pass(10)
-    const gone: Subscriber = { needsBarrier: true }
-    b.poll('earliest', ['a'], { subscriber: gone })
-    net.step(b, { type: 'cancel', subscriber: gone })
+    const cancelled: Subscriber = { needsBarrier: true }
+    b.poll('earliest', ['a'], { subscriber: cancelled })
+    net.step(b, { type: 'cancel', subscriber: cancelled })
     const sinceMs = net.ms
     const texts = [b, observer].map(startRead).map((finish) => finish())
-    if (!gone.needsBarrier) return 'a subscriber that has left is asked to poll again'
+    if (!cancelled.needsBarrier) return 'a subscriber that has left is asked to poll again'
     return texts.every((text) => text === 'acknowledged') && net.ms - sinceMs <= barrierMs + 10
       ? undefined
       : `the reads return ${texts} after ${net.ms - sinceMs} ms`

@@ -1,6 +1,5 @@
-// Who belongs to the cluster when nodes start, restart or cannot read each other's frames. Each scenario returns what
-// went wrong, or undefined.
-
+// Scenarios of membership: which nodes belong to the cluster when nodes start, restart or cannot read each other's
+// frames.
 import { coreDefaults } from '../../src/core/options.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
@@ -80,7 +79,7 @@ export const forgetAcrossRestarts = scenario(
   },
 )
 
-/** Stops a, which has no `--join`, and starts it again after b has taken a further message. */
+/** Stops a, which has no `--join`, and starts it again after b has accepted a further message. */
 const restartFirstNode = () => {
   const net = new ScriptedNetwork()
   const [old, b] = net.start(['a', 'b']) as Two
@@ -112,7 +111,7 @@ export const firstNodeRestarts = scenario(
   },
 )
 
-/** The former cluster is gone. The restarted node stays alone, or is joined by a new node. */
+/** The former cluster no longer exists. The restarted node stays alone, or is joined by a new node. */
 export const onlyNodeRestarts = scenario(
   'a restarted node reports a gap once its former cluster can no longer find it',
   () => {

@@ -37,12 +37,13 @@ export const sourceIsCutOff = scenario(
       net.pass(10)
       if (!isReached) net.cut(source, observer)
       net.pass(2 * suspectTimeoutMs + 1000)
-      if (sourceOf(observer) === source.name) return 'it stays on the smaller side'
-      const told = publishers.map((publisher) => observer.outcomes.get(publisher))
-      if (!told.every((outcome) => outcome && (outcome.ok || outcome.unknown))) return `it says ${JSON.stringify(told)}`
+      if (sourceOf(observer) === source.name) return 'the observer stays on the smaller side'
+      const outcomes = publishers.map((publisher) => observer.outcomes.get(publisher))
+      if (!outcomes.every((outcome) => outcome && (outcome.ok || outcome.unknown)))
+        return `the outcomes are ${JSON.stringify(outcomes)}`
       for (const other of others) net.heal(source, other)
       net.pass(5000)
-      if (observer.texts().length !== 2) return `it has ${JSON.stringify(observer.texts())}`
+      if (observer.texts().length !== 2) return `the observer has ${JSON.stringify(observer.texts())}`
     }
     return undefined
   },
@@ -57,14 +58,14 @@ export const observersLoseMembers = scenario('observers that reach only each oth
   const [first, second] = chain as Three
   net.offer(first, second)
   net.pass(5000)
-  if (!chain.every(({ engine }) => engine.ready)) return 'they are not ready'
+  if (!chain.every(({ engine }) => engine.ready)) return 'the observers are not ready'
   net.cut(member, first)
   net.pass(maxObserverLagMs + 300)
   for (let seconds = 0; seconds < 20; seconds++, net.pass(1000))
-    for (const { engine, name } of chain) if (engine.ready) return `${name} is ready and deaf`
+    for (const { engine, name } of chain) if (engine.ready) return `${name} is ready although it reaches no member`
   net.heal(member, first)
   net.pass(5000)
-  return chain.every(({ engine }) => engine.ready) ? undefined : 'they do not recover'
+  return chain.every(({ engine }) => engine.ready) ? undefined : 'the observers do not recover'
 })
 
 /** Frames keep arriving, each later than the one before. */
@@ -76,7 +77,7 @@ export const linkIsSlow = scenario('an observer that falls ever further behind i
   const sinceMs = net.ms
   net.delay = (_, to) => (to === observer ? 2 * (net.ms - sinceMs) : 0)
   net.pass(1.5 * maxObserverLagMs + 500)
-  return observer.engine.ready ? 'it is ready, and far behind' : undefined
+  return observer.engine.ready ? 'the observer is ready although it is far behind' : undefined
 })
 
 /** The observer may follow a member or another observer. */
@@ -88,12 +89,12 @@ export const observerPrefersMembers = scenario('an observer follows a member rat
   net.pass(1000)
   net.offer(observer, a)
   net.pass(2500)
-  if (sourceOf(observer) !== 'a') return 'it stays behind an observer'
+  if (sourceOf(observer) !== 'a') return 'the observer keeps following another observer'
   net.offer(observer, b)
   net.pass(1000)
   net.kill(a)
   net.pass(10)
-  return sourceOf(observer) === 'b' ? undefined : 'it tries an observer first'
+  return sourceOf(observer) === 'b' ? undefined : 'the observer tries another observer before a member'
 })
 
 /** The cursor is from before the first message, at a member or at an observer. */
@@ -177,7 +178,10 @@ export const observerMissesRestart = scenario(
   },
 )
 
-/** The same without a later message, from which the observer could tell that a cursor has passed the dead node. */
+/**
+ * Like `observerMissesRestart`, but without a later message, from which the observer could know that a cursor has
+ * passed the dead node.
+ */
 export const observerMissesQuietRestart = scenario(
   "an observer that has missed a member's restart in a quiet cluster reports no false gap",
   () => {
@@ -211,17 +215,18 @@ export const memberIsCutOff = scenario(
     net.pass(suspectTimeoutMs + 1500)
     a.publish(message('a', 'majority'))
     net.pass(1000)
-    if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
-    if (observer.texts().length !== 1) return 'its observer stays with it'
+    if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'the partitioned member is ready'
+    if (observer.texts().length !== 1) return 'the observer keeps following the partitioned member'
     const cursor = tipOf(a)
     for (const other of [a, b]) net.heal(c, other)
     net.until(() => c.engine.ready)
     net.pass(1000)
-    if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
+    if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false))
+      return 'the partitioned member has acknowledged a publish'
     const after = [a, b, c, observer].map((node) => node.deliveries.get(node.poll({ cursor }, ['a'])))
     return after.every((delivery) => delivery && !delivery.gap && delivery.messages.length === 0)
       ? undefined
-      : 'late, or a gap'
+      : 'a late message or a gap follows the partition'
   },
 )
 
@@ -246,7 +251,7 @@ export const memberReturnsDuringPublish = scenario(
   },
 )
 
-/** An operator removes a node that is only cut off. Its messages come late when it returns, but none is lost. */
+/** An operator removes a node that is only cut off. Its messages are delivered late when it returns, but none is lost. */
 export const emptyNodeCompletesMajority = scenario(
   'no acknowledged message is lost if an operator removes a node that is only cut off',
   () => {
@@ -273,18 +278,21 @@ export const emptyNodeCompletesMajority = scenario(
   },
 )
 
-/** The source of an observer answers its pings, but sends nothing else. */
-export const sourceFallsSilent = scenario('an observer leaves a source that answers pings but sends no records', () => {
-  const net = new ScriptedNetwork()
-  const members = net.start(['a', 'b'])
-  const observer = net.observe('o', members)
-  net.until(() => observer.engine.ready)
-  const source = members.find(({ name }) => name === observer.status.observer?.source)
-  net.lose = (from, to, { type }) => from === source && to === observer && type !== 'pong'
-  source?.publish(message('a', 'later'))
-  net.pass(2 * coreDefaults.suspectTimeoutMs)
-  return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
-})
+/** The source of an observer responds to its pings, but sends nothing else. */
+export const sourceFallsSilent = scenario(
+  'an observer leaves a source that responds to pings but sends no records',
+  () => {
+    const net = new ScriptedNetwork()
+    const members = net.start(['a', 'b'])
+    const observer = net.observe('o', members)
+    net.until(() => observer.engine.ready)
+    const source = members.find(({ name }) => name === observer.status.observer?.source)
+    net.lose = (from, to, { type }) => from === source && to === observer && type !== 'pong'
+    source?.publish(message('a', 'later'))
+    net.pass(2 * coreDefaults.suspectTimeoutMs)
+    return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
+  },
+)
 
 const absentAt = ({ status }: ScriptedNode): string =>
   (status.absent_observers ?? []).map(({ name, hasLeft }) => (hasLeft ? `${name} left` : name)).join()

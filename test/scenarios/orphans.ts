@@ -1,5 +1,5 @@
 // A cluster dies, and leaves an incomplete copy of its log at another node. The cursors of the dead cluster look valid
-// wherever that copy goes, so only a gap can tell their subscribers that acknowledged messages are missing.
+// wherever that copy goes, so only a gap can inform their subscribers that acknowledged messages are missing.
 
 import type { CoreOptions } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
@@ -30,7 +30,7 @@ const startOldCluster = (options: Options) => {
       cursors.push(tipOf(members[0]))
       const publisher = members[0].publish(message('a', text))
       net.pass(100)
-      if (!members[0].outcomes.get(publisher)?.ok) throw new Error('the members do not go on')
+      if (!members[0].outcomes.get(publisher)?.ok) throw new Error('the members do not accept publishes')
     }
     for (const member of members) net.kill(member)
   }
@@ -135,17 +135,20 @@ export const founderDropsOrphans = scenario(
   },
 )
 
-/** A joining node is alone with its copy for a while, but its cluster lives. */
-export const copyIsInterrupted = scenario('an interrupted copy from a cluster that lives causes no gap', () => {
-  const { net, members, cursors } = startOldCluster({})
-  const holder = net.add('c', { founder: false, bootstrapMs: 20_000 })
-  for (const member of members) net.link(member, holder)
-  net.pass(50)
-  for (const member of members) net.reject(member, holder)
-  net.pass(5000)
-  join(holder, members)
-  return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
-})
+/** A joining node is alone with its copy for a while, but its cluster is still running. */
+export const copyIsInterrupted = scenario(
+  'an interrupted copy from a cluster that is still running causes no gap',
+  () => {
+    const { net, members, cursors } = startOldCluster({})
+    const holder = net.add('c', { founder: false, bootstrapMs: 20_000 })
+    for (const member of members) net.link(member, holder)
+    net.pass(50)
+    for (const member of members) net.reject(member, holder)
+    net.pass(5000)
+    join(holder, members)
+    return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
+  },
+)
 
 const hasReportedLoss = ({ nodes }: ScriptedNetwork): boolean =>
   nodes.some(({ reports }) => reports.some(({ event }) => event === 'memory_lost'))
@@ -160,7 +163,7 @@ export const founderCopyIsInterrupted = scenario('an interrupted copy by a node 
       from === holder && sent.type === 'heartbeat' && sent.states[0]?.currentWith.length !== 0
     for (const member of members) net.link(member, holder)
     net.pass(2800)
-    if (holder.engine.ready) return 'the holder has not stepped out'
+    if (holder.engine.ready) return 'the holder has not become unready to catch up'
     for (const member of members) {
       net.cut(member, holder)
       net.step(holder, { type: 'unlinked', peer: member.id })
@@ -276,9 +279,9 @@ type Three = [...Two, ScriptedNode]
 
 /**
  * c is cut off while a and b acknowledge 100 messages. It then returns, and gets only the first page of them. Without
- * `hearsEnds`, only that page tells it that there are more.
+ * `receivesHeartbeats`, only that page tells it that there are more.
  */
-const fallBehind = (hearsEnds = true) => {
+const fallBehind = (receivesHeartbeats = true) => {
   const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as Three
   const cursor = tipOf(a)
@@ -288,7 +291,7 @@ const fallBehind = (hearsEnds = true) => {
   }
   for (const other of [a, b]) net.cut(c, other)
   net.pass(5000)
-  if (hearsEnds) publishAll()
+  if (receivesHeartbeats) publishAll()
   // The members never learn that c is current, so they propose no view with it.
   const isCurrent = (sent: PeerMessage): boolean =>
     sent.type === 'heartbeat' && sent.states[0]?.currentWith.length !== 0
@@ -297,7 +300,7 @@ const fallBehind = (hearsEnds = true) => {
   for (const other of [a, b]) net.heal(c, other)
   net.until(() => !c.engine.ready)
   net.pass(20)
-  if (!hearsEnds) {
+  if (!receivesHeartbeats) {
     net.lose = (from, to, sent) => from === c || (to === c && (sent.type !== 'page' || isRest(sent)))
     publishAll()
   }
@@ -315,9 +318,9 @@ const expectDataLost = (node: ScriptedNode, cursor: string): string | undefined 
 export const laggingMemberSurvives = scenario(
   'a member that outlives the others while it catches up reports the loss',
   () => {
-    for (const hearsEnds of [true, false])
+    for (const receivesHeartbeats of [true, false])
       for (const how of ['refused', 'closed', 'silent']) {
-        const { net, a, b, c, cursor } = fallBehind(hearsEnds)
+        const { net, a, b, c, cursor } = fallBehind(receivesHeartbeats)
         for (const member of [a, b]) {
           if (how !== 'refused') net.cut(member, c)
           if (how === 'closed') net.step(c, { type: 'unlinked', peer: member.id })

@@ -11,7 +11,7 @@ export const room = 'presence:room'
 
 export const membership = (id: string, channel = room): Membership => ({ channel, id, entry: JSON.stringify({ id }) })
 
-/** Opens a stream of this member. */
+/** Opens a push connection for this member. */
 export const enter = (node: SingleNode, id: string, channel = room): Subscriber =>
   node.poll('now', [channel], { isPush: true, memberships: [membership(id, channel)] }).subscriber
 
@@ -37,7 +37,7 @@ export const stateOf = (id: string, state: object, channel = room): Owned =>
 export const leaveOf = (id: string, presenceSession: string, channel = room): Owned =>
   record(joinPresenceName(channel, id, presenceSession, 'left'), 'left')
 
-/** Opens a stream of Ann in this presence session. */
+/** Opens a push connection for Ann in this presence session. */
 export const openTab = (node: SingleNode, presenceSession: string): Subscriber =>
   node.poll('now', [room], { isPush: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
 
@@ -79,7 +79,7 @@ export const tabCloses = scenario('a member leaves the room after its connection
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
-  return listOf(node)?.count === 0 ? undefined : 'Ann is a ghost'
+  return listOf(node)?.count === 0 ? undefined : 'Ann is listed although she is not present'
 })
 
 export const roomIsQuiet = scenario('the member list of a quiet room does not expire', () => {
@@ -97,17 +97,17 @@ export const otherMessagesPass = scenario('the messages of other tenants evict n
   return stays(node, 3000)
 })
 
-/** The client of a poll is back soon after the node. */
+/** The polling client returns soon after the node has resumed. */
 export const announcerIsPaused = scenario(
   'a long pause of the announcer removes no member that returns soon after it',
   () => {
     const node = new SingleNode()
-    const ask = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
-    ask()
+    const poll = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+    poll()
     node.pass(12_000)
     node.ms += 70_000
     const left = stays(node, 5000)
-    ask()
+    poll()
     return left ?? stays(node, 20_000)
   },
 )
@@ -125,7 +125,7 @@ export const pausesInARow = scenario(
         node.pass(100)
       }
       node.pass(1700)
-      if (listOf(node)?.count !== 0) return `Ann is a ghost at the phase ${phaseMs}`
+      if (listOf(node)?.count !== 0) return `Ann is listed after leaving, at the phase ${phaseMs}`
     }
     return undefined
   },
@@ -138,12 +138,12 @@ export const pollWaitsThroughPause = scenario("a poll that has waited through a 
   node.ms += 30_000
   node.pass(1)
   node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
-  if (node.publish(stateOf('ann', {}))?.ok) return 'an old update is taken'
+  if (node.publish(stateOf('ann', {}))?.ok) return 'an old update is accepted'
   node.pass(5000)
-  return listOf(node) && 'Ann is a ghost'
+  return listOf(node) && 'Ann is listed although she is not present'
 })
 
-/** A proxy keeps the connection open, so the node would go on renewing the lease. */
+/** A proxy keeps the connection open, so the node would keep renewing the lease. */
 export const leaveBehindProxy = scenario(
   'a member that has left stays away, although a proxy keeps its connection open',
   () => {
@@ -153,7 +153,7 @@ export const leaveBehindProxy = scenario(
     node.publish(leaveOf('ann', 'first'))
     for (const ms of [2000, 60_000, 60_000, 5000, 60_000]) {
       node.pass(ms)
-      if (listOf(node)?.count !== 0) return 'Ann is a ghost'
+      if (listOf(node)?.count !== 0) return 'Ann is listed although she is not present'
     }
     return undefined
   },
@@ -224,7 +224,7 @@ export const stateEndsWithMember = scenario('a member that returns after leaving
   return shows(node, undefined)
 })
 
-/** The announcer has copied the first state while the second update was on its way. */
+/** The announcer has copied the first state while the second update was in flight. */
 export const copyCrossesUpdate = scenario("the announcer's copy of a state does not replace a newer update", () => {
   const [node] = withAnn()
   node.publish(stateOf('ann', { n: 2 }))

@@ -138,7 +138,7 @@ export const purgeOutlastsMerge = scenario(
   },
 )
 
-/** Node b has purged its message itself, so only a floor tells a of it. */
+/** Node b has purged its message itself, so a learns of it only from a floor. */
 export const lateFloorIsPurged = scenario(
   'a message that the other side of a partition has purged is reported as purged',
   () => {
@@ -366,7 +366,7 @@ const removeRule = (age = '30d') => {
 const valuesAt = (node: ScriptedNode): string => read(node, ['v:*'], { last: 1 })
 
 export const markerOutlivesFormerRule = scenario(
-  'a marker lasts as long as the value that it has purged, and no longer, although their rule is gone',
+  'a marker lasts as long as the value that it has purged, and no longer, although their rule has been removed',
   () => {
     const { net, stale, start } = removeRule('20s')
     const restorer = start('r', stale)

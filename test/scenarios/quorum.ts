@@ -1,5 +1,4 @@
-// Two simultaneous faults under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
-
+// Scenarios of two simultaneous faults under `--quorum` (rule R11 of src/core/mesh/README.md).
 import { quorumSetting } from '../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
@@ -101,7 +100,7 @@ export const separateFoundersMeet = scenario(
   },
 )
 
-/** Two clusters of the same size meet, so that neither steps out to copy the other. */
+/** Two clusters of the same size meet, so that neither becomes unready to copy the other. */
 export const equalFoundersMeet = scenario('subscribers get a gap if two clusters of the same size meet', () => {
   const net = new ScriptedNetwork()
   const [a] = net.start(['a', 'b'], majority) as Three
@@ -187,7 +186,7 @@ export const droppedRecordMeetsOldView = scenario(
     a.publish(message('a', 'kept'))
     net.pass(100)
     net.cut(a, c)
-    // As long as c takes a for alive, b would copy from their greater view, and would not propose one itself.
+    // As long as c considers a alive, b would copy from their greater view, and would not propose one itself.
     net.pass(10_000)
     net.lose = (from, _, { type }) => (from === b ? type === 'install' || type === 'batch' : type === 'propose')
     net.heal(b, c)

@@ -108,7 +108,7 @@ export const lateFileGivesGap = scenario(
   },
 )
 
-/** The acknowledgements of c reach b later than the news that a has finished. */
+/** The acknowledgements of c reach b later than the frame that says that a has finished. */
 export const readyAfterLastCopy = scenario('a node is ready only when it has committed every restored value', () => {
   const { cluster, net, file } = stoppedCluster(2)
   net.delay = (from, to) => (from.name === 'c' && to.name === 'b' ? 200 : 0)
@@ -119,7 +119,7 @@ export const readyAfterLastCopy = scenario('a node is ready only when it has com
   return expect(cluster.read('b'), '0 1')
 })
 
-/** Another value changes with each save, while a rewrite takes several saves. No file on the way lacks a change. */
+/** Another value changes with each save, while a rewrite takes several saves. No intermediate file lacks a change. */
 export const changeDuringRewrite = scenario('the state file loses no change while it is being rewritten', () => {
   const cluster = new LastValueCluster('x', { maxPeerBatchBytes: 1 })
   const disk = new MemoryDisk()

@@ -21,11 +21,11 @@ const viewsOfAll = (net: ScriptedNetwork): number => net.nodes.reduce((sum, node
 type Cut = 'silent' | 'one way' | 'refused'
 
 /** One of three links is cut, then healed, while all publish. */
-const cutOneCable = (cable: readonly [number, number], how: Cut): string | undefined => {
+const cutOneLink = (link: readonly [number, number], how: Cut): string | undefined => {
   const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c'])
   busy(net, 2000)
-  const [from, to] = cable.map((i) => nodes[i]) as [ScriptedNode, ScriptedNode]
+  const [from, to] = link.map((i) => nodes[i]) as [ScriptedNode, ScriptedNode]
   const before = viewsOfAll(net)
   const cutMs = net.ms
   if (how === 'one way') net.lose = (sender, receiver) => sender === from && receiver === to
@@ -36,11 +36,11 @@ const cutOneCable = (cable: readonly [number, number], how: Cut): string | undef
   net.heal(from, to)
   busy(net, 5000)
   const changes = viewsOfAll(net) - before
-  if (changes > 0) return `${changes} changes of view after a cut at ${cutMs} ms, though all are in reach`
+  if (changes > 0) return `${changes} view changes after a cut at ${cutMs} ms, although all nodes are reachable`
   return nodes.every((node) => node.texts().length === nodes[0]?.texts().length) ? undefined : 'messages are missing'
 }
 
-const cables = [
+const links = [
   [0, 1],
   [0, 2],
   [1, 2],
@@ -49,16 +49,16 @@ const cables = [
 export const oneLinkIsCut = scenario(
   'one cut link of three changes no view, whichever it is and however it is cut',
   () => {
-    for (const cable of cables)
+    for (const link of links)
       for (const how of ['silent', 'one way', 'refused'] as const) {
-        const wrong = cutOneCable(cable, how)
-        if (wrong) return `link ${cable}, ${how}: ${wrong}`
+        const wrong = cutOneLink(link, how)
+        if (wrong) return `link ${link}, ${how}: ${wrong}`
       }
     return undefined
   },
 )
 
-/** A member that could not keep up for a while can again. */
+/** A member misses records for a while, and then receives them again. */
 export const memberReturns = scenario('a member that catches up stays in the view', () => {
   const net = new ScriptedNetwork()
   const [c, a] = net.start(['c', 'a', 'b']) as [ScriptedNode, ScriptedNode, ScriptedNode]
@@ -69,10 +69,10 @@ export const memberReturns = scenario('a member that catches up stays in the vie
   const before = viewsOfAll(net)
   busy(net, 40_000)
   const changes = viewsOfAll(net) - before
-  return changes > 0 ? `${changes} changes of view after the last fault` : undefined
+  return changes > 0 ? `${changes} view changes after the last fault` : undefined
 })
 
-/** Reads on from a cursor, and says what came. */
+/** Polls once from a cursor. */
 export const read = (node: ScriptedNode, cursor: string, channels = ['a']) => {
   const delivery = node.deliveries.get(node.poll({ cursor }, channels))
   return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
@@ -82,7 +82,7 @@ export const tipOf = (node: ScriptedNode): string => node.deliveries.get(node.po
 
 const retentionMs = 1000
 
-/** Here a silent node counts as gone almost immediately, so that the others forget it. */
+/** Here a silent node counts as dead almost immediately, so that the others forget it. */
 const forgetful = { retentionMs, deadNodeTimeoutMs: 1000 }
 
 /** Long enough for a dead origin to be forgotten: a view changes for that once in ten seconds. */
@@ -97,17 +97,15 @@ export const silentNodeReturns = scenario(
     c.publish(message('a', 'old'))
     net.pass(30_000)
     for (const node of [a, b]) net.cut(node, c)
-    const talk = (): void => {
-      for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('a', 'news'))
-    }
-    talk()
+    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('a', 'news'))
     if (tipOf(a).includes(c.id)) return 'the silent node is never forgotten'
     const cursors = [a, b].map(tipOf)
     const waiting = [a, b].map((node) => node.poll('now', ['quiet'], { waitMs: 20_000 }))
     for (const node of [a, b]) net.heal(node, c)
     net.until(() => net.nodes.every((node) => node.view === 'abc'))
     for (const [i, node] of [a, b].entries()) {
-      if (node.deliveries.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
+      if (node.deliveries.has(waiting[i] ?? {}))
+        return 'a waiting subscriber gets a response although there is no message'
       for (const cursor of cursors) {
         const { gap } = read(node, cursor)
         if (gap) return `a gap (${gap}) where nothing is missing`
@@ -120,7 +118,7 @@ export const silentNodeReturns = scenario(
   },
 )
 
-/** A subscriber has read everything. It changes sides after a partition that was longer than messages are kept. */
+/** A subscriber has read everything. It changes sides after a partition that was longer than messages are retained. */
 export const partitionOutlastsMessages = scenario(
   'a partition that outlasts all messages causes no gap for a subscriber that has read them',
   () => {
@@ -137,12 +135,13 @@ export const partitionOutlastsMessages = scenario(
 )
 
 /**
- * A node publishes for the first time on the other side of a long partition, and dies there. `talks`: the rest of that
- * side publishes. `isGone`: each side then takes the other for gone.
+ * A node publishes for the first time on the other side of a long partition, and crashes there. With
+ * `otherSidePublishes`, the rest of that side keeps publishing. With `isForgetful`, each side soon considers the other
+ * dead.
  */
-const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
+const otherSide = (otherSidePublishes: boolean, isForgetful: boolean): string | undefined => {
   const net = new ScriptedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], isGone ? forgetful : { retentionMs }) as [
+  const [a, b, c] = net.start(['a', 'b', 'c'], isForgetful ? forgetful : { retentionMs }) as [
     ScriptedNode,
     ScriptedNode,
     ScriptedNode,
@@ -153,8 +152,9 @@ const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
   net.pass(50)
   net.kill(c)
   const end = net.ms + 2 * forgottenMs
-  for (; net.ms < end; net.pass(500)) for (const node of talks ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
-  if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
+  for (; net.ms < end; net.pass(500))
+    for (const node of otherSidePublishes ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
+  if (otherSidePublishes && isForgetful && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
   const cursor = tipOf(a)
   if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides receives no gap'
   net.heal(a, b)
@@ -198,7 +198,7 @@ export const subscriberHops = scenario(
 )
 
 /** A machine is suspended until the others have forgotten a node that died `beforeMs` earlier. */
-const sleepsAfter = (beforeMs: number): string | undefined => {
+const suspendAfter = (beforeMs: number): string | undefined => {
   const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [ScriptedNode, ScriptedNode, ScriptedNode]
   c.publish(message('a', 'old'))
@@ -215,18 +215,18 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
   for (const when of ['immediately', 'later']) {
     for (const node of [a, b]) {
       const { texts, gap } = read(node, cursor)
-      if (texts.length > 0 || gap) return `${when} ${node.name} gives ${texts}, gap ${gap}`
+      if (texts.length > 0 || gap) return `${when} ${node.name} delivers ${texts}, gap ${gap}`
     }
     net.until(() => a.view === 'ab' && b.view === 'ab')
     net.pass(1000)
   }
-  return b.deliveries.has(waiting) ? 'a waiting subscriber is given old messages again' : undefined
+  return b.deliveries.has(waiting) ? 'a waiting subscriber receives old messages again' : undefined
 }
 
-/** The second time the old messages are evicted before the machine sleeps. */
+/** In the second round, the old messages are evicted before the machine is suspended. */
 export const machineIsSuspended = scenario(
   'old messages are not delivered twice after a suspended machine resumes',
-  () => sleepsAfter(0) ?? sleepsAfter(6000),
+  () => suspendAfter(0) ?? suspendAfter(6000),
 )
 
 /** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
@@ -241,9 +241,9 @@ export const subscriberWaitsAhead = scenario(
     net.until(() => a.view === 'a')
     for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
     const c = net.add('c', { retentionMs, bootstrapMs: 0 })
-    const told = read(c, tipOf(a))
-    if (!told.gap) return 'a subscriber from another cluster receives no gap'
-    const waiting = c.poll({ cursor: told.cursor }, ['a'], { waitMs: 60_000 })
+    const first = read(c, tipOf(a))
+    if (!first.gap) return 'a subscriber from another cluster receives no gap'
+    const waiting = c.poll({ cursor: first.cursor }, ['a'], { waitMs: 60_000 })
     net.link(a, c)
     net.until(() => a.view === 'ac' && c.view === 'ac')
     if (tipOf(a).includes(b.id)) return 'the dead node is never forgotten'
@@ -254,7 +254,7 @@ export const subscriberWaitsAhead = scenario(
   },
 )
 
-/** A node dies that never published. All later messages are kept. */
+/** A node dies that never published. All later messages are retained. */
 export const silentNodeDies = scenario('a node that dies without a message leaves no gap', () => {
   const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
@@ -271,19 +271,20 @@ export const silentNodeDies = scenario('a node that dies without a message leave
   return gap || texts.join() !== 'after' ? `reads ${texts}, gap ${gap}` : undefined
 })
 
-/** How many lives of a node publish something. */
+/** How many incarnations of a node publish a message. */
 const incarnationCount = 130
-/** Cursors have capacity for far fewer. */
+/** A cursor can name fewer origins than there are incarnations. */
 const maxCursorOrigins = 90
 
-const say = (net: ScriptedNetwork, node: ScriptedNode): boolean => {
+/** Publishes one message, and returns true if it is acknowledged. */
+const publishOne = (net: ScriptedNetwork, node: ScriptedNode): boolean => {
   const publisher = node.publish(message('a', net.ms))
   net.until(() => node.outcomes.has(publisher))
   return node.outcomes.get(publisher)?.ok === true
 }
 
-/** A node dies. Its next life joins through a neighbour, and publishes. */
-const liveOn = (
+/** Crashes a node. Its next incarnation joins through `neighbour`, and publishes a message. */
+const crashAndRejoin = (
   net: ScriptedNetwork,
   before: ScriptedNode,
   neighbour: ScriptedNode,
@@ -294,25 +295,25 @@ const liveOn = (
   for (const other of apart) net.cut(node, other)
   net.link(neighbour, node)
   net.until(() => node.engine.ready && neighbour.view.includes(node.name))
-  net.until(() => say(net, node))
+  net.until(() => publishOne(net, node))
   return node
 }
 
-/** One node dies again and again, then the other is restarted, too. A subscriber follows. */
+/** One node crashes repeatedly, then the other is restarted, too. A subscriber follows. */
 export const crashesOften = scenario('every node accepts publishes, however often one of them restarted', () => {
   const net = new ScriptedNetwork()
   let [a, b] = net.start(['a', 'b'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode]
   let cursor = tipOf(a)
   for (let incarnation = 1; incarnation <= incarnationCount; incarnation++) {
-    b = liveOn(net, b, a)
+    b = crashAndRejoin(net, b, a)
     const { texts, gap, cursor: next } = read(a, cursor)
     if (texts.length !== 1 || gap)
-      return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
+      return `incarnation ${incarnation}: the subscriber receives ${texts.length} messages, gap ${gap}`
     cursor = next
   }
-  a = liveOn(net, a, b)
+  a = crashAndRejoin(net, a, b)
   for (const node of [a, b]) {
-    if (!say(net, node)) return `${node.name} takes no publishes`
+    if (!publishOne(net, node)) return `${node.name} accepts no publishes`
     if (read(node, tipOf(node)).cursor === '') return `${node.name} refuses a cursor of its own`
   }
   return undefined
@@ -327,21 +328,21 @@ export const readerStopsAtForgottenEnd = scenario(
   () => {
     const net = new ScriptedNetwork()
     let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode, ScriptedNode]
-    const lives: { id: string; before: string; after: string }[] = []
-    for (let life = 0; lives.every(({ id }) => tipOf(a).includes(id)); life++) {
+    const incarnations: { id: string; before: string; after: string }[] = []
+    for (let restarts = 0; incarnations.every(({ id }) => tipOf(a).includes(id)); restarts++) {
       const before = tipOf(a)
-      b = liveOn(net, b, a)
+      b = crashAndRejoin(net, b, a)
       net.pass(10)
-      lives.push({ id: b.id, before, after: tipOf(a) })
-      say(net, a)
-      if (life !== Math.floor(maxCursorOrigins / 3) - 1) continue
+      incarnations.push({ id: b.id, before, after: tipOf(a) })
+      publishOne(net, a)
+      if (restarts !== Math.floor(maxCursorOrigins / 3) - 1) continue
       net.kill(c)
       c = net.add('c', { founder: true, maxCursorOrigins })
       net.link(a, c)
       net.until(() => c.view === 'abc' && c.engine.ready)
-      say(net, a)
+      publishOne(net, a)
     }
-    const last = lives.findLast(({ id }) => !tipOf(a).includes(id))
+    const last = incarnations.findLast(({ id }) => !tipOf(a).includes(id))
     for (const node of [a, c]) {
       if (!read(node, last?.before ?? '').gap) return `${node.name} hides a loss`
       if (read(node, last?.after ?? '').gap) return `${node.name} reports a gap where nothing is missing`
@@ -350,7 +351,7 @@ export const readerStopsAtForgottenEnd = scenario(
   },
 )
 
-/** Two nodes of three die by turns. Each life gets a cursor from the time before it. */
+/** Two of three nodes crash in turn. Each new incarnation receives a cursor from before its start. */
 export const lateIncarnationMeetsCursor = scenario(
   'a node that joins late reports no false gap when it forgets nodes that died earlier',
   () => {
@@ -358,21 +359,22 @@ export const lateIncarnationMeetsCursor = scenario(
     let [a, b, c] = net.start(['a', 'b', 'c'], { maxCursorOrigins }) as [ScriptedNode, ScriptedNode, ScriptedNode]
     for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
       const cursor = tipOf(a)
-      if (!say(net, a)) return 'a takes no publishes'
-      c = liveOn(net, c, a)
-      say(net, a)
+      if (!publishOne(net, a)) return 'a accepts no publishes'
+      c = crashAndRejoin(net, c, a)
+      publishOne(net, a)
       net.pass(200)
-      b = liveOn(net, b, a)
+      b = crashAndRejoin(net, b, a)
       const { gap, texts } = read(c, cursor)
       if (gap || texts.length < 2)
-        return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
+        return `incarnation ${incarnation}: the subscriber receives ${texts.length} messages, gap ${gap}`
     }
     return undefined
   },
 )
 
 /**
- * The same on each side of a partition. Afterwards subscribers of both sides go on, and are given all or told of a gap.
+ * A node crashes repeatedly on each side of a partition. Afterwards, the subscribers of both sides resume, and must
+ * receive all messages or a gap.
  */
 export const crashOftenInPartition = scenario(
   'nodes accept their own cursors, however often nodes died on both sides of a partition',
@@ -389,8 +391,8 @@ export const crashOftenInPartition = scenario(
     const before = tipOf(a)
     let [left, right] = [b, d]
     for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
-      left = liveOn(net, left, a, [c, right])
-      right = liveOn(net, right, c, [a, left])
+      left = crashAndRejoin(net, left, a, [c, right])
+      right = crashAndRejoin(net, right, c, [a, left])
     }
     const cursors = [before, tipOf(a), tipOf(c)]
     for (const one of [a, left]) for (const other of [c, right]) net.heal(one, other)
@@ -398,12 +400,12 @@ export const crashOftenInPartition = scenario(
     net.until(() => nodes.every((node) => node.view === 'abcd'))
     for (const settled of [false, true]) {
       for (const node of nodes) {
-        if (!say(net, node)) return `${node.name} takes no publishes`
+        if (!publishOne(net, node)) return `${node.name} accepts no publishes`
         for (const cursor of [...cursors, tipOf(node)]) {
           const { cursor: next, gap, texts } = read(node, cursor)
           if (next === '' || read(node, next).cursor === '') return `${node.name} refuses a cursor of its own`
           if (cursors.includes(cursor) && !gap && texts.length < incarnationCount / 2)
-            return `${node.name} gives ${texts.length} messages and tells no gap${settled ? ', later' : ''}`
+            return `${node.name} delivers ${texts.length} messages and reports no gap${settled ? ', later' : ''}`
         }
       }
       busy(net, 20_000)
@@ -414,7 +416,7 @@ export const crashOftenInPartition = scenario(
 
 /** The clock of a node that joins is two hours ahead. */
 export const wrongClock = scenario(
-  'a node that joins with a clock hours ahead is not cut off, and moves no other clock',
+  'a node that joins with a clock hours ahead is not disconnected, and moves no other clock',
   () => {
     const net = new ScriptedNetwork()
     const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
@@ -423,13 +425,13 @@ export const wrongClock = scenario(
     net.until(() => c.engine.ready && a.view === 'abc')
     busy(net, 5000)
     const hangups = net.nodes.flatMap((node) => node.hangups)
-    if (hangups.length > 0) return 'a node is cut off for its clock'
+    if (hangups.length > 0) return 'a node is disconnected because of its clock'
     const { time = 0 } = parseCursor(tipOf(a), maxCursorOrigins) ?? {}
     return time / ticksPerMs > net.now.wall + 60_000 ? 'one node moves the clock of the cluster' : undefined
   },
 )
 
-/** A node starts, and hears the other node late: its link takes long, or one of the machines is busy. */
+/** A node starts, and the first frames of the other node arrive late, because the link is slow or a machine is busy. */
 export const peerRespondsLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
   const net = new ScriptedNetwork()
   const [a] = net.start(['a']) as [ScriptedNode]
@@ -438,13 +440,13 @@ export const peerRespondsLate = scenario('a node that reaches the others late fo
   net.lose = (from) => from === a
   net.link(a, b)
   net.pass(1000)
-  if (b.engine.ready) return 'a node founds a second cluster before it has heard the node that it is linked to'
+  if (b.engine.ready) return 'a node founds a second cluster before it has received a frame from its linked peer'
   net.lose = () => false
   net.until(() => a.view === 'ab' && b.engine.ready)
   return undefined
 })
 
-/** A node starts, and the only other node refuses it: by another secret, say. */
+/** A node starts, and the only other node refuses it, for example because of another secret. */
 export const nodeIsRefused = scenario('a node that another one refuses founds no cluster of its own', () => {
   const net = new ScriptedNetwork()
   const [a] = net.start(['a']) as [ScriptedNode]
@@ -507,7 +509,7 @@ export const firstNodeIsRefused = scenario('a node that started first stops serv
   return c.engine.ready ? undefined : 'a new node with wrong options stops the last member'
 })
 
-/** The only member counts a new node as a copy, and dies before that node learns of their view. */
+/** The only member counts a new node as a replica, and dies before that node learns of their view. */
 export const memberDiesAtInstall = scenario('a new node keeps the messages that it has confirmed', () => {
   for (const aheadMs of [0, -60_000]) {
     const net = new ScriptedNetwork()
@@ -603,7 +605,7 @@ export const joinWhileForgetting = scenario(
   },
 )
 
-/** One of two members goes on confirming records, but ever later. */
+/** One of two members keeps acknowledging records, but with a growing delay. */
 export const memberFallsBehind = scenario('a member that acknowledges ever later is excluded', () => {
   const net = new ScriptedNetwork()
   const [a] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
@@ -616,7 +618,7 @@ export const memberFallsBehind = scenario('a member that acknowledges ever later
   return a.reports.some(({ event }) => event === 'member_stalled') ? undefined : 'the slow member is not excluded'
 })
 
-/** The retention time, for which a record holds its key, is no whole number of milliseconds. */
+/** The retention time, which is also the lifetime of a dedup key, is not a whole number of milliseconds. */
 export const oddRetention = scenario(
   'a retention time with a fraction of a millisecond still fits into a frame',
   () => {
@@ -633,7 +635,10 @@ export const oddRetention = scenario(
   },
 )
 
-/** A new cluster takes a clock that is hours ahead of one member's, and its first message overtakes that news. */
+/**
+ * A new cluster adopts a clock that is hours ahead of one member's. Its first message overtakes the heartbeat that
+ * announces that clock.
+ */
 export const messageBeforeClock = scenario(
   "a first message that overtakes the news of the cluster's clock is accepted",
   () => {
@@ -645,12 +650,12 @@ export const messageBeforeClock = scenario(
     net.until(() => first.engine.ready)
     const publisher = first.publish(message('a', 1))
     net.pass(100)
-    if (behind.hangups.length > 0) return 'a member takes the first message for a forged one'
+    if (behind.hangups.length > 0) return 'a member rejects the first message as forged'
     return first.outcomes.get(publisher)?.ok ? undefined : 'the first message is not acknowledged'
   },
 )
 
-/** The oldest member confirms ever later. Only one member takes publishes, and so only that one waits for it. */
+/** The oldest member confirms ever later. Only one member receives publishes, and so only that one waits for it. */
 export const oldestFallsBehind = scenario('the oldest member is excluded if it acknowledges ever later', () => {
   const net = new ScriptedNetwork()
   const nodes = net.start(['a', 'b', 'c']).sort((a, b) => (a.id < b.id ? -1 : 1))

@@ -1,5 +1,5 @@
-// Promise 14 with real processes, which are held to a small share of a core. Each test compares two measurements, so
-// that the speed of the machine matters little.
+// Tests the guarantee "overload does not cause a collapse" with real processes, which are limited to a small share of a
+// core. Each test compares two measurements, so that the speed of the machine matters little.
 import { once } from 'node:events'
 import { connect as connectTcp } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,3 +1,5 @@
+// `ScriptedNetwork` is a mesh of real engines in virtual time, in which a test causes each fault by hand. Nothing in it
+// is random, unlike in the simulator's `World`. See test/README.md.
 import { Engine } from '../../src/core/engine.js'
 import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
@@ -22,8 +24,8 @@ interface PendingInput {
 }
 
 /**
- * An engine that remembers its view until its next step. Tests ask for the view in every simulated millisecond, and
- * building the whole status each time would take most of their time.
+ * An engine that caches its view until its next step. Tests read the view in every simulated millisecond, and building
+ * the whole status each time would take most of their time.
  */
 class WatchedEngine extends Engine {
   #view: string | undefined
@@ -44,13 +46,13 @@ export class ScriptedNode {
   readonly engine: WatchedEngine
   readonly outcomes = new Map<object, Outcome>()
   readonly deliveries = new Map<object, Delivery>()
-  /** The last delivery that each stream has received after it caught up. */
+  /** The last delivery that each push subscriber has received after it caught up. */
   readonly pushes = new Map<object, Delivery>()
   readonly refusals = new Map<object, string>()
   readonly reports: Report[] = []
   readonly hangups: { readonly peer: NodeId; readonly code: number }[] = []
   up = true
-  /** How long its machine was suspended. Its monotonic clock stopped meanwhile, its wall clock did not. */
+  /** How long its machine was suspended. Its monotonic clock stopped meanwhile, but its wall clock did not. */
   suspendedMs = 0
   isSuspended = false
 
@@ -85,6 +87,7 @@ export class ScriptedNode {
     return this.engine.status(this.now)
   }
 
+  /** The sorted names of the members of its view, such as `abc`. */
   get view(): string {
     return this.engine.viewAt(this.now)
   }
@@ -93,6 +96,7 @@ export class ScriptedNode {
     return this.status.state
   }
 
+  /** Returns the key under which `outcomes` will have the outcome. */
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
@@ -100,6 +104,7 @@ export class ScriptedNode {
     return publisher
   }
 
+  /** Returns the key under which `deliveries`, `pushes` or `refusals` will have the result. */
   poll(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Subscriber {
     const subscriber: Subscriber = {}
     const request = { subscriber, tenant: 'main', channels, from, limit: 1000, waitMs: 0, ...more }
@@ -107,7 +112,7 @@ export class ScriptedNode {
     return subscriber
   }
 
-  /** The kept messages of a channel, in order. */
+  /** Returns the texts of the retained messages of a channel, in order. */
   texts(channel = 'a'): unknown[] {
     const delivery = this.deliveries.get(this.poll('earliest', [channel]))
     return delivery ? textsOf(delivery) : []
@@ -124,9 +129,9 @@ export class ScriptedNetwork {
   /** The wall clock at time 0. */
   wallMs = Date.UTC(2026, 0, 1)
   readonly nodes: ScriptedNode[] = []
-  /** Decides which messages get lost. */
+  /** Returns true for the frames that are lost. */
   lose: (from: ScriptedNode, to: ScriptedNode, message: PeerMessage) => boolean = () => false
-  /** How much longer than usual a message takes. It must not shrink, or messages would pass each other. */
+  /** Returns the additional delay of a frame. It must not decrease, or frames would overtake each other. */
   delay: (from: ScriptedNode, to: ScriptedNode) => number = () => 0
   readonly #links = new Set<string>()
   readonly #cuts = new Set<string>()
@@ -264,7 +269,7 @@ export class ScriptedNetwork {
   /** Lets time pass until the condition holds. Fails after a minute. */
   until(done: () => boolean): void {
     for (const end = this.ms + 60_000; !done(); this.#advance())
-      if (this.ms > end) throw new Error('it did not come to that within a minute')
+      if (this.ms > end) throw new Error('the condition did not hold within a minute of virtual time')
   }
 
   #advance(): void {

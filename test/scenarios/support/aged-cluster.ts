@@ -20,7 +20,7 @@ export class AgedCluster extends LastValueCluster {
     return this.page(name, 'now').cursor
   }
 
-  /** Reads one message at a time, from the nodes in turn, and continues from its id. Returns `gap` in its place. */
+  /** Reads one message at a time, from the nodes in turn, and continues from its id. A gap appears as `gap`. */
   resume(names: string, cursor: string, channels: readonly string[]): string {
     const all: unknown[] = []
     for (let [i, from] = [0, cursor]; i < 1000; i++) {
@@ -37,7 +37,7 @@ export class AgedCluster extends LastValueCluster {
 }
 
 /**
- * Restarts all three nodes once in each of 23 periods, with a notification before each restart. Returns a fault
+ * Restarts all three nodes once in each of 23 periods, with a notification before each restart. Returns a failure
  * unless a subscriber that was away all that time gets all notifications, with short ids and no gap.
  */
 export const awayForADay = (periodMs: number, options: Partial<CoreOptions>): string | undefined => {

@@ -1,3 +1,4 @@
+// A model of NATS JetStream in memory. It handles the core's `LogRequest`s, and responds with `LogEvent`s.
 import { Glob } from '../../../src/core/channels/glob.js'
 import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../src/core/channels/names.js'
 import { endOf } from '../../../src/core/jetstream/tenant-log.js'
@@ -25,14 +26,14 @@ interface Reading {
   next: number
 }
 
-/** The events for one node, in order. The test decides when it gets them. */
+/** One node's connection to NATS. Its events wait here in order, until the test lets the node receive them. */
 export class NatsLink {
   readonly events: LogEvent[] = []
   readonly readings = new Map<string, Reading>()
   connected = true
 }
 
-/** A simple model of one JetStream stream. The test decides which messages get lost on the way. */
+/** A simple model of one JetStream stream. The test decides which messages are lost in transit. */
 export class FakeStream {
   id: NodeId
   last = 0
@@ -91,9 +92,9 @@ export class FakeLog {
   /** The saved last values of all tenants, in the order in which they were written. */
   saved: { readonly seq: number; readonly value: SavedValue }[] = []
   #savedLast = 0
-  /** The tenants whose streams have no leader. Requests for them get no answer, and their readings are silent. */
+  /** The tenants whose streams have no leader. Requests for them get no response, and their readings are silent. */
   readonly leaderless = new Set<string>()
-  /** Gets each announcement of a node. */
+  /** Called with each announcement of a node. */
   onAnnouncement: (announcement: Announcement) => void = () => {}
   /** All streams that ever existed. */
   readonly all: FakeStream[] = []

@@ -1,3 +1,5 @@
+// `ScriptedJetStreamCluster` runs real engines on a fake JetStream in virtual time. The test decides when each node
+// receives the events of NATS. See test/README.md.
 import { Engine } from '../../../src/core/engine.js'
 import { JetStreamLog } from '../../../src/core/jetstream/jetstream-log.js'
 import type { Now } from '../../../src/core/log/hybrid-logical-clock.js'
@@ -9,7 +11,7 @@ import { FakeLog, NatsLink } from './fake-jetstream.js'
 
 type StoreOutcome = 'done' | 'lost' | 'unanswered'
 
-/** One node of a `Site`. */
+/** One node of a `ScriptedJetStreamCluster`. */
 export class JetStreamNode {
   readonly link = new NatsLink()
   readonly engine: Engine
@@ -19,7 +21,7 @@ export class JetStreamNode {
   readonly pushes = new Map<object, Delivery[]>()
   readonly subscribedCursors = new Map<object, string>()
   readonly reports: string[] = []
-  /** Whether the node's next publishes get lost. */
+  /** What happens to the node's next requests to store messages. By default, they succeed. */
   readonly storeOutcomes: StoreOutcome[] = []
   readonly #polls = new WeakMap<Subscriber, Subscribe>()
 
@@ -90,11 +92,11 @@ export class JetStreamNode {
         this.reports.push(effect.report.event)
         break
       default:
-        throw new Error(`a node on a log says ${effect.type}`)
+        throw new Error(`a node on JetStream has the unexpected effect ${effect.type}`)
     }
   }
 
-  /** Gives the node this many events of the log. */
+  /** Passes up to this many events from NATS to the node. */
   receiveEvents(count = Number.POSITIVE_INFINITY): void {
     for (let i = 0; i < count; i++) {
       if (this.link.events.length === 0) this.cluster.log.deliver(this.link)
@@ -119,19 +121,19 @@ export class JetStreamNode {
     return subscriber
   }
 
-  /** A poll that is answered immediately, after the node has received all events. */
+  /** Polls without waiting, and returns the delivery after the node has received all events. */
   readPage(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery | undefined {
     const subscriber = this.poll(from, channels, more)
     this.receiveEvents()
     return this.deliveries.get(subscriber)
   }
 
-  /** Reads answer after answer up to the present. */
+  /** Reads page after page up to the end of the log. */
   pages(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery[] {
     const pages: Delivery[] = []
     for (let next: From | undefined = from; next; ) {
       const page = this.readPage(next, channels, more)
-      if (!page) throw new Error('a poll has got no answer')
+      if (!page) throw new Error('a poll has received no response')
       pages.push(page)
       next = page.more && { cursor: page.cursor }
     }
@@ -146,7 +148,7 @@ export class JetStreamNode {
 
   texts(channels: readonly string[] = ['a']): unknown[] {
     const delivery = this.readPage('earliest', channels)
-    return delivery ? textsOf(delivery) : ['no answer']
+    return delivery ? textsOf(delivery) : ['no response']
   }
 
   cut(reason = 'the link is cut'): void {
@@ -162,7 +164,7 @@ export class JetStreamNode {
   }
 }
 
-/** Several nodes on one log, in virtual time. */
+/** Several nodes on one `FakeLog`, in virtual time. */
 export class ScriptedJetStreamCluster {
   ms = 1000
   /** The time that each page of old messages takes. */
@@ -192,7 +194,7 @@ export class ScriptedJetStreamCluster {
     return node
   }
 
-  /** A node that has heard all events of the log. */
+  /** Adds a node, and lets it receive all events from NATS. */
   start(name: string, options: Partial<CoreOptions> = {}, clockAheadMs = 0): JetStreamNode {
     const node = this.add(name, options, clockAheadMs)
     node.poll('now', ['a'])
@@ -200,12 +202,12 @@ export class ScriptedJetStreamCluster {
     return node
   }
 
-  /** The node stops without a word. */
+  /** The node crashes, without notifying the others. */
   kill(node: JetStreamNode): void {
     this.nodes.splice(this.nodes.indexOf(node), 1)
   }
 
-  /** Lets time pass while all nodes hear their events. */
+  /** Lets time pass while all nodes receive their events. */
   pass(ms: number, stepMs = 100): void {
     const end = this.ms + ms
     while (this.ms < end) {

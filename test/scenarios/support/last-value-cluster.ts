@@ -58,7 +58,7 @@ export class LastValueCluster {
     return node.deliveries.get(subscriber) ?? this.page(name, from, limit)
   }
 
-  /** Returns the values up to the present, with `gap` in its place. */
+  /** Returns the values up to the end of the log. A gap appears as `gap`. */
   read(name: string, start: From = { last: 1 }, limit = 1): string {
     const all: unknown[] = []
     for (let from = start; ; ) {

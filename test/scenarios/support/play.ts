@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import type { Scenario } from './scenario.js'
 
-/** Defines a test that plays the scenario. If something goes wrong, the scenario's words are the failure's message. */
+/** Defines a test that plays the scenario. If something goes wrong, the scenario's result is the failure's message. */
 export const play = ({ title, run }: Scenario): void => {
   test(title, (t) => {
     const fault = run()

@@ -1,4 +1,4 @@
-// A simulated cluster that sends webhooks to an endpoint, in virtual time with the default timeouts.
+// A scripted cluster that sends webhooks to an endpoint, in virtual time with the default timeouts.
 import type { OccupancyTracker } from '../../../src/core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed, type WebhookResponse } from '../../../src/core/occupancy/webhook-feed.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../support/scripted-network.js'
@@ -25,7 +25,7 @@ export class WebhookCluster {
   isDown = false
   namesVersion = true
   hasMismatch = false
-  /** Stands before the endpoint, like a firewall. A request passes if this returns undefined. */
+  /** Acts like a firewall in front of the endpoint. A request passes if this returns undefined. */
   intercept: (batch: WebhookBatch) => WebhookResponse | undefined = () => undefined
 
   constructor() {

@@ -1,4 +1,4 @@
-// Which nodes may form a view under `--quorum` (rule R11), case by case.
+// Which nodes may form a view under `--quorum` (rule R11 of src/core/mesh/README.md), case by case.
 import { test } from 'tap'
 import { assessQuorum, type Voter } from '../../../../src/core/cluster/quorum.js'
 import type { Roster } from '../../../../src/core/peer-messages.js'

@@ -110,7 +110,7 @@ test('mutated frames between nodes crash no node', async (t) => {
       const asked = node.poll('earliest', ['a'])
       const failure = node.reports.find(({ event }) => event === 'request_failed')
       must(!failure, 'an assertion was reached', failure)
-      // A peer that claims this node's name makes it leave (R1), which it reports.
+      // A peer that claims this node's name makes it leave, which it reports.
       const hasLeft = node.refusals.get(asked) === 'draining'
       must(node.deliveries.has(asked) || hasLeft, 'it does not respond')
     }
