@@ -232,7 +232,7 @@ export class MemoryBudget {
     const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
     return {
       core: {
-        maxUnacknowledgedBytes: this.#clampBytes('maxUnacknowledgedBytes', core.maxUnacknowledgedBytes, unacknowledged),
+        maxUnacknowledgedBytes: this.#clampBytes('unacknowledgedBytes', core.maxUnacknowledgedBytes, unacknowledged),
         maxUserMemory: Math.min(core.maxUserMemory, share('heavySubscriber')),
         maxPublisherMemory: Math.min(core.maxPublisherMemory, share('heavyPublisher')),
       } satisfies Partial<CoreOptions>,
