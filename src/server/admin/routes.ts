@@ -153,7 +153,7 @@ export class Admin {
       route('/cluster', async (request) => this.#handleCluster(request, await isAdmin(request))),
       route('/cluster/nodes', nodes),
       route('/cluster/members', remove, ['DELETE']),
-      ...Object.entries(this.inspection).map(([path, answer]) => route(path, inspect(answer))),
+      ...Object.entries(this.inspection).map(([path, handler]) => route(path, inspect(handler))),
       route('/metrics', metrics),
       route('/', (request) => statusPage(request).catch((error) => loginPage(home, error, request))),
       route('/carillon.js', ({ headers }) => client().createResponse(headers)),

@@ -163,7 +163,7 @@ export class RequestParser extends Duplex {
   override _read(): void {}
 
   /**
-   * Parses the next piece of the input, starting at index `at`, and returns the index of the first byte that it has not
+   * Parses the next chunk of the input, starting at index `at`, and returns the index of the first byte that it has not
    * consumed.
    */
   feed(bytes: Buffer, at: number, size: number): number {

@@ -6,7 +6,7 @@ import type { Command } from 'commander'
 import { createAuthHeaders, requestNode } from '../../sdk/client/direct-request.js'
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
-import { examineTryton, NoAnswerError } from '../../server/protocols/tryton/index.js'
+import { examineTryton, NoResponseError } from '../../server/protocols/tryton/index.js'
 import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
 import { parseJson } from '../../shared/parse-json.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
@@ -472,7 +472,7 @@ interface DoctorFlags extends ServerFlags {
 
 const examineSite = (flags: ServerFlags, tryton: string) =>
   examineTryton({ ...flags, database: flags.tenant, tryton }).catch((error) => {
-    throw error instanceof NoAnswerError ? new CommandError(3, error.message) : error
+    throw error instanceof NoResponseError ? new CommandError(3, error.message) : error
   })
 
 /**

@@ -38,13 +38,13 @@ const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 class Ranking {
   readonly open = new Map<string, TopRow>()
   readonly #largest: TopRow[] = []
-  readonly #wanted: Map<string, TopRow | undefined>
+  readonly #requested: Map<string, TopRow | undefined>
 
   constructor(
     private readonly query: TopQuery,
-    wanted: readonly TopRow[] = [],
+    requested: readonly TopRow[] = [],
   ) {
-    this.#wanted = new Map(wanted.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
+    this.#requested = new Map(requested.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
   }
 
   /** Returns the open row with this tenant and name, and creates it if necessary. */
@@ -63,7 +63,7 @@ class Ranking {
     const { sort, limit } = this.query
     const key = keyOf(row.tenant, row.name)
     this.open.delete(key)
-    if (this.#wanted.has(key)) this.#wanted.set(key, row)
+    if (this.#requested.has(key)) this.#requested.set(key, row)
 
     const staysAhead = (other: TopRow): boolean => {
       if (other[sort] !== row[sort]) return other[sort] > row[sort]
@@ -76,7 +76,7 @@ class Ranking {
   }
 
   get rows(): readonly TopRow[] {
-    return [...new Set([...this.#largest, ...this.#wanted.values()])].filter((row) => row !== undefined)
+    return [...new Set([...this.#largest, ...this.#requested.values()])].filter((row) => row !== undefined)
   }
 }
 

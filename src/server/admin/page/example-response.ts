@@ -12,7 +12,7 @@ const fragmentPrefix = '#response-'
 export class ResponseDemo {
   readonly #text = elementById('response')
   readonly #state = elementById('response-state')
-  readonly #askButton = elementById<HTMLButtonElement>('ask')
+  readonly #requestButton = elementById<HTMLButtonElement>('ask')
   readonly #reload = elementById<HTMLButtonElement>('reload')
   readonly #stop: StopButton
   readonly #client: Client
@@ -33,8 +33,8 @@ export class ResponseDemo {
     this.#stop = stopButtons.create((problem) => setMessage(this.#state, problem, 'bad'))
     elementById('response-buttons').append(this.#stop.root)
 
-    this.#askButton.disabled = false
-    this.#askButton.addEventListener('click', () => void this.#request())
+    this.#requestButton.disabled = false
+    this.#requestButton.addEventListener('click', () => void this.#request())
     this.#reload.addEventListener('click', () => this.#reloadPage())
   }
 
@@ -48,12 +48,12 @@ export class ResponseDemo {
 
   async #request(): Promise<void> {
     const id = Math.random().toString(36).slice(2)
-    this.#askButton.disabled = true
+    this.#requestButton.disabled = true
     try {
       await sendTrialRequest('respond', { id })
     } catch (error) {
       setMessage(this.#state, (error as Error).message, 'bad')
-      this.#askButton.disabled = false
+      this.#requestButton.disabled = false
       return
     }
     history.replaceState(null, '', `${fragmentPrefix}${id}`)
@@ -81,7 +81,7 @@ export class ResponseDemo {
   #showReading(isReading: boolean): void {
     this.#text.hidden = !isReading && this.#text.textContent === ''
     this.#text.classList.toggle('growing', isReading)
-    this.#askButton.disabled = isReading
+    this.#requestButton.disabled = isReading
     this.#reload.disabled = !isReading
     if (!isReading) this.#stop.root.hidden = true
   }

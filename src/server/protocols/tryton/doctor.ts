@@ -6,7 +6,7 @@ import { Trytond } from './trytond-client.js'
 
 /** Thrown when no server responds at the URL of the Tryton site. */
 export class NoResponseError extends Error {
-  override readonly name = 'NoAnswerError'
+  override readonly name = 'NoResponseError'
 }
 
 export interface TrytonFlags {
