@@ -165,23 +165,30 @@ export class Charges {
       this.#creditMs = 0
     }
 
-    // Remove the connection's usage from the old account, and add it to the new account.
-    this.#book(-1)
+    this.#release()
     this.principal = principal
     this.isAnonymous = isAnonymous
     this.account = isAnonymous ? anonymousAccount(this.shared.accountPrefix + principal) : principal
-    this.#book(1)
+    this.#charge()
     this.#anonymousMs = 0
   }
 
-  /** Adds the connection and its memory to the usage of its account if `sign` is 1, or removes them if it is -1. */
-  #book(sign: 1 | -1): void {
+  /** Adds the connection and its memory to the usage of its account. */
+  #charge(): void {
     const { requestMemory, forwarded } = this.shared
-    if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, sign)
+    if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, 1)
     if (this.#bytes === 0) return
-    requestMemory.add(this.account, sign * this.#bytes, this.account)
-    if (sign > 0) requestMemory.usageByPrincipal.track(this.account, this)
-    else requestMemory.usageByPrincipal.untrack(this.account, this)
+    requestMemory.add(this.account, this.#bytes, this.account)
+    requestMemory.usageByPrincipal.track(this.account, this)
+  }
+
+  /** Undoes `#charge`. */
+  #release(): void {
+    const { requestMemory, forwarded } = this.shared
+    if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, -1)
+    if (this.#bytes === 0) return
+    requestMemory.add(this.account, -this.#bytes, this.account)
+    requestMemory.usageByPrincipal.untrack(this.account, this)
   }
 
   /** Called before the first input of each request. A proxy may send each request for a different client. */
@@ -235,10 +242,9 @@ export class Charges {
     if (addedBytes === 0 || this.#isClosed) return true
     if (addedBytes > 0 && !requestMemory.admits(this.account, addedBytes, this.account)) return false
 
-    // Remove the old size from the account's usage, and add the new size.
-    this.#book(-1)
+    this.#release()
     this.#bytes = bytes
-    this.#book(1)
+    this.#charge()
     for (const other of requestMemory.reclaim()) other.connection.shed(requestMemoryFull)
     return true
   }
@@ -249,7 +255,7 @@ export class Charges {
    */
   close(): void {
     if (this.isAnonymous && !this.#isFree) this.shared.workQueue.charge(this.account, this.connectionMs)
-    this.#book(-1)
+    this.#release()
     this.#isClosed = true
   }
 }

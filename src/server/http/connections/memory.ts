@@ -118,9 +118,9 @@ export class ConnectionMemory {
   assign(allocation: Allocation, user: string): void {
     if (allocation.user === user || !this.#allocations.has(allocation)) return
     if (allocation.user === undefined && this.userCapacity <= 0) return
-    this.#countUser(allocation.user, -1)
+    this.#releaseUser(allocation.user)
     allocation.user = user
-    this.#countUser(user, 1)
+    this.#chargeUser(user)
     this.resize(allocation, this.costs.user, allocation.inputBytes)
   }
 
@@ -128,22 +128,28 @@ export class ConnectionMemory {
   free(allocation: Allocation): void {
     if (!this.#allocations.delete(allocation)) return
     this.bytes -= allocation.socketBytes + allocation.inputBytes
-    this.#countUser(allocation.user, -1)
+    this.#releaseUser(allocation.user)
   }
 
   get #reserveUsed(): number {
     return this.bytes - this.userBytes
   }
 
-  #countUser(user: string | undefined, change: 1 | -1): void {
-    if (user === undefined) return
-    const before = this.#countByUser.get(user) ?? 0
-    const after = before + change
-    if (after > 0) this.#countByUser.set(user, after)
-    else this.#countByUser.delete(user)
-
-    if (isUserConnection(user, Math.max(before, after))) this.#userConnections += change
+  /** Counts one more connection of this user. */
+  #chargeUser(user: string): void {
+    const ordinal = (this.#countByUser.get(user) ?? 0) + 1
+    this.#countByUser.set(user, ordinal)
+    if (isUserConnection(user, ordinal)) this.#userConnections++
     this.#peakUserConnections = Math.max(this.#peakUserConnections, this.#userConnections)
+  }
+
+  /** Undoes `#chargeUser`, if the connection had a user. */
+  #releaseUser(user: string | undefined): void {
+    if (user === undefined) return
+    const ordinal = this.#countByUser.get(user) ?? 0
+    if (ordinal > 1) this.#countByUser.set(user, ordinal - 1)
+    else this.#countByUser.delete(user)
+    if (isUserConnection(user, ordinal)) this.#userConnections--
   }
 
   /** Closes connections until a part of the reserve is free again. */

@@ -143,7 +143,7 @@ export class PushRegistry {
     this.checkCapacity(request)
     connection.occupied = request.occupy([], true)
 
-    this.#count(connection, 1)
+    this.#charge(connection)
     this.#opened++
     for (const evicted of this.#quota.reclaim()) {
       if (!evicted.isClosed) evicted.end(createErrorResponse(displaced.code, displaced.reason, displaced))
@@ -155,7 +155,7 @@ export class PushRegistry {
 
   remove(connection: PushConnection): void {
     if (!this.#connections.delete(connection)) return
-    this.#count(connection, -1)
+    this.#release(connection)
     this.#stopCheckingIfEmpty()
   }
 
@@ -169,13 +169,20 @@ export class PushRegistry {
     if (this.#subscriptions.delete(subscription)) this.#stopCheckingIfEmpty()
   }
 
-  /** Adds a connection to the quota and the metrics if `count` is 1, or removes it from them if `count` is -1. */
-  #count(connection: PushConnection, count: 1 | -1): void {
+  /** Adds a connection to the quota and the metrics. */
+  #charge(connection: PushConnection): void {
     const { request, principal, counts } = connection
-    this.#quota.add(request.tenant, count, principal)
-    if (count > 0) this.#quota.usageByPrincipal.track(principal, connection)
-    else this.#quota.usageByPrincipal.untrack(principal, connection)
-    counts.open += count
+    this.#quota.add(request.tenant, 1, principal)
+    this.#quota.usageByPrincipal.track(principal, connection)
+    counts.open++
+  }
+
+  /** Undoes `#charge`. */
+  #release(connection: PushConnection): void {
+    const { request, principal, counts } = connection
+    this.#quota.add(request.tenant, -1, principal)
+    this.#quota.usageByPrincipal.untrack(principal, connection)
+    counts.open--
   }
 
   /** Schedules the first heartbeat, a random time early, and starts the periodic check unless it is running. */
