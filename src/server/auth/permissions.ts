@@ -9,6 +9,9 @@ import { isValidName, maxUserBytes } from '../http/names.js'
 import { attachIdentity, insufficientScope, invalidToken } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
+/** The `generation` of a token that has not been checked yet. An authenticator's generations begin above it. */
+export const neverChecked = 0
+
 /**
  * The longest list of channel or tenant names in a token that is searched linearly. Only longer lists get a Set,
  * because a Set takes more memory than the rest of a typical token.
@@ -221,7 +224,7 @@ export class TokenPermissions extends Permissions {
    * The value of the authenticator's `generation` counter when this token was last checked. The counter increases
    * whenever keys or revocations change, so a token with an older value must be checked again.
    */
-  generation = 0
+  generation = neverChecked
 
   constructor(claims: RawClaims, { expires, untilMs, source, ticketKey }: TokenOptions) {
     super(claims)

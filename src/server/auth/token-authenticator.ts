@@ -21,7 +21,7 @@ import {
 } from './bearer.js'
 import { parseHeader, readTimeClaim, Verifier, wrongAlgorithm } from './jwt.js'
 import { computeFingerprint, KeysUnavailable } from './keys.js'
-import { checkUserSub, readIdClaim, TokenPermissions } from './permissions.js'
+import { checkUserSub, neverChecked, readIdClaim, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
 import { type TicketOptions, Tickets, toMonotonicMs } from './tickets.js'
@@ -63,7 +63,7 @@ export class TokenAuthenticator implements Authenticator {
    * A counter that increases whenever signing keys or revocations change. Each token records the value at which it was
    * last checked, and is checked again once the counter has moved on.
    */
-  #generation = 1
+  #generation = neverChecked + 1
   #onChange = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: maxCachedTokenBytes })
   readonly #refusals = new LRUCache<string, Error>(refusedTokens)
@@ -216,7 +216,7 @@ export class TokenAuthenticator implements Authenticator {
       const keys = await this.#keys.keysFor(source)
       return keys.some((key) => computeFingerprint(key) === source.key)
     } catch (error) {
-      const isFirstCheck = generation === 0
+      const isFirstCheck = generation === neverChecked
       const lacksKeys = error instanceof KeysUnavailable || error instanceof NodeError
       if (isFirstCheck && lacksKeys) throw error
       return false

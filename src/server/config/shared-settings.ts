@@ -133,12 +133,14 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
 const accessPositions = sharedSettings.flatMap(({ decidesAccess }, position) => (decidesAccess ? [position] : []))
 
 /**
- * Returns a string that represents the node's access-control settings, for comparing them between nodes. The string is
- * empty if the node does not use those settings, for example because the application that embeds the node authenticates
- * the clients.
+ * The result of `accessOf` for a node that does not use the access-control settings, for example because the
+ * application that embeds the node authenticates the clients.
  */
+export const noAccessSettings = ''
+
+/** Returns a string that represents the node's access-control settings, for comparing them between nodes. */
 export const accessOf = (digests: readonly number[] = []): string =>
-  digests[0] ? String(accessPositions.map((i) => digests[i])) : ''
+  digests[0] ? String(accessPositions.map((i) => digests[i])) : noAccessSettings
 
 /**
  * Compares this node's setting digests (`own`) with those of other nodes, and returns warnings about the differences.

@@ -30,6 +30,9 @@ interface PollSubscribeRequest {
 /** One empty array for all polls that have no subscriptions left to send, which saves memory. It is never changed. */
 const noParts: never[] = []
 
+/** The deadline of a poll after `stopWaiting`. It lies in the past, so no waiting time is left. */
+const stoppedWaiting = 0
+
 const backlogged = createErrorResponse('overloaded', 'the client has too many unread responses', {
   limit: 'outbound_total_bytes',
 })
@@ -39,7 +42,7 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
   /** The subscriptions of this poll that have not yet been passed to the core, in reverse order. */
   #due: PollPart<Request>[]
   #unsettled: number
-  /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
+  /** The deadline of the poll, in the time of `performance.now()`, or `stoppedWaiting`. */
   #untilMs: number
   #isScheduled = false
 
@@ -108,7 +111,7 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
     for (let part = this.#due.pop(); part; part = this.#due.pop()) {
       // After `stopWaiting`, each subscription is read once more without waiting.
-      if (part.isOpen) this.#poll(part, this.#untilMs === 0 ? 0 : waitMs)
+      if (part.isOpen) this.#poll(part, this.#untilMs === stoppedWaiting ? 0 : waitMs)
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
 
@@ -203,8 +206,8 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
 
   /** Responds to the poll now, as if its timeout had expired. */
   stopWaiting(): void {
-    if (this.#untilMs === 0) return
-    this.#untilMs = 0
+    if (this.#untilMs === stoppedWaiting) return
+    this.#untilMs = stoppedWaiting
     this.#due = this.#parts.toReversed()
     this.#schedule()
   }

@@ -15,11 +15,14 @@ export interface RequestHead {
   readonly isHttp10: boolean
   /** True if the connection must be closed after the response to this request. */
   readonly isLast: boolean
-  /** The length of the body in bytes, or Infinity if it is chunked. */
+  /** The length of the body in bytes, or `unknownLength` if it is chunked. */
   readonly length: number
   /** The size of the head in bytes. If node:http has parsed it, this is the heap memory that its strings take. */
   readonly size: number
 }
+
+/** The length of a body whose end is not known. It exceeds every limit, and stays the same when bytes are subtracted. */
+export const unknownLength = Number.POSITIVE_INFINITY
 
 /** The heap memory that each header name and value takes in addition to its characters. */
 const stringOverheadBytes = 32
@@ -47,7 +50,7 @@ export const toRequestHead = ({
     isHttp10,
     isLast: !staysOpen || switchesProtocol,
     // node:http has already checked that there is only one `Content-Length`, and that it is a number.
-    length: encoding ? Number.POSITIVE_INFINITY : Number(length),
+    length: encoding ? unknownLength : Number(length),
     size: rawHeaders.reduce((bytes, text) => bytes + text.length + stringOverheadBytes, url.length),
   }
 }

@@ -22,6 +22,7 @@ import {
   type RequestHead,
   RequestParser,
   toRequestHead,
+  unknownLength,
 } from './parser.js'
 import { chargedHeadBytes, HttpRequest, type RequestContext } from './request.js'
 
@@ -309,7 +310,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
 
       if (request.head.length === 0) end()
-      else if (request.head.length === Number.POSITIVE_INFINITY) incoming.on('end', end)
+      else if (request.head.length === unknownLength) incoming.on('end', end)
     }
     if (!this.#throttle(request, begin)) this.connection.charges.meter(begin)
   }
@@ -353,7 +354,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       }
       this.request.receive(chunk, 0, chunk.length)
     } else if (head) {
-      const isChunked = head.length === Number.POSITIVE_INFINITY
+      const isChunked = head.length === unknownLength
       if (!isChunked) this.#dropParser()
       const request = this.#open(head, false)
       if (this.#throttle(request)) return end

@@ -18,6 +18,7 @@ import type { Connection } from './connections/connection.js'
 import { checkReady, type ErrorResponse, ErrorWithHeaders, hasExpired, requestMemoryFull, shedding } from './errors.js'
 import { isUnready } from './node-handle.js'
 import type { RequestHead } from './parser.js'
+import { unknownLength } from './parser.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, RouteMatch, Router } from './router.js'
 
@@ -103,7 +104,7 @@ interface RequestReader {
  */
 export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable {
   declare readonly context: RequestContext
-  /** The bytes of the body that have not arrived yet. Infinity while a chunked body is incomplete. */
+  /** The bytes of the body that have not arrived yet. `unknownLength` while a chunked body is incomplete. */
   missingBytes: number
   hasResponded = false
   /** The complete response, including its status line, while it waits to be written. */
@@ -483,7 +484,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    * response.
    */
   abort(refusal: ErrorResponse): void {
-    this.missingBytes = Number.POSITIVE_INFINITY
+    this.missingBytes = unknownLength
     this.#isLast = true
     if (this.#isSent) this.connection.end()
     else this.refuse(refusal)

@@ -7,7 +7,7 @@ import type { NodeId } from '../../core/log/node-id.js'
 import type { Status } from '../../core/status.js'
 import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
-import { accessOf, compareSettings, trackingSettings } from '../config/shared-settings.js'
+import { accessOf, compareSettings, noAccessSettings, trackingSettings } from '../config/shared-settings.js'
 import type { Health, NodeHandle } from '../http/node-handle.js'
 import { version } from '../runtime/version.js'
 import type { ClientPort } from './client-port.js'
@@ -39,7 +39,7 @@ const listLoads = ({ members, observers = [], observer }: Status, states = ['ali
  * Returns the auth configuration that most of these nodes have. In a tie, that of the oldest node (the lowest id) wins.
  */
 const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: string }[]): string | undefined => {
-  const voters = nodes.filter(({ access }) => access !== '')
+  const voters = nodes.filter(({ access }) => access !== noAccessSettings)
   const votesFor = (access: string): number => voters.filter((voter) => voter.access === access).length
   voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))
   return voters[0]?.access
@@ -203,7 +203,7 @@ export class Monitor {
     // healthy members briefly still have that state.
     const others = listLoads(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
-    const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
+    const differs = ({ access }: typeof own): boolean => access !== noAccessSettings && access !== prevailing
     const isGraceOver = nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     // Just after a reload, the other nodes may not have reloaded yet, so a new mismatch counts only after a grace
     // period.

@@ -13,6 +13,9 @@ import type { HttpRequest } from '../http/request.js'
 import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
 import { createFrameParser } from '../http/websocket/upgrade.js'
 
+/** `#checkedBytes` before the first check. It is below every count of bytes, so that even the first frame needs one. */
+const neverChecked = -1
+
 /** What all WebSockets of one route share. */
 export interface SocketContext {
   readonly pushRegistry: PushRegistry
@@ -69,7 +72,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
    * How many bytes the socket had received when the client's login session was last verified. Frames within those bytes
    * are handled without verifying the session again.
    */
-  #checkedBytes = -1
+  #checkedBytes = neverChecked
   /** True once two consecutive checks of the client's login session have returned the same claims. */
   #hasStableSession = false
 

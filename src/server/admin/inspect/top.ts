@@ -15,6 +15,9 @@ import type { HttpServer } from '../../http/server.js'
 import { type Filter, visitClients } from './clients.js'
 import type { Surveys } from './surveys.js'
 
+/** In place of the name of the only node that counts messages, this makes all nodes count them. */
+const allNodes = ''
+
 const sampleMs = 1000
 
 export interface TopQuery extends Filter {
@@ -217,7 +220,7 @@ export const defineTop = (
     workQueue.complete(new TopCollector(stores(), query).countSubscribers(server)),
   )
   const surveyMessages = surveys.define('messages', async (query: TopQuery & { readonly only: string }) => {
-    if (query.only !== '' && query.only !== surveys.ownName) return forEachKind(() => [])
+    if (query.only !== allNodes && query.only !== surveys.ownName) return forEachKind(() => [])
     const census = new TopCollector(stores(), query)
     await census.sampleRates()
     return workQueue.complete(census.countMessages())
@@ -225,9 +228,8 @@ export const defineTop = (
   return async (query) => {
     const first = await surveySubscribers(query)
     // Decide which nodes count messages. In a mesh cluster, each ready node has all messages, so this node counts
-    // alone. On JetStream, a node has only the messages of the tenants that it has opened, so all nodes must count,
-    // which an empty `only` stands for.
-    const only = node.ready && node.status().log.kind === 'mesh' ? surveys.ownName : ''
+    // alone. On JetStream, a node has only the messages of the tenants that it has opened, so all nodes must count.
+    const only = node.ready && node.status().log.kind === 'mesh' ? surveys.ownName : allNodes
     const messages = await surveyMessages({ ...query, only, wanted: combine(query, first.values) }, first)
     const wanted = combine(query, [...first.values, ...messages.values])
     const last = await surveySubscribers({ ...query, wanted }, first)

@@ -143,7 +143,8 @@ export class JetStreamConsumer {
     if (this.#closed) return
     this.#closed = true
     this.#subscription.unsubscribe()
-    if (this.#name !== '') this.#delete()
+    const isCreated = this.#name !== ''
+    if (isCreated) this.#delete()
   }
 
   /** Deletes the consumer on the server now, instead of leaving it until its inactivity timeout. */

@@ -12,6 +12,7 @@ import type { Directory, DirectoryWatch } from '../directory.js'
 import { createErrorResponse, describeRefusal } from '../errors.js'
 import type { HttpRequest } from '../request.js'
 import {
+  allSent,
   type EndReason,
   PushSubscription,
   type SubscriptionScheduler,
@@ -66,8 +67,8 @@ export class PushConnection {
   /** When the client's credentials were last checked. */
   checkedMs: number
   readonly openedMs: number
-  /** Since when the periodic check of this connection has found unsent bytes in the socket. Infinity if it has not. */
-  unsentSinceMs = Number.POSITIVE_INFINITY
+  /** Since when the periodic check of this connection has found unsent bytes in the socket, or `allSent`. */
+  unsentSinceMs = allSent
   /** Sends this client pings and updates of the list of nodes. Undefined if the client does not get them. */
   watch: DirectoryWatch | undefined
   /**
@@ -192,7 +193,7 @@ export class PushConnection {
 
   /** Called when the socket has sent all buffered data, so that the subscriptions can continue. */
   onDrain(): void {
-    this.unsentSinceMs = Number.POSITIVE_INFINITY
+    this.unsentSinceMs = allSent
     this.request.connection.countUnsent(0)
     this.primary?.onDrain()
     for (const subscription of this.addedSubscriptions) subscription.onDrain()

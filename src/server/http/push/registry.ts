@@ -15,6 +15,7 @@ import { isUnready, type NodeHandle } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
 import { PushConnection } from './connection.js'
 import type { PushSubscription, TransportCounts } from './subscription.js'
+import { allSent } from './subscription.js'
 
 /**
  * What the periodic check visits: each connection, and each subscription that was added to a connection. A primary
@@ -390,7 +391,7 @@ export class PushRegistry {
 
     const { options, nowMs } = this
     const { writableLength } = checked.socket
-    checked.unsentSinceMs = writableLength === 0 ? Number.POSITIVE_INFINITY : Math.min(checked.unsentSinceMs, nowMs)
+    checked.unsentSinceMs = writableLength === 0 ? allSent : Math.min(checked.unsentSinceMs, nowMs)
     const lateMs = nowMs - checked.unsentSinceMs
     if (lateMs > 0 && checked.skippedBytes > options.maxSkippedBytes) return true
     return lateMs >= options.slowMs + readingMs(writableLength, options)

@@ -14,6 +14,9 @@ import type { NodeHandle, ResultHandler } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
 import { formatFrom } from '../start-position.js'
 
+/** The value of `unsentSinceMs` while the socket has sent everything. It is later than every time. */
+export const allSent = Number.POSITIVE_INFINITY
+
 /** Why the node ends a push connection or a subscription: an error, or a client that reads too slowly. */
 export type EndReason = ErrorResponse | 'slow'
 
@@ -111,9 +114,9 @@ export class PushSubscription implements ResultHandler {
   /** The presence rooms (channels with a member list) that the client has joined through this subscription, if any. */
   memberships: readonly Membership[] | undefined
   /**
-   * Since when the periodic check of this subscription has found unsent bytes in the socket. Infinity if it has not.
+   * Since when the periodic check of this subscription has found unsent bytes in the socket, or `allSent`.
    */
-  unsentSinceMs = Number.POSITIVE_INFINITY
+  unsentSinceMs = allSent
   /** The total size of the messages that were not sent to this subscriber because its socket's send buffer was full. */
   skippedBytes = 0
   /** The permissions of a subscription that has a token of its own. They apply in place of the connection's. */
@@ -269,7 +272,7 @@ export class PushSubscription implements ResultHandler {
 
   /** Called when the socket has sent all buffered data, so that the subscription can continue. */
   onDrain(): void {
-    this.unsentSinceMs = Number.POSITIVE_INFINITY
+    this.unsentSinceMs = allSent
     this.skippedBytes = 0
     // Schedule a fetch of the messages that were skipped while the send buffer was full. New messages are skipped too
     // until that fetch, to keep the order.

@@ -9,7 +9,7 @@ import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
 import { toPublication } from './encoder.js'
 import { runReads } from './reads.js'
-import { needsConfirmation, readBacklog, recover, resume, type SentPosition } from './recovery.js'
+import { atEpoch, needsConfirmation, readBacklog, recover, resume, type SentPosition } from './recovery.js'
 import { Subscription, type SubscriptionOwner } from './subscription.js'
 
 /** The bit of a subscribe command's `flag` that asks for an error instead of `recovered: false`. */
@@ -21,7 +21,7 @@ const lost = 'lost'
 export class ChannelSubscription extends Subscription {
   /** The position that the client was last sent. See `ClientPosition`. */
   #epoch = ''
-  #offset = 0
+  #offset = atEpoch
   /** When the client must be told to subscribe again, so that it gets a fresh position. */
   #renewMs = 0
   /** Once the client has been told to subscribe again: its exact cursor, or `lost` after a gap. */
@@ -130,7 +130,7 @@ export class ChannelSubscription extends Subscription {
    */
   encodeHeartbeat(cursor: string): Output {
     const isRenewing = this.#resumesAt !== undefined
-    const hasThisCursor = this.#offset === 0 && this.#epoch === cursor
+    const hasThisCursor = this.#offset === atEpoch && this.#epoch === cursor
     const isFresh = this.owner.pushRegistry.nowMs < this.#renewMs
     if (isRenewing || hasThisCursor || isFresh) return ''
     return this.#resubscribe(cursor, 'position renewal')

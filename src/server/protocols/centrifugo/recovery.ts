@@ -7,13 +7,16 @@ import type { DeliveredMessage, Delivery, From } from '../../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { parseFrom } from '../../http/start-position.js'
 
+/** The offset of a client that has received no message since its epoch. No message has this offset. */
+export const atEpoch = 0
+
 /**
  * What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication.
  */
 export interface ClientPosition {
   /** The cursor at which the subscription began, or a keyword such as `last`. Empty means `earliest`. */
   readonly epoch: string
-  /** The hash of the id of the last message that the client has received since, or 0 if there was none. */
+  /** The hash of the id of the last message that the client has received since, or `atEpoch`. */
   readonly offset: number
 }
 
@@ -75,7 +78,7 @@ function* resolve(
   { epoch, offset }: ClientPosition,
   { maxRecoveryMessages }: RecoveryLimits,
 ): Reads<string | undefined> {
-  if (offset === 0) return epoch || 'earliest'
+  if (offset === atEpoch) return epoch || 'earliest'
   for (const count of shortSearches) {
     const id = yield* findId(offset, count, false)
     if (id) return id

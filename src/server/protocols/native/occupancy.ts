@@ -15,6 +15,9 @@ import { toByteString } from '../../json/to-byte-string.js'
 import { clock } from '../../runtime/clock.js'
 import { checkPattern, clampWaitMs, readChannels } from '../subscribing.js'
 
+/** Stands for the revision of a pass that has not happened. Every bucket has changed since. */
+const noRevision = -1
+
 /**
  * - `maxNames`: the channels and users in one query.
  * - `checkMs`: the interval at which a waiting watch looks for changes.
@@ -144,7 +147,7 @@ class Watch {
   /** True if the watcher waits for the first response, or for the rest of a long one. */
   readonly #isCatchingUp: boolean
   /** The table's revision at the start of the previous pass over all buckets, and of the current pass. */
-  #revisions = { previous: -1, current: -1 }
+  #revisions = { previous: noRevision, current: noRevision }
 
   constructor(
     private readonly request: HttpRequest,
@@ -154,7 +157,8 @@ class Watch {
     private readonly cursor: WatchCursor,
     private readonly untilMs: number,
   ) {
-    this.#isCatchingUp = cursor.version === 0 || cursor.next > 0
+    const isFirstPoll = cursor.version === 0
+    this.#isCatchingUp = isFirstPoll || cursor.next > 0
     request.waiter = { close: () => clearTimeout(this.#timer) }
   }
 
