@@ -3,15 +3,16 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { IncomingHttpHeaders } from 'node:http'
 import { gzipSync } from 'node:zlib'
+import type { ByteString } from '../../shared/byte-string.js'
 import { headerList } from '../http/response.js'
 import { resolveInDist } from '../runtime/package-files.js'
 
-/** A response of an admin route. The body is latin1 text, with one character for each byte. */
+/** A response of an admin route. */
 export interface AdminResponse {
   /** The HTTP status code. Default: 200. */
   readonly status?: number
   readonly headers: readonly string[]
-  readonly body: string
+  readonly body: ByteString
 }
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
@@ -72,8 +73,8 @@ const acceptsGzip = (header = ''): boolean =>
 /** A static file that is served from memory, with an ETag. It is compressed only once. */
 export class Asset {
   readonly etag: string
-  readonly #text: string
-  readonly #gzip: string
+  readonly #text: ByteString
+  readonly #gzip: ByteString
   readonly #headers: readonly string[]
 
   constructor(text: string, headers: readonly string[]) {

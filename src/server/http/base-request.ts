@@ -7,6 +7,7 @@ import { isPatternName, kindOf, namesIn, plainName, splitPresenceName } from '..
 import { sizeOfAll } from '../../core/log/block.js'
 import type { TrackedName } from '../../core/occupancy/tracker.js'
 import type { Delivery, Effect, Membership, Outcome, Publish, Subscribe } from '../../core/step.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
@@ -52,8 +53,8 @@ export interface PortContext {
   readonly counters: Counters
 }
 
-/** Formats the body of the response to a successful publish, as latin1 text with one character for each byte. */
-export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => string
+/** Formats the body of the response to a successful publish. */
+export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => ByteString
 
 /** A publish request in the form that the core expects, plus the function that formats its response. */
 export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
@@ -89,7 +90,7 @@ export abstract class BaseRequest implements ResultHandler {
   ) {}
 
   /** Sends the body of a successful response. */
-  protected abstract succeed(body: string): void
+  protected abstract succeed(body: ByteString): void
   abstract refuse(response: ErrorResponse): void
 
   get clientAddress(): string {

@@ -1,6 +1,7 @@
 // The list of nodes that client libraries use for failover and load balancing. `/cluster` returns it on request, and a
 // push connection receives it whenever it changes, so that an idle subscriber never has to poll for it.
 import type { Status } from '../../core/status.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { toByteString } from '../json/to-byte-string.js'
 import { isForwarded } from './access/client-address.js'
 import type { HttpOptions } from './limits.js'
@@ -15,18 +16,18 @@ export const maxEarlyLists = 200
 /** The interval at which the client libraries ask for pings by default. */
 const usualPingMs = 10_000
 
-/** A snapshot of the list of nodes, in three variants. Each is JSON text with one character for each byte. */
+/** A snapshot of the list of nodes, in three variants. Each is JSON. */
 interface Listing {
   readonly builtMs: number
   readonly urls: readonly string[]
-  readonly withLoads: string
+  readonly withLoads: ByteString
   /**
    * The list of nodes as push connections receive it. It omits the loads, which change every second and would soon
    * mislead a client.
    */
-  readonly withoutLoads: string
+  readonly withoutLoads: ByteString
   /** The response for clients that may not learn the nodes' addresses. */
-  readonly hidden: string
+  readonly hidden: ByteString
   /** How many more connections may be sent this list ahead of their next ping. See `maxEarlyLists`. */
   earlyListsLeft: number
 }
@@ -97,7 +98,7 @@ export class Directory {
 }
 
 /** Sends the client one frame, given the frame's type and the JSON text of an object with its other properties. */
-type SendFrame = (type: 'nodes' | 'ping', object: string) => void
+type SendFrame = (type: 'nodes' | 'ping', object: ByteString) => void
 
 /**
  * Sends one client a frame at regular intervals, so that it can detect a dead connection: the list of nodes if that has

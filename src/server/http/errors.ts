@@ -1,5 +1,6 @@
 // Turns errors into HTTP responses: their headers, and the JSON body that clients get.
 
+import type { ByteString } from '../../shared/byte-string.js'
 import {
   type Code,
   type ErrorDetails,
@@ -43,7 +44,7 @@ export interface ErrorResponse {
   /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
   readonly headers: readonly string[]
-  readonly body: string
+  readonly body: ByteString
 }
 
 /**
@@ -79,7 +80,7 @@ interface ResponseDetails extends ErrorDetails {
    * If only some messages of a published batch were stored, this holds the JSON body that a fully successful publish
    * would have returned.
    */
-  readonly stored?: string
+  readonly stored?: ByteString
 }
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */

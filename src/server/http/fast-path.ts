@@ -1,5 +1,6 @@
 // Parses the heads of common requests without node:http, which would triple the cost of a publish or a poll.
 import type { IncomingHttpHeaders } from 'node:http'
+import type { ByteString } from '../../shared/byte-string.js'
 import type { RequestHead } from './parser.js'
 import { isJson, type RequestContext, type Route } from './request.js'
 import type { RouteMatch } from './router.js'
@@ -8,7 +9,7 @@ import type { RouteMatch } from './router.js'
 export interface KnownHead extends RequestHead {
   readonly target: RouteMatch<Route>
   /** The head exactly as it was received, so that the next request on the connection can be compared with it. */
-  readonly text: string
+  readonly text: ByteString
   /** The version of the options under which this head was checked. After a reload it must be checked again. */
   readonly generation: number
 }
@@ -73,7 +74,7 @@ type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts'>
  * Parses and checks the head of a POST request with a JSON body. Returns undefined if the head is unusual, exceeds a
  * limit or names no suitable route. node:http then parses it, and the slow path produces any error response.
  */
-const parseHead = (text: string, context: Context, generation: number): KnownHead | undefined => {
+const parseHead = (text: ByteString, context: Context, generation: number): KnownHead | undefined => {
   const { options, router, allowedHosts } = context
   const lines = text.slice(0, -headEnd.length).split('\r\n')
   const [, url = '', tenant = ''] = requestLine.exec(lines.shift() ?? '') ?? []
@@ -120,7 +121,7 @@ export class FastPath {
    * Returns the request head that starts at index `at`, including its empty line, or '' if it is incomplete or too
    * long.
    */
-  #readHeadText(bytes: Buffer, at: number, size: number): string {
+  #readHeadText(bytes: Buffer, at: number, size: number): ByteString {
     const end = bytes.subarray(at, Math.min(size, at + this.#maxLength)).indexOf(headEndBytes)
     return end < 0 ? '' : bytes.toString('latin1', at, at + end + headEnd.length)
   }

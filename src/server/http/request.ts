@@ -6,6 +6,7 @@
 import { performance } from 'node:perf_hooks'
 import { detachString } from '../../core/log/block.js'
 import type { Delivery } from '../../core/step.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, toWritable } from '../runtime/rope.js'
@@ -429,11 +430,11 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     else this.#send(this.#buildResponse(200, json, responses.formatPollBody(format, delivery)))
   }
 
-  protected succeed(body: string): void {
+  protected succeed(body: ByteString): void {
     this.#send(this.#hasCommonHead() ? this.context.responses.formatOk(body) : this.#buildResponse(200, json, body))
   }
 
-  /** Sends a response. `headers` alternates between names and values, and `body` has one character per byte. */
+  /** Sends a response. `headers` alternates between names and values. */
   respond(status: number, headers: readonly string[], body: Output): void {
     if (!this.hasResponded) this.#send(this.#buildResponse(status, headers, body))
   }

@@ -4,6 +4,7 @@
 import { isUtf8 } from 'node:buffer'
 import { keepShapes } from '../../core/log/keep-shape.js'
 import { ByteSlice } from '../../core/log/record.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { decodeName } from './recent-names.js'
 import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
@@ -259,14 +260,14 @@ export class JsonReader {
   }
 
   /** Skips a value of any type, and returns its source text as `copy` does. */
-  raw(): string {
+  raw(): ByteString {
     const from = this.at
     this.skip()
     return this.copy(from, this.at)
   }
 
-  /** Copies a range of the bytes into a latin1 string, which stays valid after the read buffer has been reused. */
-  copy(from: number, to: number): string {
+  /** Copies a range of the bytes into a string, which stays valid after the read buffer has been reused. */
+  copy(from: number, to: number): ByteString {
     return this.bytes.toString('latin1', from, to)
   }
 

@@ -1,6 +1,7 @@
 // What every protocol on a client's WebSocket shares: pings, publishes in flight, checks of a login session, the
 // accounting of refusals, and closing. A front end extends `ClientSocket` with the format of its frames.
 import type { WebSocketServer } from 'ws'
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { BaseRequest } from '../http/base-request.js'
@@ -31,7 +32,7 @@ export const createSocketContext = (pushRegistry: PushRegistry, transport: strin
 })
 
 /** Receives the body of the response to a successful publish, or the refusal. */
-export type PublishListener = (result: string | ErrorResponse) => void
+export type PublishListener = (result: ByteString | ErrorResponse) => void
 
 /** A publish request that arrived as a frame on a WebSocket. */
 class SocketPublish extends BaseRequest {
@@ -44,7 +45,7 @@ class SocketPublish extends BaseRequest {
     this.identity = identity
   }
 
-  protected succeed(body: string): void {
+  protected succeed(body: ByteString): void {
     this.done(body)
   }
 

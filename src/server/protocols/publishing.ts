@@ -8,6 +8,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isPresenceName, joinNames, kindOf } from '../../core/channels/names.js'
 import { detachString } from '../../core/log/block.js'
 import type { DedupKey, Mutable, NewMessage } from '../../core/log/record.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import type { BaseRequest, PublishFormat } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
@@ -104,7 +105,7 @@ export interface PublishContext {
    * The JSON fragment `,"sender":…`, which is added to delivered messages to tell subscribers who published them.
    * Present only if the publisher's token has the claim `sender`.
    */
-  readonly sender?: string | undefined
+  readonly sender?: ByteString | undefined
 }
 
 export const createPublishContext = ({ context, tenant, identity }: BaseRequest): PublishContext => ({

@@ -3,6 +3,7 @@
 
 import { isPresenceName, patternName } from '../../core/channels/names.js'
 import type { DeliveredMessage, Membership } from '../../core/step.js'
+import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { parseJson } from '../../shared/parse-json.js'
 import type { Identity } from '../http/access/authenticator.js'
@@ -83,7 +84,11 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
  * Encodes a member of a presence room as JSON for the room's member list. If access control is on, the member's profile
  * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
  */
-const encodeMember = (id: string, requestedInfo: string | undefined, { identity, context }: BaseRequest): string => {
+const encodeMember = (
+  id: string,
+  requestedInfo: string | undefined,
+  { identity, context }: BaseRequest,
+): ByteString => {
   const { maxInfoBytes } = context.options
   if (requestedInfo !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
@@ -139,13 +144,13 @@ export const clampWaitMs = (waitMs: number, { untilMs, maxWaitMs = waitMs }: Ide
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/
 
-const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
+const quoted = (text: string): ByteString => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
 /**
  * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
  * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
  */
-export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): string => {
+export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): ByteString => {
   const channelsField = channels ? `"channels":[${channels.map(quoted)}],` : ''
   const start = `"channel":${quoted(channel)},${channelsField}"message":`
   return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
@@ -155,5 +160,5 @@ export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMes
  * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
  * brace.
  */
-export const encodeMessageEnd = ({ late, attributes = '' }: DeliveredMessage): string =>
+export const encodeMessageEnd = ({ late, attributes = '' }: DeliveredMessage): ByteString =>
   late ? `,"late":true${attributes}}` : `${attributes}}`

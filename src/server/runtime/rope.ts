@@ -1,7 +1,8 @@
 // Builds large responses from many strings without copying the payloads of messages.
+import type { ByteString } from '../../shared/byte-string.js'
 
-/** The body of a response or frame, as latin1 text with one byte per character, so that `length` counts bytes. */
-export type Output = string | Rope
+/** The body of a response or frame. Its `length` counts bytes. */
+export type Output = ByteString | Rope
 
 /**
  * Bodies up to this length are sent as strings, because Node.js copies a short string faster than it creates a buffer.
@@ -23,7 +24,7 @@ export class Rope {
   readonly length: number
   #buffer: Buffer | undefined
 
-  constructor(readonly parts: readonly string[]) {
+  constructor(readonly parts: readonly ByteString[]) {
     this.length = parts.reduce((length, part) => length + part.length, 0)
   }
 
@@ -41,17 +42,17 @@ export class Rope {
     return this.#buffer
   }
 
-  toString(): string {
+  toString(): ByteString {
     return this.parts.join('')
   }
 }
 
 /** Builds a body from many texts. */
 export class RopeBuilder {
-  #text = ''
-  #parts: string[] | undefined
+  #text: ByteString = ''
+  #parts: ByteString[] | undefined
 
-  add(text: string): void {
+  add(text: ByteString): void {
     if (text.length >= longText) {
       this.#endPart(text)
       return
@@ -68,7 +69,7 @@ export class RopeBuilder {
   }
 
   /** Stores the text collected so far as a part, followed by `longPart` as a part of its own if that is given. */
-  #endPart(longPart?: string): void {
+  #endPart(longPart?: ByteString): void {
     this.#parts ??= []
     if (this.#text !== '') this.#parts.push(this.#text)
     if (longPart !== undefined) this.#parts.push(longPart)
@@ -77,9 +78,9 @@ export class RopeBuilder {
 }
 
 /** Returns the body with text before and after it. */
-export const wrapOutput = (before: string, body: Output, after = ''): Output =>
+export const wrapOutput = (before: ByteString, body: Output, after = ''): Output =>
   typeof body === 'string' ? before + body + after : new Rope([before, ...body.parts, after])
 
 /** Returns the body as a string or a buffer, for functions that do not accept a `Rope`. */
-export const toWritable = (body: string | Buffer | Rope): string | Buffer =>
+export const toWritable = (body: ByteString | Buffer | Rope): ByteString | Buffer =>
   body instanceof Rope ? body.toBuffer() : body

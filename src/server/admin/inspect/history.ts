@@ -2,6 +2,7 @@
 // also returns the time and the sender of each message.
 
 import type { Delivery, Subscribe } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { HistoryPage } from '../../../shared/inspection.js'
 import type { PortContext } from '../../http/base-request.js'
@@ -37,8 +38,8 @@ export const readHistory = async (context: PortContext, node: string, query: His
     time: new Date(nowMs).toISOString(),
     gap: gap !== undefined,
     messages: messages.map(({ head, id, tail, provenance }) => {
-      // The JSON is stored in two parts, between which the message id belongs, with one character for each byte.
-      const bytes = head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`
+      // The JSON is stored in two parts, between which the message id belongs.
+      const bytes: ByteString = head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`
       return {
         time: new Date(nowMs - (provenance?.ageMs ?? 0)).toISOString(),
         sender: provenance?.publisher || undefined,

@@ -4,6 +4,7 @@
 import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
 import type { From } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { type Output, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
@@ -171,7 +172,7 @@ export class PushConnection {
   /** Starts to send pings and the list of nodes in the transport's frames, if the client has asked for them. */
   watchNodes(
     directory: Directory,
-    frames: { encodeFrame(type: string, none: undefined, object: string): Output },
+    frames: { encodeFrame(type: string, none: undefined, object: ByteString): Output },
   ): void {
     this.watch = directory.watch(this.request, (type, object) => {
       // Restore the time of the last write after sending a ping or a list of nodes. Otherwise these frames would keep

@@ -9,6 +9,7 @@ import { isUtf8 } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import type { WebSocket, WebSocketServer } from 'ws'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
 import { missing } from '../../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
@@ -35,7 +36,7 @@ const maxMedium = 0xffff
 /**
  * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
  */
-export const encodeFrameHead = (bytes: number, isBinary = false): string => {
+export const encodeFrameHead = (bytes: number, isBinary = false): ByteString => {
   const firstByte = isBinary ? wholeBinary : wholeText
   if (bytes <= maxShort) return String.fromCharCode(firstByte, bytes)
   if (bytes <= maxMedium) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
@@ -46,8 +47,9 @@ export const encodeFrameHead = (bytes: number, isBinary = false): string => {
   return head.toString('latin1')
 }
 
-/** Wraps latin1 text, with one character for each byte, in a WebSocket frame. */
-export const encodeFrame = (text: string, isBinary = false): string => encodeFrameHead(text.length, isBinary) + text
+/** Wraps a payload in a WebSocket frame. */
+export const encodeFrame = (text: ByteString, isBinary = false): ByteString =>
+  encodeFrameHead(text.length, isBinary) + text
 
 /**
  * The heap memory that one Buffer object takes, whatever its length. `ws` keeps a Buffer for each part of an incomplete

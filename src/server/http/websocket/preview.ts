@@ -1,11 +1,11 @@
 // Collects the start of a WebSocket message that is still arriving. The `ws` library shows only complete messages.
+import type { ByteString } from '../../../shared/byte-string.js'
 
 export const maskBytes = 4
 
 /** The unmasked payload of the frames that have been added (RFC 6455, section 5.3). */
 export class MessagePreview {
-  /** One character for each byte. */
-  text = ''
+  text: ByteString = ''
   /** The masking key of the current frame, as far as it has arrived. */
   #mask: number[] = []
   /** How many bytes of the current frame's payload have been unmasked. */

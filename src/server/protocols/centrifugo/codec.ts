@@ -1,5 +1,7 @@
 // The commands and replies of Centrifugo's client protocol, and their JSON encoding. `protobuf.ts` has the binary
 // encoding. The names of all fields are those of the protocol (`client.proto` in the repository centrifugal/protocol).
+
+import type { ByteString } from '../../../shared/byte-string.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { Fields, isNull, readInteger, readString, wrongType } from '../../json/fields.js'
 import { JsonReader } from '../../json/reader.js'
@@ -29,8 +31,8 @@ export interface Codec {
   readonly isBinary: boolean
   /** Yields the commands of one WebSocket message, parsing each on demand. Throws NodeError at a malformed one. */
   decode(data: Buffer, options: HttpOptions): Iterator<Command, void>
-  /** Returns a reply as latin1 text, with one character for each byte. A Buffer in the reply must hold JSON. */
-  encode(reply: object): string
+  /** Encodes a reply. A Buffer in the reply must hold JSON. */
+  encode(reply: object): ByteString
 }
 
 /** Makes a field's reader treat `null` as a missing field, as the JSON mapping of Protobuf does. */
@@ -83,8 +85,8 @@ const commandFields = new Fields<Command, undefined>({
 
 const lineFeed = 0x0a
 
-/** Encodes a value like `JSON.stringify`, but as latin1 text, and inserts each Buffer as the JSON that it holds. */
-const encodeJson = (value: unknown): string => {
+/** Encodes a value like `JSON.stringify`, but inserts each Buffer as the JSON that it holds. */
+const encodeJson = (value: unknown): ByteString => {
   // Replace the line breaks in a payload by spaces, because the SDKs split a frame at line feeds. That does not change
   // the payload's meaning: in valid JSON, a line break can only be white space.
   if (value instanceof Buffer) return value.toString('latin1').replace(/[\n\r]/g, ' ')

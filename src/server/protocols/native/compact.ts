@@ -1,6 +1,7 @@
 // Compact message frames, for clients that connect with `compact=1`. Such a frame omits what the subscription's
 // previous message has already said: the channel, and most of the id. docs/reference/http-api.md defines the format.
 import type { DeliveredMessage } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 
 /** What a client remembers of a subscription's previous message. */
 export type Previous = Pick<DeliveredMessage, 'channel' | 'id'>
@@ -15,7 +16,7 @@ export const compactHead = (
   subscription: number | undefined,
   message: DeliveredMessage,
   previous: Previous | undefined,
-): string | undefined => {
+): ByteString | undefined => {
   const { id, channel, channels, head } = message
   if (channel !== previous?.channel || id.length !== previous.id.length) return undefined
   // A compact frame has no place for a list of channels, or for a `message_id` in the middle of the payload.

@@ -1,5 +1,6 @@
 // The long poll of the native API: parses the body of `POST /{tenant}/bus/poll`, and formats the response.
 import type { Delivery } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
@@ -66,7 +67,7 @@ class CompactPollOfMany extends PollOfMany {
     return super.addResult(subscribeRequest, result)
   }
 
-  override add(builder: RopeBuilder, before: string, payload: string, after: string): void {
+  override add(builder: RopeBuilder, before: ByteString, payload: ByteString, after: ByteString): void {
     // Of all frames, only messages have a payload.
     const compactHead = payload === '' ? undefined : this.#heads.pop()
     super.add(builder, compactHead ?? before, payload, after)

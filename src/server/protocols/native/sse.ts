@@ -1,6 +1,7 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{tenant}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
 import type { Delivery } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import type { Directory } from '../../http/directory.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { promisesToResume } from '../../http/push/connection.js'
@@ -22,7 +23,7 @@ const newline = /\r\n|\r|\n/g
  * Inserts `data: ` after each line break in a message, as the SSE format requires. Published JSON may contain line
  * breaks.
  */
-const encodeData = (text: string): string => text.replace(newline, '\ndata: ')
+const encodeData = (text: ByteString): ByteString => text.replace(newline, '\ndata: ')
 
 /**
  * Returns the end of an event, with the id as its last field. Some clients save an id as soon as they read its line. If

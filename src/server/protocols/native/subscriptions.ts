@@ -3,6 +3,7 @@
 // only that subscription.
 
 import type { Delivery, From } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
@@ -49,10 +50,10 @@ export const subscribeRequestFields = new Fields({
 
 const numberField = new Fields({ subscription: readSubscriptionId })
 
-/** How a transport delimits JSON frames. All strings are latin1, with one character for each byte. */
+/** How a transport delimits JSON frames. */
 export interface Framing {
   /** Appends one frame, whose JSON is the concatenation of `before`, `middle` and `after`. */
-  add(builder: RopeBuilder, before: string, middle: string, after: string): void
+  add(builder: RopeBuilder, before: ByteString, middle: ByteString, after: ByteString): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
   wrap(frames: Output): Output
 }
@@ -98,7 +99,7 @@ export class Frames {
    * Builds one frame for a subscription. The frame has the fields `type` and `subscription`, followed by the properties
    * of `object`, which is the text of a JSON object.
    */
-  encodeFrame(type: string, subscription: number | undefined, object: string): Output {
+  encodeFrame(type: string, subscription: number | undefined, object: ByteString): Output {
     const builder = new RopeBuilder()
     addFrame(this.framing, builder, frameStart(type, subscription), object)
     return this.framing.wrap(builder.end())
@@ -243,7 +244,7 @@ export class PollOfMany extends LongPoll<NumberedSubscribeRequest> implements Fr
   }
 
   /** Appends one frame to the response's JSON array, and counts its size. */
-  add(builder: RopeBuilder, before: string, middle: string, after: string): void {
+  add(builder: RopeBuilder, before: ByteString, middle: ByteString, after: ByteString): void {
     builder.add(this.#size > 0 ? `,${before}` : before)
     builder.add(middle)
     builder.add(after)
@@ -289,15 +290,15 @@ export const readSubscriptions = (reader: JsonReader, options: HttpOptions): rea
  * Returns the start of a frame's JSON. `subscription` is the number that the client gave the subscription. It is
  * undefined if the client subscribed through the WebSocket's URL, which assigns no number.
  */
-const frameStart = (type: string, subscription: number | undefined): string =>
+const frameStart = (type: string, subscription: number | undefined): ByteString =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
 /** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
-const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
+const addFrame = (framing: Framing, builder: RopeBuilder, start: ByteString, object: ByteString): void =>
   // Drop the opening brace of `object`. If it has no properties, drop the comma at the end of `start`, too.
   framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
 
-const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
+const encodeJson = (members: object): ByteString => toByteString(JSON.stringify(members))
 
 /**
  * Appends the frames for a batch of messages. If the client has missed earlier messages, a `gap` frame comes first.

@@ -2,6 +2,7 @@
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import { isPatternName, plainName } from '../../../core/channels/names.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { type Code, errorRowOf, errorTable } from '../../../shared/errors.js'
 import type { Directory } from '../../http/directory.js'
 import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
@@ -76,13 +77,13 @@ const toChannelFields = (names: readonly string[]): object => {
  * Builds a WebSocket frame that holds one JSON object: first the fields in `head`, then the fields of the JSON object
  * `body`.
  */
-const withHead = (head: string, body: string): string => encodeFrame(`{${head},${body.slice(1)}`)
+const withHead = (head: ByteString, body: ByteString): ByteString => encodeFrame(`{${head},${body.slice(1)}`)
 
-const idText = (id: RequestId | undefined): string =>
+const idText = (id: RequestId | undefined): ByteString =>
   id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
 
 /** Returns a WebSocket text frame that contains the object as JSON. */
-const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
+const jsonFrame = (members: object): ByteString => encodeFrame(toByteString(JSON.stringify(members)))
 
 /** Encodes messages for subscribers as WebSocket text frames. */
 const frames = new Frames({

@@ -1,5 +1,6 @@
 // The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
 import type { Delivery } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import { checkChannel } from '../../http/names.js'
@@ -57,8 +58,8 @@ export const pollForTryton: Route['handle'] = (request, body) => {
   new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
 }
 
-/** Reads a JSON string and returns its source text, including quotes and escapes, with one character for each byte. */
-const readSpan = (reader: JsonReader, name: string): string => {
+/** Reads a JSON string and returns its source text, including quotes and escapes. */
+const readSpan = (reader: JsonReader, name: string): ByteString => {
   const from = reader.at
   readString(reader, name)
   return reader.copy(from, reader.at)
