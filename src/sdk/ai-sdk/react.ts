@@ -42,6 +42,22 @@ export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = Pick<
  * Like `useChat`, but the chat is loaded from the route, and follows the turns of other tabs. The option `messages`
  * only fills the first rendering. `stop` stops the response in all tabs, and unmounting never does. Callbacks such as
  * `onToolCall` run only in the tab that has begun the turn.
+ *
+ * @example
+ * ```tsx
+ * import { useCarillonChat } from 'carillon/ai-sdk/react'
+ *
+ * export function Chat({ id }: { id: string }) {
+ *   const { messages, sendMessage, error } = useCarillonChat({ id })
+ *   return (
+ *     <>
+ *       {messages.map(({ id, parts }) => <p key={id}>{parts.map((part) => part.type === 'text' && part.text)}</p>)}
+ *       {error && <p role="alert">{error.message}</p>}
+ *       <button onClick={() => sendMessage({ text: 'What is a carillon?' })}>Ask</button>
+ *     </>
+ *   )
+ * }
+ * ```
  */
 export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   options: UseCarillonChatOptions<Message>,

@@ -255,6 +255,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
    * message again with that error's `key`. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was
    * not stored.
+   *
+   * @example
+   * ```ts
+   * const { id } = await bus.publish('orders', { id: 4711, status: 'shipped' })
+   * console.log('stored as', id)
+   * ```
    */
   publish<Name extends NameOf<Channels>>(
     channel: Names<Name>,
@@ -265,8 +271,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Like `publish`, but takes a JSON object that is already serialized. Subscribers receive the text unchanged, apart
-   * from the added `message_id`.
+   * Like {@link Client.publish}, but takes a JSON object that is already serialized. Subscribers receive the text
+   * unchanged, apart from the added `message_id`.
    */
   publishText(channel: Names<NameOf<Channels>>, json: string, options: PublishOptions = {}): Promise<Published> {
     return this.#publish(channel, () => checkJson(json), options)
@@ -298,6 +304,24 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * only new messages; set `options.from` to start earlier. Iterate over the result with `for await`, or pass a
    * handler. If the handler throws, the error goes to `onError`, and the subscription continues. To declare the message
    * type, pass a type argument: `subscribe<Order>('orders')`.
+   *
+   * @example
+   * ```ts
+   * for await (const event of bus.subscribe('orders', { from: 'last:10' })) {
+   *   if (event.type === 'message') console.log(event.message)
+   *   else console.warn('Some messages are missing:', event.reason)
+   * }
+   * ```
+   *
+   * @example
+   * ```ts
+   * const subscription = bus.subscribe('orders', (event) => {
+   *   if (event.type === 'message') console.log(event.message)
+   *   else console.warn('Some messages are missing:', event.reason)
+   * })
+   * // Later, when the messages are no longer needed:
+   * await subscription.close()
+   * ```
    */
   subscribe<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -334,7 +358,15 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * Returns the retained messages of the given channels, up to the newest message. Rejects with `RefusedError` if the
    * request is invalid or forbidden, with `UnreachableError` if no node is reached within `connectTimeoutMs`, with
    * `ClosedError` if the client is closed, or with the signal's reason if the signal aborts. Up to 100 calls run at
-   * once, and further calls wait for their turn.
+   * once, and further calls wait for their turn. To receive the later messages, pass the result's `cursor` as `from` to
+   * {@link Client.subscribe}.
+   *
+   * @example
+   * ```ts
+   * const { messages, gap } = await bus.history('orders', { from: 'last:50' })
+   * if (gap) console.warn('Some messages are missing:', gap.reason)
+   * for (const { message } of messages) console.log(message)
+   * ```
    */
   history<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -411,8 +443,19 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Watches who is in a presence room. The room's member lists arrive on the channel `presence:<room>`. If the option
-   * `member` is set, this client also joins the room, and stays until the returned `Presence` is closed. Throws
+   * `member` is set, this client also joins the room, and stays until the returned {@link Presence} is closed. Throws
    * TypeError for invalid arguments.
+   *
+   * @example
+   * ```ts
+   * const room = bus.presence('lobby', {
+   *   member: 'alice',
+   *   onChange: ({ members }) => console.log(members.map(({ id }) => id)),
+   * })
+   * await room.ready
+   * // Later, to leave the room:
+   * await room.close()
+   * ```
    */
   presence<Info extends object = Content>(room: string, options: PresenceOptions<Info> = {}): Presence<Info> {
     checkOptions('presence', options, knownOptions.presence)
@@ -493,7 +536,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#watch({ kind: 'channels', pattern }, toEvent, handler, options)
   }
 
-  /** Like `watchChannels`, with `online` and `offline` for the tenant's users. The nodes need `--track-users`. */
+  /**
+   * Like {@link Client.watchChannels}, with `online` and `offline` for the tenant's users. The nodes need
+   * `--track-users`.
+   */
   watchUsers(handler: Handler<UserEvent>, options: WatchOptions = {}): Watcher {
     const toEvent = (user: string, isIn: boolean): UserEvent => ({ type: isIn ? 'online' : 'offline', user })
     return this.#watch({ kind: 'users' }, toEvent, handler, options)

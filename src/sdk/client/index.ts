@@ -52,8 +52,17 @@ const describeFailure: Platform['describeFailure'] = (url, error) => {
 }
 
 /**
- * Creates a client for the cluster at `options.servers`. The client connects when it is first used. To declare the
- * message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
+ * Creates a {@link Client} for the cluster at `options.servers`. The client connects when it is first used. To declare
+ * the message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
+ *
+ * @example
+ * ```ts
+ * import { connect } from 'carillon/client'
+ *
+ * const bus = connect({ servers: ['http://127.0.0.1:7400'] })
+ * await bus.publish('orders', { id: 4711 })
+ * await bus.close()
+ * ```
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
   new Client(options, withDispatcher(createNetworkIo({ openSocket, describeFailure })))

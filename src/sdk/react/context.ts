@@ -20,7 +20,20 @@ export const useProvided = (): Provided => {
   return provided
 }
 
-/** Returns the provider's client, for example to publish. It is the same object until the user changes. */
+/**
+ * Returns the provider's client, for example to publish. It is the same object until the user changes.
+ *
+ * @example
+ * ```tsx
+ * import { useBus } from 'carillon/react'
+ *
+ * export function Wave() {
+ *   const bus = useBus()
+ *   const wave = () => bus.publish('chat:lobby', { text: 'Hello!' }).catch(console.error)
+ *   return <button onClick={wave}>Wave</button>
+ * }
+ * ```
+ */
 export const useBus = (): Bus<Channels> => useProvided().bus as Bus<Channels>
 
 const idle: ConnectionStatus = { type: 'idle' }
@@ -28,6 +41,16 @@ const idle: ConnectionStatus = { type: 'idle' }
 /**
  * Returns the status of the connection that all hooks share. It is `idle` during server rendering, and while nothing is
  * subscribed.
+ *
+ * @example
+ * ```tsx
+ * import { useConnectionStatus } from 'carillon/react'
+ *
+ * export function OfflineBanner() {
+ *   const { type } = useConnectionStatus()
+ *   return type === 'waiting' ? <p role="status">Reconnecting…</p> : null
+ * }
+ * ```
  */
 export const useConnectionStatus = (): ConnectionStatus => {
   const { bus } = useProvided()

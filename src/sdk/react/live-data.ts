@@ -32,6 +32,16 @@ export const loadLimits = {
  * Returns the JSON at `url`. The hook loads it when the component mounts, whenever the subscription to `target`
  * connects, and after each message and gap. So the data is right after a closed tab or an outage, even if a publish has
  * failed. With null as the target, the hook loads nothing.
+ *
+ * @example
+ * ```tsx
+ * import { useLiveData } from 'carillon/react'
+ *
+ * export function Unread({ userId }: { userId: string }) {
+ *   const { data, error } = useLiveData<{ count: number }>(`user:${userId}`, '/api/unread')
+ *   return <p>{error ? 'The count is unavailable.' : data?.count}</p>
+ * }
+ * ```
  */
 export const useLiveData = <Data = unknown>(
   target: Target,

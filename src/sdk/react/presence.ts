@@ -25,6 +25,16 @@ export interface PresenceResult<Info = Content> extends Room<Info> {
 /**
  * Joins a room as the provider's user, and returns its members. With null, it joins nothing. The user leaves when the
  * last component that has joined the room unmounts. Throws TypeError for invalid options.
+ *
+ * @example
+ * ```tsx
+ * import { usePresence } from 'carillon/react'
+ *
+ * export function Online() {
+ *   const { members, count } = usePresence('lobby')
+ *   return <p>{count} online: {members.map(({ id }) => id).join(', ')}</p>
+ * }
+ * ```
  */
 export const usePresence = <Info extends object = Content>(
   room: string | null | undefined,

@@ -24,6 +24,20 @@ export type CarillonProviderProps = {
  * Gives the hooks below it one client, and so one connection. It takes the options of `connect` as props. The client
  * connects when a hook first subscribes, which never happens during server rendering, and closes when the provider
  * unmounts.
+ *
+ * @example
+ * ```tsx
+ * import { CarillonProvider } from 'carillon/react'
+ * import type { ReactNode } from 'react'
+ *
+ * export function Realtime({ user, children }: { user?: string; children: ReactNode }) {
+ *   return (
+ *     <CarillonProvider servers={['/push']} user={user} tokenUrl="/api/token">
+ *       {children}
+ *     </CarillonProvider>
+ *   )
+ * }
+ * ```
  */
 export const CarillonProvider = (props: CarillonProviderProps): ReactElement => {
   const { children, user: id, bus, ...rest } = props

@@ -42,6 +42,22 @@ const maxTimerMs = 2 ** 31 - 1
  * Subscribes while the component is mounted, and returns the messages. `target` is a channel, a list of channels,
  * `{ channels, patterns }`, or null for no subscription. A change of the target or of an option starts again with an
  * empty list. Arguments are compared by value, so they need no `useMemo`. Throws TypeError for invalid options.
+ *
+ * @example
+ * ```tsx
+ * import { useSubscription } from 'carillon/react'
+ *
+ * export function Messages() {
+ *   const { messages, gap, error } = useSubscription('chat:lobby', { from: 'last:50' })
+ *   if (error) return <p role="alert">{error.message}</p>
+ *   return (
+ *     <>
+ *       {gap && <em>Some messages are missing.</em>}
+ *       <ol>{messages.map(({ id, message }) => <li key={id}>{message.text}</li>)}</ol>
+ *     </>
+ *   )
+ * }
+ * ```
  */
 export function useSubscription<const Given extends Target>(
   target: Given,
@@ -50,6 +66,17 @@ export function useSubscription<const Given extends Target>(
 /**
  * Passes each message and gap to the handler of the latest rendering, and keeps no list. So a message renders nothing
  * unless the handler sets state.
+ *
+ * @example
+ * ```ts
+ * import { useSubscription } from 'carillon/react'
+ *
+ * export function useToasts(showToast: (text: string) => void) {
+ *   useSubscription('news', (event) => {
+ *     if (event.type === 'message') showToast(event.message.text)
+ *   })
+ * }
+ * ```
  */
 export function useSubscription<const Given extends Target>(
   target: Given,

@@ -19,6 +19,16 @@ export interface ThrottledPublishOptions {
  * message is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot
  * be sent in time is dropped. A refusal goes to the provider's `onError`, and pauses the sending for five seconds. With
  * null, the function does nothing.
+ *
+ * @example
+ * ```tsx
+ * import { useThrottledPublish } from 'carillon/react'
+ *
+ * export function Board() {
+ *   const move = useThrottledPublish('board:1:cursors')
+ *   return <div style={{ height: 400 }} onPointerMove={({ pageX, pageY }) => move({ x: pageX, y: pageY })} />
+ * }
+ * ```
  */
 export const useThrottledPublish = <Name extends ChannelName>(
   channel: Name | null | undefined,

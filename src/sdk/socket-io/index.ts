@@ -177,7 +177,17 @@ class SocketIoServer implements SharedState {
  * Creates the value for the `adapter` option of a Socket.IO server. `bus` is a Carillon client or an embedded node. On
  * shutdown, close the Socket.IO server before you close `bus`.
  *
- *     const io = new Server(http, { adapter: createAdapter(bus), connectionStateRecovery: {} })
+ * @example
+ * ```ts
+ * import { createAdapter } from 'carillon/socket.io'
+ * import { Server } from 'socket.io'
+ *
+ * const io = new Server({
+ *   adapter: createAdapter(bus),
+ *   connectionStateRecovery: { skipMiddlewares: false }, // Authenticate recovered clients again.
+ * })
+ * io.emit('news', 'This reaches the clients of all servers.')
+ * ```
  */
 export const createAdapter = <Channels extends object>(
   bus: Bus<Channels>,

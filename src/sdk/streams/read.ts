@@ -186,6 +186,17 @@ class Source<Item extends Chunk> {
  *
  * Cancelling the result, as by leaving a loop, stops only this reader. Requires the permission to subscribe to
  * `channel`.
+ *
+ * @example
+ * ```ts
+ * import { readStream } from 'carillon/streams'
+ *
+ * try {
+ *   for await (const text of readStream(bus, 'response:alice:1')) console.log(text)
+ * } catch (error) {
+ *   console.error('The response is incomplete:', error)
+ * }
+ * ```
  */
 export const readStream = <Item extends Chunk = string>(
   bus: Bus,

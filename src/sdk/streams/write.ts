@@ -9,13 +9,13 @@ export interface WriteOptions {
   /** How long chunks are gathered into one message, in milliseconds, from 1 to 1,000. Default: 100. */
   readonly mergeMs?: number | undefined
   /**
-   * If false, the writer does not learn of `cancelStream`, and needs no permission to subscribe. Readers are still
-   * told. Default: true.
+   * If false, the writer does not learn of {@link cancelStream}, and needs no permission to subscribe. Readers are
+   * still told. Default: true.
    */
   readonly cancellable?: boolean | undefined
 }
 
-/** The result of `writeStream`. */
+/** The result of {@link writeStream}. */
 export interface StreamWriter<Item extends Chunk = Chunk> extends WritableStream<Item> {
   /** Aborts when the stream is cancelled or fails, with the error as its reason. Pass it to the model call. */
   readonly signal: AbortSignal
@@ -236,11 +236,23 @@ class Sink implements Writer {
  *
  * The first chunk is sent immediately, and later ones are merged. `close` resolves when everything is stored. The
  * stream must be closed or aborted, as `pipeTo` does, because it sends heartbeats until then. It fails with
- * `StreamError` (`stream_cancelled`, `stream_channel_used`, or `stream_too_large` beyond 16 MiB), or with the error of
- * a publish.
+ * `StreamError` (`stream_cancelled` after {@link cancelStream}, `stream_channel_used`, or `stream_too_large` beyond
+ * 16 MiB), or with the error of a publish.
  *
  * Requires the permission to publish to `channel`, and to subscribe to the pattern `cancel:*`. A used channel is
  * noticed only with the permission to subscribe to `channel`.
+ *
+ * @example
+ * ```ts
+ * import { writeStream } from 'carillon/streams'
+ *
+ * // Each stream needs a new channel. Pass its name to the readers.
+ * const channel = `response:alice:${crypto.randomUUID()}`
+ * const writer = writeStream(bus, channel).getWriter()
+ * await writer.write('Hello, ')
+ * await writer.write('world!')
+ * await writer.close()
+ * ```
  */
 export const writeStream = <Item extends Chunk = Chunk>(
   bus: Bus,

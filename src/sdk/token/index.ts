@@ -32,12 +32,19 @@ const importSecret = (text: string): Promise<SigningKey> => {
 }
 
 /**
- * Signs a JSON Web Token (RFC 7519) for nodes with `--auth jwt`.
- *
- *     const token = await signToken({ sub: 'alice', subscribe: ['user:alice', 'news'] }, secret)
+ * Signs a JSON Web Token (RFC 7519) for nodes with `--auth jwt`. {@link TokenClaims} lists the permissions.
  *
  * `key` is the text of the nodes' secret file (HS256), or a private `CryptoKey` (RS256 or ES256). Rejects with
  * TypeError for any other key, and for a lifetime that is not positive.
+ *
+ * @example
+ * ```ts
+ * import { signToken } from 'carillon/token'
+ *
+ * // Sign only in your backend, for a user who has signed in. The secret must never reach a browser.
+ * const secret = process.env.CARILLON_JWT_SECRET ?? ''
+ * const token = await signToken({ sub: 'alice', subscribe: ['user:alice', 'news'] }, secret, { expiresIn: 600 })
+ * ```
  */
 export const signToken = async (
   claims: TokenClaims,

@@ -233,9 +233,20 @@ const resolveEmbeddedOptions = (
 }
 
 /**
- * Starts a node inside the program. The promise resolves before the node is ready; see `whenReady`. `createNode<{
- * orders: Order }>(…)` sets the type of each channel's messages. Rejects with CarillonError `bad_option`, or with the
- * system's error if a port cannot be opened or a file cannot be read.
+ * Starts a node inside the program. The promise resolves before the node is ready; see {@link Node.whenReady}.
+ * `createNode<{ orders: Order }>(…)` sets the type of each channel's messages. Rejects with CarillonError `bad_option`,
+ * or with the system's error if a port cannot be opened or a file cannot be read.
+ *
+ * @example
+ * ```ts
+ * import { createNode } from 'carillon'
+ *
+ * // By default, the node opens no port.
+ * const node = await createNode()
+ * await node.whenReady()
+ * await node.publish('orders', { id: 4711 })
+ * await node.close()
+ * ```
  */
 export const createNode = async <Channels extends object = AnyChannels>(
   options: NodeOptions = {},

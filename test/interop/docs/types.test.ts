@@ -8,6 +8,7 @@ import ts from 'typescript'
 import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
+import { readExamples, readTooltips } from './examples.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
 import { exampleProject, projectWith, reactProjectWith } from './project.js'
 
@@ -159,8 +160,17 @@ test("the React guide's declaration of channels types its components, and refuse
   t.end()
 })
 
-test('every snippet compiles under strict, and code with type errors does not', (t) => {
-  const files = { ...Object.fromEntries(snippets), 'type-errors.ts': typeErrors, 'session.d.ts': session }
+/** An example in the published types may use a `bus` without connecting it. */
+const withBus = (code: string): string =>
+  code.includes('const bus') ? code : `${code}\ndeclare const bus: import('carillon/client').Client\nexport {}`
+
+test('every snippet and every example in the types compiles under strict, and code with type errors does not', (t) => {
+  const examples = readExamples().map(([name, code]) => [name, withBus(code)] as const)
+  const files = {
+    ...Object.fromEntries([...snippets, ...examples]),
+    'type-errors.ts': typeErrors,
+    'session.d.ts': session,
+  }
   const folder = reactProjectWith(t, {
     ...files,
     ...chatModules,
@@ -183,11 +193,64 @@ test('every snippet compiles under strict, and code with type errors does not', 
   const program = ts.createProgram(names, options)
   const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
   compare(t, snippets.length, '>', 15)
+  compare(t, examples.length, '>', 15)
   // The declarations of the AI SDKs need packages that only their own builds have.
   const foreign = /client-programs\/node_modules|node_modules\/@ai-sdk\//
   const checked = program.getSourceFiles().filter(({ fileName }) => !foreign.test(fileName))
   const diagnostics = checked.flatMap((file) => ts.getPreEmitDiagnostics(program, file))
   t.equal(ts.formatDiagnostics(diagnostics, host), '')
+  t.end()
+})
+
+/** The functions that a user calls first. Each follows a `^` comment, and an overloaded one appears in each form. */
+const firstCalls = `
+import * as carillon from 'carillon'
+import * as chat from 'carillon/ai-sdk'
+import * as chatHooks from 'carillon/ai-sdk/react'
+import * as client from 'carillon/client'
+import * as hooks from 'carillon/react'
+import * as socketIo from 'carillon/socket.io'
+import * as streams from 'carillon/streams'
+import * as token from 'carillon/token'
+// These are the types of the package carillon-client.
+import * as browser from './node_modules/carillon/dist/src/sdk/client/browser.js'
+
+declare const bus: client.Bus
+const node = await carillon./*^*/createNode()
+client./*^*/connect({ servers: [] })
+browser./*^*/connect({ servers: [] })
+bus./*^*/publish('a', {})
+node./*^*/publish('a', {})
+bus./*^*/subscribe('a')
+bus./*^*/subscribe('a', () => {})
+bus./*^*/subscribe({ patterns: 'a*' })
+bus./*^*/subscribe({ patterns: 'a*' }, () => {})
+bus./*^*/history('a')
+bus./*^*/history({ patterns: 'a*' })
+bus./*^*/presence('a')
+carillon./*^*/signToken({}, 'secret')
+token./*^*/signToken({}, 'secret')
+hooks./*^*/CarillonProvider({ bus, user: 'a' })
+hooks./*^*/useBus()
+hooks./*^*/useConnectionStatus()
+hooks./*^*/useLiveData('a', '/a')
+hooks./*^*/usePresence('a')
+hooks./*^*/useSubscription('a')
+hooks./*^*/useSubscription('a', () => {})
+hooks./*^*/useThrottledPublish('a')
+streams./*^*/writeStream(bus, 'a')
+streams./*^*/readStream(bus, 'a')
+chat./*^*/createChatRoute({} as chat.ChatRouteOptions)
+new chat./*^*/CarillonChatTransport({ bus })
+chatHooks./*^*/useCarillonChat({ id: 'a' })
+socketIo./*^*/createAdapter(bus)
+`
+
+test('an editor shows an example for each function that a user calls first', (t) => {
+  const folder = reactProjectWith(t, { 'calls.ts': firstCalls })
+  const tooltips = readTooltips(folder, 'calls.ts')
+  compare(t, tooltips.length, '>', 25)
+  for (const { name, ...tooltip } of tooltips) t.strictSame(tooltip, { hasExample: true, deadLinks: [] }, name)
   t.end()
 })
 

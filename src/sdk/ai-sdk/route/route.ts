@@ -35,6 +35,27 @@ interface Chat {
 /**
  * Creates the handlers of a chat route. They take and return standard requests and responses, and reject if one of the
  * application's functions throws before a turn is accepted. Throws TypeError if a required option is missing.
+ * {@link ChatRouteOptions} says what each function must do.
+ *
+ * @example
+ * ```ts
+ * import { convertToModelMessages, streamText, toUIMessageStream } from 'ai'
+ * import { createChatRoute } from 'carillon/ai-sdk'
+ * import { loadChat, saveChat } from '@/db'
+ * import { currentUser } from '@/session'
+ *
+ * export const { GET, POST, DELETE } = createChatRoute({
+ *   bus,
+ *   user: async () => (await currentUser())?.id,
+ *   load: loadChat, // Must refuse a chat of another user.
+ *   save: saveChat, // Must compare the version and save in one atomic step.
+ *   async respond({ messages, signal }) {
+ *     const prompt = await convertToModelMessages(messages)
+ *     const { stream } = streamText({ model: 'openai/gpt-5', prompt, abortSignal: signal })
+ *     return toUIMessageStream({ stream })
+ *   },
+ * })
+ * ```
  */
 export const createChatRoute = <
   Message extends UIMessage = UIMessage,

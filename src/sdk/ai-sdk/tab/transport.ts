@@ -20,7 +20,20 @@ export interface ChatTransportOptions<Message extends UIMessage = UIMessage> {
 
 /**
  * Connects one `Chat` object of the AI SDK to a route of `createChatRoute`. Pass the transport to the chat, and the
- * chat to `follow`. In React, `useCarillonChat` of `carillon/ai-sdk/react` does both.
+ * chat to {@link CarillonChatTransport.follow}. In React, `useCarillonChat` of `carillon/ai-sdk/react` does both.
+ *
+ * @example
+ * ```ts
+ * import { Chat } from '@ai-sdk/vue'
+ * import { CarillonChatTransport } from 'carillon/ai-sdk'
+ *
+ * const transport = new CarillonChatTransport({ bus })
+ * const chat = new Chat({ id: 'support', transport })
+ * const unfollow = transport.follow(chat)
+ * await chat.sendMessage({ text: 'What is a carillon?' })
+ * // Later, when the user leaves the chat:
+ * unfollow()
+ * ```
  */
 export class CarillonChatTransport<Message extends UIMessage = UIMessage> implements ChatTransport<Message> {
   readonly #options: ChatTransportOptions<Message>
