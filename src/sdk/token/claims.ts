@@ -1,5 +1,5 @@
-// The arguments of `signToken`, which `sign-token.ts` and `web-token.ts` share. It imports nothing, because edge
-// runtimes load it.
+// The arguments of `signToken`, which `index.ts` and `server/auth/sign-token.ts` share. It imports nothing, because
+// edge runtimes load it.
 
 /**
  * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
