@@ -7,7 +7,7 @@ import { message, SingleNode } from '../../support/single-node.js'
 
 test('a publish that has waited for its predecessor times out before the younger ones in front of it', (t) => {
   const ended: unknown[] = []
-  const results = { published: (publisher: object) => ended.push(publisher) } as unknown as Results
+  const results = { settlePublish: (publisher: object) => ended.push(publisher) } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
   for (const sinceMs of [500, 100, 200, 600]) {
     const publish = { type: 'publish', publisher: { sinceMs }, messages: [], ack: 'all', minReplicas: 1 } as const
@@ -21,7 +21,7 @@ test('a publish that has waited for its predecessor times out before the younger
 })
 
 test('of several publishes that have waited for their predecessors, the oldest times out first', (t) => {
-  const results = { published: () => {} } as unknown as Results
+  const results = { settlePublish: () => {} } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
   const publish = { type: 'publish', publisher: {}, messages: [], ack: 'all', minReplicas: 1 } as const
   for (const sinceMs of [500, 600, 300, 100, 550]) pending.add(new PendingPublish(publish, sinceMs, []))
