@@ -80,7 +80,7 @@ export class Engine {
     this.#leases = new Leases(options, find, (principal, tenant, name) =>
       this.#rooms.charge(principal, tenant, name, this.#ownPublishes),
     )
-    this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces(tenant))
+    this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.isPresenceLeader(tenant))
 
     const onPresence: PresenceListener = (channel, isRetained) => {
       if (channel.tenant === occupancyTenant) {
@@ -337,14 +337,14 @@ export class Engine {
   }
 
   /**
-   * Publishes the presence leases that are due and, if this node is the announcer, the member lists that have changed.
+   * Publishes the presence leases that are due and, if this node is the presence leader, the member lists that have changed.
    */
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
     // over that job, and this node's outdated lists would show users who have left.
-    const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
-    this.#rooms.announce(term, nowMs, this.#ownPublishes)
+    const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.presenceTerm
+    this.#rooms.publishLists(term, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
   }
 

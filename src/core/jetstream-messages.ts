@@ -208,8 +208,8 @@ export type LogRequest =
 /** Events from JetStream. */
 export type LogEvent =
   | { readonly type: 'connected' }
-  | { readonly type: 'away'; readonly reason: string }
-  | { readonly type: 'heard'; readonly announcement: Announcement }
+  | { readonly type: 'disconnected'; readonly reason: string }
+  | { readonly type: 'announcement'; readonly announcement: Announcement }
   | TenantEvent
 
 /** An event from JetStream that concerns one tenant. */
@@ -239,7 +239,7 @@ type TenantEventDetails =
    */
   | { readonly type: 'idle'; readonly epoch: number; readonly delivery: number }
   /** The consumer no longer exists, usually because its server has stopped. The JetStream stream itself may be fine. */
-  | { readonly type: 'gone'; readonly epoch: number }
+  | { readonly type: 'consumerLost'; readonly epoch: number }
   | { readonly type: 'broken'; readonly epoch: number; readonly reason: string }
   /**
    * Reports that JetStream has stored the batch under the sequence number `seq`. An earlier attempt with the same

@@ -67,11 +67,11 @@ export interface LeaseSource {
   readonly isObserver: boolean
   /**
    * A value that changes whenever the cluster's membership does, which makes this node republish the member lists of
-   * presence rooms. Undefined while this node may not be the announcer of any tenant.
+   * presence rooms. Undefined while this node may not be the presence leader of any tenant.
    */
-  readonly announcerTerm: string | undefined
-  /** While this node has an `announcerTerm`, true if it is the announcer of this tenant. */
-  announces(tenant: string): boolean
+  readonly presenceTerm: string | undefined
+  /** While this node has a `presenceTerm`, true if it is the presence leader of this tenant. */
+  isPresenceLeader(tenant: string): boolean
   /**
    * Returns how complete and current this node's copy of a tenant's leases is. The mesh returns undefined, because a
    * node that serves clients there always has all leases.

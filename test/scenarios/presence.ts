@@ -98,8 +98,8 @@ export const otherMessagesPass = scenario('the messages of other tenants evict n
 })
 
 /** The polling client returns soon after the node has resumed. */
-export const announcerIsPaused = scenario(
-  'a long pause of the announcer removes no member that returns soon after it',
+export const presenceLeaderIsPaused = scenario(
+  'a long pause of the presence leader removes no member that returns soon after it',
   () => {
     const node = new SingleNode()
     const poll = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
@@ -224,16 +224,19 @@ export const stateEndsWithMember = scenario('a member that returns after leaving
   return shows(node, undefined)
 })
 
-/** The announcer has copied the first state while the second update was in flight. */
-export const copyCrossesUpdate = scenario("the announcer's copy of a state does not replace a newer update", () => {
-  const [node] = withAnn()
-  node.publish(stateOf('ann', { n: 2 }))
-  node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), '1 {"n":1}'))
-  node.pass(2000)
-  return shows(node, { n: 2 })
-})
+/** The presence leader has copied the first state while the second update was in flight. */
+export const copyCrossesUpdate = scenario(
+  "the presence leader's copy of a state does not replace a newer update",
+  () => {
+    const [node] = withAnn()
+    node.publish(stateOf('ann', { n: 2 }))
+    node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), '1 {"n":1}'))
+    node.pass(2000)
+    return shows(node, { n: 2 })
+  },
+)
 
-/** The update has expired, so only the announcer's copy holds the state when a tab repeats an older one. */
+/** The update has expired, so only the presence leader's copy holds the state when a tab repeats an older one. */
 export const repeatIsOutdated = scenario('a repeated older state does not replace the current one', () => {
   const [node] = withAnn()
   node.publish(stateOf('ann', { n: 2 }))

@@ -101,8 +101,8 @@ test('a publish does no more work with more channels, retained messages or other
   for (const members of [1, 3]) for (const load of loads) rows.push(await countWork(members, load))
   await profiler.post('Profiler.stopPreciseCoverage')
   const head = ['members', 'channels', 'retained', 'other subscribers', 'code blocks per publish']
-  const cells = rows.map((row) => Object.values(row).map(whole))
-  t.comment(formatTable(head, cells).join('\n'))
+  const rowIds = rows.map((row) => Object.values(row).map(whole))
+  t.comment(formatTable(head, rowIds).join('\n'))
   for (const members of [1, 3]) {
     const blocks = rows.filter((row) => row.members === members).map((row) => row.blocks)
     // The difference comes from checking channels in turn, which has its own limit.
@@ -116,14 +116,14 @@ test('each node receives little more than the message itself', (t) => {
     ...[12, 200].map((observers) => countTraffic(3, observers)),
   ]
   const head = ['members', 'observers', 'frames per message', 'bytes per message and node', 'idle bytes per second']
-  const cells = rows.map((row) => [
+  const rowIds = rows.map((row) => [
     row.members,
     row.observers,
     row.frames.toFixed(1),
     whole(row.bytes),
     whole(row.idleBytes),
   ])
-  t.comment(formatTable(head, cells).join('\n'))
+  t.comment(formatTable(head, rowIds).join('\n'))
   for (const { members, observers, bytes } of rows.filter((row) => row.members <= 7))
     t.ok(bytes > 200 && bytes <= 1.3 * 200 + 60, `${bytes} bytes with ${members} members and ${observers} observers`)
   t.end()

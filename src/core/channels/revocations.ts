@@ -49,7 +49,7 @@ export interface Revocation {
 }
 
 /** `key` is the idempotency key of the revocation's record, if it had one. */
-type StoredRevocation = Revocation & { readonly cell: number; readonly key: string | undefined }
+type StoredRevocation = Revocation & { readonly rowId: number; readonly key: string | undefined }
 
 /**
  * Returns the message that stores a revocation. Its channel names the kind, tenant and user, and its payload has the
@@ -134,7 +134,7 @@ export class Revocations {
 
   /** Adds the revocation that `entry` stores to `byUser`. */
   add(entry: Entry): void {
-    const revocation = { ...parse(entry), cell: entry.cell, key: entry.dedupKey?.key }
+    const revocation = { ...parse(entry), rowId: entry.rowId, key: entry.dedupKey?.key }
     const { user } = revocation
     this.quota.add(revocation.caller ?? revocation.tenant, 1)
     if (!this.has(revocation)) this.changed.add(user)
@@ -152,7 +152,7 @@ export class Revocations {
 
   /** Returns a user's revocations, except the one that `entry` stores. */
   #othersOf(user: string, entry: Entry): StoredRevocation[] {
-    return (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
+    return (this.byUser.get(user) ?? []).filter(({ rowId }) => rowId !== entry.rowId)
   }
 
   /** Returns the stored revocation that has the same user, kind and tenant as the given one. */

@@ -1,5 +1,5 @@
-// The ring buffer of one channel: its retained messages, in the total order. It holds only their cells, which are their
-// addresses in the record store. `Channels` appends each committed message, and evicts the oldest ones.
+// The ring buffer of one channel: its retained messages, in the total order. It holds only the ids of their
+// rows in the record store. `Channels` appends each committed message, and evicts the oldest ones.
 
 import { missing } from '../../shared/missing.js'
 import { Int32Ring } from '../log/arena.js'
@@ -15,17 +15,17 @@ const maxLinearScan = 4
  * message at either end takes constant time.
  */
 export class RingBuffer {
-  readonly #cells = new Int32Ring()
+  readonly #rowIds = new Int32Ring()
 
   constructor(readonly records: RecordStore) {}
 
   get length(): number {
-    return this.#cells.length
+    return this.#rowIds.length
   }
 
   at(index: number): Entry | undefined {
-    const cell = this.#cells.at(index)
-    return cell === undefined ? undefined : this.records.entry(cell)
+    const rowId = this.#rowIds.at(index)
+    return rowId === undefined ? undefined : this.records.entry(rowId)
   }
 
   get last(): Entry | undefined {
@@ -40,7 +40,7 @@ export class RingBuffer {
     const { last } = this
     const isNewest = last === undefined || precedes(last, entry)
     if (isNewest) this.push(entry)
-    else this.#cells.insert(this.find(entry), entry.cell)
+    else this.#rowIds.insert(this.find(entry), entry.rowId)
     return isNewest
   }
 
@@ -49,7 +49,7 @@ export class RingBuffer {
    * buffer.
    */
   push(entry: Entry): void {
-    this.#cells.push(entry.cell)
+    this.#rowIds.push(entry.rowId)
   }
 
   /**
@@ -58,12 +58,12 @@ export class RingBuffer {
    */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
-    if (this.#cells.at(0) === entry.cell) {
-      this.#cells.shift()
+    if (this.#rowIds.at(0) === entry.rowId) {
+      this.#rowIds.shift()
       return
     }
     const index = this.find(entry)
-    if (this.#cells.at(index) === entry.cell) this.#cells.remove(index)
+    if (this.#rowIds.at(index) === entry.rowId) this.#rowIds.remove(index)
   }
 
   /** Returns the index of the first record that is not ordered before `entry`. */

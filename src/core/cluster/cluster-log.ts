@@ -241,8 +241,8 @@ export abstract class ClusterLog {
     return Math.min(this.store.subscribers.nextMs, this.sender.nextMs, this.barrier.nextMs)
   }
 
-  /** All tenants have the same announcer. */
-  announces(): boolean {
+  /** All tenants have the same presence leader. */
+  isPresenceLeader(): boolean {
     return true
   }
 

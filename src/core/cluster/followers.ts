@@ -48,7 +48,7 @@ interface FollowedNode extends Pick<LogContext, 'options' | 'now' | 'self' | 're
  */
 export class Followers implements CommitListener {
   /** The states that each follower has last reported: its own, and those of the observers that follow it. */
-  readonly #announced = new Map<NodeId, readonly ObserverState[]>()
+  readonly #reported = new Map<NodeId, readonly ObserverState[]>()
   /**
    * The parts of a large publish that each follower has sent so far. A follower sends them consecutively, so it has at
    * most one incomplete publish.
@@ -69,7 +69,7 @@ export class Followers implements CommitListener {
    * observers follow each other in a cycle. Nor are workers, which do not announce themselves.
    */
   get known(): readonly ObserverState[] {
-    const observers = [...this.#announced.values()].flat()
+    const observers = [...this.#reported.values()].flat()
     const byId = new Map(observers.map((observer) => [observer.id, observer]))
     byId.delete(this.log.self)
     return [...byId.values()]
@@ -92,7 +92,7 @@ export class Followers implements CommitListener {
 
   #onObservers(from: NodeId, observers: readonly ObserverState[]): void {
     const { results } = this.log
-    this.#announced.set(from, observers)
+    this.#reported.set(from, observers)
     results.emit({ type: 'send', to: [from], message: { type: 'directory', observers: this.log.allObservers } })
   }
 
@@ -125,7 +125,7 @@ export class Followers implements CommitListener {
 
   #unfollow(peer: NodeId): void {
     this.#followers.delete(peer)
-    this.#announced.delete(peer)
+    this.#reported.delete(peer)
   }
 
   /**

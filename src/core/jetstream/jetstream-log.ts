@@ -82,7 +82,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * A value whose change makes the node republish all presence member lists. The mesh backend needs that, but on
    * JetStream all nodes read the same JetStream stream, so the value is constant.
    */
-  readonly announcerTerm = ''
+  readonly presenceTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 } satisfies CounterValues
   readonly unconfirmed = { bytes: 0 }
   /** The open tenants by name, including the internal tenants that hold presence leases. */
@@ -129,7 +129,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * True if this node should publish the presence member lists of this tenant. That is the job of the oldest node
    * that is up to date on the tenant's presence leases. As a side effect, this opens the leases if necessary.
    */
-  announces(name: string): boolean {
+  isPresenceLeader(name: string): boolean {
     const tenant = this.#tenants.get(name)
     if (tenant && !tenant.leases) this.#useTenant(leaseTenantOf(name))
     if (!tenant?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
@@ -365,11 +365,11 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         for (const { reader } of this.#useAllTenants()) reader.open()
         if (this.context.options.hasUsers) this.#useTenant(revocationTenant)
         break
-      case 'away':
+      case 'disconnected':
         this.#outage = { reason: event.reason, sinceMs: this.#outage?.sinceMs ?? this.now.ms }
         for (const { reader } of this.#useAllTenants()) reader.markLost(event.reason)
         break
-      case 'heard':
+      case 'announcement':
         this.#onAnnouncement(event.announcement)
         break
       default:

@@ -373,7 +373,7 @@ export class JetStreamReader {
       case 'broken':
         this.#onFailure(event.reason)
         break
-      case 'gone':
+      case 'consumerLost':
         this.#restartConsumer()
         break
       case 'restored':

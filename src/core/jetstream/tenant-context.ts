@@ -30,7 +30,7 @@ export interface SharedState {
    * True if this node is responsible for publishing the presence member lists of this tenant. As a side effect, opens
    * the tenant's JetStream stream of presence leases if necessary.
    */
-  announces(tenant: string): boolean
+  isPresenceLeader(tenant: string): boolean
   /** How long a node that has loaded the presence leases waits before it publishes member lists. */
   readonly takeoverMs: number
   /**

@@ -186,7 +186,7 @@ export class TenantLog {
 
   /**
    * True for a member list whose writer had not read the room's current list. A NATS server that hangs can delay a
-   * write until another node has committed over as the announcer, and the old list would make new members leave again.
+   * write until another node has taken over as the presence leader, and the old list would make new members leave again.
    */
   #isOutdatedList({ tenant, channel }: Block, seen: number): boolean {
     if (!isPresenceName(channel) || kindOf(tenant) === 'leases') return false

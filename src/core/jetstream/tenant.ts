@@ -427,7 +427,7 @@ export class JetStreamTenant {
    */
   onStreamChanged(): void {
     const awaitedLeases = this.#correctedMs === Number.POSITIVE_INFINITY
-    const hasLoadedLeases = awaitedLeases && (this.shared.announces(this.name) || this.knowsLeases)
+    const hasLoadedLeases = awaitedLeases && (this.shared.isPresenceLeader(this.name) || this.knowsLeases)
     if (hasLoadedLeases) {
       // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be writing
       // delayed lease renewals for their users, who would otherwise seem to have left. Every node waits for the same

@@ -33,13 +33,13 @@ export class Int32Ring {
     return index < this.length ? this.#ring[this.#slot(index)] : undefined
   }
 
-  set(index: number, cell: number): void {
-    this.#ring[this.#slot(index)] = cell
+  set(index: number, rowId: number): void {
+    this.#ring[this.#slot(index)] = rowId
   }
 
-  push(cell: number): void {
+  push(rowId: number): void {
     if (this.length === this.#ring.length) this.#resize(Math.max(minCapacity, 2 * this.length))
-    this.set(this.length, cell)
+    this.set(this.length, rowId)
     this.length++
   }
 
@@ -55,10 +55,10 @@ export class Int32Ring {
   }
 
   /** Inserts a number at this index, and shifts all later numbers one slot towards the end. */
-  insert(index: number, cell: number): void {
-    this.push(cell)
+  insert(index: number, rowId: number): void {
+    this.push(rowId)
     for (let i = this.length - 1; i > index; i--) this.set(i, this.at(i - 1) ?? missing())
-    this.set(index, cell)
+    this.set(index, rowId)
   }
 
   /**
@@ -126,10 +126,10 @@ const maxMoves = 256
  */
 const sharedBytes = 2048
 
-export const cellBits = 10
-export const slabCells = 2 ** cellBits
+export const rowBits = 10
+export const slabRows = 2 ** rowBits
 
-export const indexOf = (cell: number): number => cell & (slabCells - 1)
+export const indexOf = (rowId: number): number => rowId & (slabRows - 1)
 
 /**
  * The columns of the record table (`Slab`) that locate each record's payload: its memory region, offset and length, and
@@ -140,7 +140,7 @@ interface PayloadColumns {
   readonly offsets: Int32Array
   readonly lengths: Int32Array
   readonly ranks: Int32Array
-  cellOf(index: number): number
+  rowIdOf(index: number): number
 }
 
 /** A buffer of one mebibyte that holds many payloads, in the order in which they were stored. */
@@ -148,8 +148,8 @@ class Region {
   /** The index of this memory region in the list of regions of the payload store (`Arena`) that currently uses it. */
   number = 0
   readonly bytes = allocateMapped(regionBytes)
-  /** For each payload in this region, the cell of the record that owns it, or -1 once the payload is released. */
-  cells = new Int32Ring()
+  /** For each payload in this region, the row id of the record that owns it, or -1 once the payload is released. */
+  rowIds = new Int32Ring()
   /** The offset at which the next payload is written. */
   used = 0
   /** The total size of the payloads in this region that are not released yet. */
@@ -199,11 +199,11 @@ export class Arena {
    */
   readonly #freed: Region[] = []
   /**
-   * A cache of the large payloads that were converted to strings in the current engine step, keyed by the record's cell
-   * number. It lets subscribers share one copy.
+   * A cache of the large payloads that were converted to strings in the current engine step, keyed by the record's row
+   * id. It lets subscribers share one copy.
    */
   #stringCache = new Map<number, string>()
-  /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
+  /** The separate buffers of payloads that are too large for a region, keyed by the record's row id. */
   readonly #ownBuffers = new Map<number, Buffer>()
   #ownBytes = 0
   /** The separate buffers that were released in the current engine step. */
@@ -214,7 +214,7 @@ export class Arena {
    */
   bytes = 0
 
-  constructor(readonly slabOf: (cell: number) => PayloadColumns) {}
+  constructor(readonly slabOf: (rowId: number) => PayloadColumns) {}
 
   /** The total size of the regions in use, including their unused space. */
   get capacity(): number {
@@ -264,18 +264,18 @@ export class Arena {
     this.#ownBytes += length
     slab.regions[index] = ownRegion
     slab.offsets[index] = 0
-    this.#ownBuffers.set(slab.cellOf(index), bytes)
+    this.#ownBuffers.set(slab.rowIdOf(index), bytes)
     return bytes
   }
 
   /** Returns a record's payload as a string. A large payload is converted once per engine step, and then shared. */
   read(slab: PayloadColumns, index: number): ByteString {
     if ((slab.lengths[index] ?? missing()) < sharedBytes) return this.#copy(slab, index)
-    const cell = slab.cellOf(index)
-    const cached = this.#stringCache.get(cell)
+    const rowId = slab.rowIdOf(index)
+    const cached = this.#stringCache.get(rowId)
     if (cached !== undefined) return cached
     const copy = this.#copy(slab, index)
-    this.#stringCache.set(cell, copy)
+    this.#stringCache.set(rowId, copy)
     return copy
   }
 
@@ -289,7 +289,7 @@ export class Arena {
    */
   borrow(slab: PayloadColumns, index: number, skip = 0): ByteSlice {
     const region = slab.regions[index] ?? noRegion
-    const bytes = region === ownRegion ? this.#ownBuffers.get(slab.cellOf(index)) : this.#regions[region]?.bytes
+    const bytes = region === ownRegion ? this.#ownBuffers.get(slab.rowIdOf(index)) : this.#regions[region]?.bytes
     if (!bytes) throw new Error("use after free: this record's payload was released")
     const at = slab.offsets[index] ?? missing()
     const length = slab.lengths[index] ?? missing()
@@ -300,7 +300,7 @@ export class Arena {
   endStep(): void {
     if (this.#stringCache.size > 0) this.#stringCache = new Map()
     for (let region = this.#freed.pop(); region; region = this.#freed.pop()) {
-      region.cells = new Int32Ring()
+      region.rowIds = new Int32Ring()
       region.used = 0
       spare.push(region)
     }
@@ -312,8 +312,8 @@ export class Arena {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
     const length = slab.lengths[index] ?? missing()
-    if (length >= sharedBytes) this.#stringCache.delete(slab.cellOf(index))
-    if (number === ownRegion) this.#freeOwnBuffer(slab.cellOf(index))
+    if (length >= sharedBytes) this.#stringCache.delete(slab.rowIdOf(index))
+    if (number === ownRegion) this.#freeOwnBuffer(slab.rowIdOf(index))
     slab.regions[index] = noRegion
     slab.lengths[index] = 0
 
@@ -325,9 +325,9 @@ export class Arena {
     if (waste > this.bytes * wasteShare + slackRegions * regionBytes) this.#compact()
   }
 
-  #freeOwnBuffer(cell: number): void {
-    const buffer = this.#ownBuffers.get(cell) ?? missing()
-    this.#ownBuffers.delete(cell)
+  #freeOwnBuffer(rowId: number): void {
+    const buffer = this.#ownBuffers.get(rowId) ?? missing()
+    this.#ownBuffers.delete(rowId)
     this.#ownBytes -= buffer.length
     this.#freedBuffers.push(buffer)
   }
@@ -341,8 +341,8 @@ export class Arena {
     slab.offsets[index] = region.used
     region.used += length
     region.live += length
-    slab.ranks[index] = region.cells.length
-    region.cells.push(slab.cellOf(index))
+    slab.ranks[index] = region.rowIds.length
+    region.rowIds.push(slab.rowIdOf(index))
     return region
   }
 
@@ -359,7 +359,7 @@ export class Arena {
   }
 
   #removeFromRegion(region: Region, rank: number, length: number): void {
-    region.cells.set(rank, -1)
+    region.rowIds.set(rank, -1)
     region.live -= length
     if (region.live === 0) this.#freeRegion(region)
   }
@@ -379,9 +379,9 @@ export class Arena {
     const from = this.#compacting
     // Moving the last payload frees the region and resets `#compacting`, which ends this loop.
     for (let n = 0; n < maxMoves && from && from === this.#compacting; n++) {
-      const cell = from.cells.at(this.#left) ?? -1
+      const rowId = from.rowIds.at(this.#left) ?? -1
       this.#left++
-      if (cell >= 0) this.#move(cell, from)
+      if (rowId >= 0) this.#move(rowId, from)
     }
   }
 
@@ -396,10 +396,10 @@ export class Arena {
     this.#left = 0
   }
 
-  /** Moves the payload of the record `cell` out of the region `from`, into the open region. */
-  #move(cell: number, from: Region): void {
-    const slab = this.slabOf(cell)
-    const index = indexOf(cell)
+  /** Moves the payload of the record `rowId` out of the region `from`, into the open region. */
+  #move(rowId: number, from: Region): void {
+    const slab = this.slabOf(rowId)
+    const index = indexOf(rowId)
     const at = slab.offsets[index] ?? missing()
     const rank = slab.ranks[index] ?? missing()
     const length = slab.lengths[index] ?? missing()

@@ -1,4 +1,4 @@
-// Maps the sequence numbers of one node's records to their cells, which are their addresses in the record store.
+// Maps the sequence numbers of one node's records to the ids of their rows in the record store.
 //
 // The sequence numbers are sparse: a quiet channel retains an old record while millions of newer records come and go,
 // and a JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose
@@ -7,13 +7,13 @@ import { missing } from '../../shared/missing.js'
 
 const minCapacity = 16
 
-export class CellIndex {
+export class RowIndex {
   #seqs = new Float64Array(0)
   /**
-   * The cell of each record. A removed record leaves a negative value -n, which means that n array slots are empty,
+   * The row id of each record. A removed record leaves a negative value -n, which means that n array slots are empty,
    * starting with this one.
    */
-  #cells = new Int32Array(0)
+  #rowIds = new Int32Array(0)
   /** `#start` and `#end` delimit the part of the arrays that is in use. The slot at `#start` is never empty. */
   #start = 0
   #end = 0
@@ -21,17 +21,17 @@ export class CellIndex {
 
   /** The number of array slots that are allocated. */
   get capacity(): number {
-    return this.#cells.length
+    return this.#rowIds.length
   }
 
   /**
    * Adds a record. Its sequence number must be higher than that of every record that is held or was removed since the
    * last `compact`.
    */
-  push(seq: number, cell: number): void {
-    if (this.#end === this.#cells.length) this.compact()
+  push(seq: number, rowId: number): void {
+    if (this.#end === this.#rowIds.length) this.compact()
     this.#seqs[this.#end] = seq
-    this.#cells[this.#end] = cell
+    this.#rowIds[this.#end] = rowId
     this.#end++
     this.#count++
   }
@@ -40,22 +40,22 @@ export class CellIndex {
   get(seq: number): number | undefined {
     const slot = this.#search(seq)
     if (slot >= this.#end || this.#seqs[slot] !== seq) return undefined
-    const cell = this.#cells[slot] ?? -1
-    return cell < 0 ? undefined : cell
+    const rowId = this.#rowIds[slot] ?? -1
+    return rowId < 0 ? undefined : rowId
   }
 
   /** Returns the storage address of the first record whose sequence number is above `seq`. */
   after(seq: number): number | undefined {
     const slot = this.#skipRemoved(this.#search(seq + 1))
-    return slot < this.#end ? this.#cells[slot] : undefined
+    return slot < this.#end ? this.#rowIds[slot] : undefined
   }
 
   /** Removes a record, which must be in the index. */
   delete(seq: number): void {
-    this.#cells[this.#search(seq)] = -1
+    this.#rowIds[this.#search(seq)] = -1
     this.#start = this.#skipRemoved(this.#start)
     this.#count--
-    const isMostlyEmpty = 8 * (this.#count + minCapacity) < this.#cells.length
+    const isMostlyEmpty = 8 * (this.#count + minCapacity) < this.#rowIds.length
     if (isMostlyEmpty) this.compact()
   }
 
@@ -66,24 +66,24 @@ export class CellIndex {
   compact(): void {
     const capacity = 2 * this.#count + minCapacity
     const seqs = new Float64Array(capacity)
-    const cells = new Int32Array(capacity)
+    const rowIds = new Int32Array(capacity)
 
     // Usually the oldest records are removed first. The remaining records are then contiguous, and can be copied in one
     // operation.
     const isContiguous = this.#end - this.#start === this.#count
     let copied = isContiguous ? this.#count : 0
     seqs.set(this.#seqs.subarray(this.#start, this.#start + copied))
-    cells.set(this.#cells.subarray(this.#start, this.#start + copied))
+    rowIds.set(this.#rowIds.subarray(this.#start, this.#start + copied))
     for (let slot = this.#start + copied; slot < this.#end; slot++) {
-      const cell = this.#cells[slot] ?? -1
-      if (cell < 0) continue
+      const rowId = this.#rowIds[slot] ?? -1
+      if (rowId < 0) continue
       seqs[copied] = this.#seqs[slot] ?? missing()
-      cells[copied] = cell
+      rowIds[copied] = rowId
       copied++
     }
 
     this.#seqs = seqs
-    this.#cells = cells
+    this.#rowIds = rowIds
     this.#start = 0
     this.#end = copied
   }
@@ -115,16 +115,16 @@ export class CellIndex {
    * slots that it passes, so that the next call skips all those slots in one jump.
    */
   #skipRemoved(from: number): number {
-    const cells = this.#cells
+    const rowIds = this.#rowIds
     // An empty slot holds the negated number of slots to skip, so subtracting its value jumps forwards.
     let found = from
-    while (found < this.#end && (cells[found] ?? missing()) < 0) found -= cells[found] ?? missing()
+    while (found < this.#end && (rowIds[found] ?? missing()) < 0) found -= rowIds[found] ?? missing()
 
     // Make each empty slot on that path point directly at the result.
     let slot = from
     while (slot < found) {
-      const next = slot - (cells[slot] ?? missing())
-      cells[slot] = slot - found
+      const next = slot - (rowIds[slot] ?? missing())
+      rowIds[slot] = slot - found
       slot = next
     }
     return found

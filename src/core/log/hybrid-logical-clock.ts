@@ -1,3 +1,5 @@
+// The logical clock that gives each record its Lamport time (Lamport, 1978).
+
 /** The time of a step, in milliseconds. `ms` is the monotonic clock; `wall` is wall-clock time, which may jump. */
 export interface Now {
   readonly ms: number

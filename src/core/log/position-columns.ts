@@ -3,7 +3,7 @@
 // When nodes publish alternately, every record has a position of its own. As arrays, those positions would take more
 // heap than all other parts of the messages. So a position is stored as its difference from a base position that many
 // records share (frame-of-reference encoding).
-import { slabCells } from './arena.js'
+import { slabRows } from './arena.js'
 import { sameIds } from './node-id.js'
 import { isShared, type PositionSource, type SharedPosition } from './record.js'
 
@@ -17,7 +17,7 @@ const noBase = -1
 
 export class PositionColumns {
   /** For each record, the index of its base in `#bases`, or `noBase` while the record is not committed. */
-  readonly #baseIndexes = new Int16Array(slabCells).fill(noBase)
+  readonly #baseIndexes = new Int16Array(slabRows).fill(noBase)
   readonly #bases: (Base | undefined)[] = []
   /**
    * One column for each sequence number of a `SharedPosition`, with each record's difference from its base. A column is
@@ -108,7 +108,7 @@ export class PositionColumns {
   }
 
   #addColumn(index: number): Int32Array {
-    const column = new Int32Array(slabCells)
+    const column = new Int32Array(slabRows)
     this.#offsets[index] = column
     this.bytes += column.byteLength
     return column

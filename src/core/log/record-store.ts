@@ -1,9 +1,9 @@
 // Stores all records in columns of typed arrays, instead of as one object per record.
 //
-// A slab is a table of 1,024 records, and a cell is the integer address of one row. `RecordStore` allocates cells,
-// `Entry` is a temporary accessor for one cell, and `OriginLog` finds one node's records by sequence number. Payloads
-// are stored in the `Arena`. Logs and channels refer to records by cell, so a node can retain millions of messages
-// without slowing down the garbage collector. A released cell stays readable until the current engine step ends.
+// A slab is a table of 1,024 records, and a row id is the integer address of one row. `RecordStore` allocates rows,
+// `Entry` is a temporary accessor for one row, and `OriginLog` finds one node's records by sequence number. Payloads
+// are stored in the `Arena`. Logs and channels refer to records by row id, so a node can retain millions of messages
+// without slowing down the garbage collector. A freed row stays readable until the current engine step ends.
 //
 // Records enter and leave a log as blocks. While they are stored, consecutive records that still form a block are
 // called a run. The core orders, deduplicates, sends and evicts the records of a run together.
@@ -12,9 +12,9 @@
 
 import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
-import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
+import { Arena, indexOf, noRegion, rowBits, slabRows } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
-import { CellIndex } from './cell-index.js'
+import { RowIndex } from './cell-index.js'
 import { Floors } from './floors.js'
 import { keepShapes } from './keep-shape.js'
 import type { NodeId } from './node-id.js'
@@ -49,8 +49,8 @@ export const typicalRowBytes = rowBytes + 2 + 3 * 4
  * Templates for the initial contents of a slab's columns. Copying a template is several times faster than filling a new
  * array.
  */
-const emptyColumn = Array.from({ length: slabCells }, () => undefined)
-const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
+const emptyColumn = Array.from({ length: slabRows }, () => undefined)
+const allFree = new Int16Array(slabRows).map((_, i) => slabRows - 1 - i)
 
 /**
  * A table of 1,024 records, with one typed array for each field. If records were objects, the garbage collector would
@@ -59,49 +59,49 @@ const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
 export class Slab {
   /** The log to which each record belongs. Each node that accepts messages has its own log. */
   readonly origins: (OriginLog | undefined)[] = emptyColumn.slice()
-  readonly seqs = new Float64Array(slabCells)
-  readonly times = new Float64Array(slabCells)
-  readonly acceptedAtMs = new Float64Array(slabCells)
+  readonly seqs = new Float64Array(slabRows)
+  readonly times = new Float64Array(slabRows)
+  readonly acceptedAtMs = new Float64Array(slabRows)
   /** The size that each record is charged against the retention limit, in bytes. */
-  readonly sizes = new Int32Array(slabCells)
+  readonly sizes = new Int32Array(slabRows)
   /**
    * The region of the `Arena` that holds each record's payload. `offsets` and `lengths` give the payload's offset and
    * length within that region.
    */
-  readonly regions = new Int32Array(slabCells).fill(noRegion)
-  readonly offsets = new Int32Array(slabCells)
-  readonly lengths = new Int32Array(slabCells)
+  readonly regions = new Int32Array(slabRows).fill(noRegion)
+  readonly offsets = new Int32Array(slabRows)
+  readonly lengths = new Int32Array(slabRows)
   /** For each record, the byte offset in its payload at which the message id is inserted on delivery. */
-  readonly headLengths = new Int32Array(slabCells)
+  readonly headLengths = new Int32Array(slabRows)
   /** The ordinal number of each record's payload within its region. */
-  readonly ranks = new Int32Array(slabCells)
+  readonly ranks = new Int32Array(slabRows)
   /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
-  readonly retained = new Uint8Array(slabCells)
+  readonly retained = new Uint8Array(slabRows)
   readonly channelRefs: (ChannelRef | undefined)[] = emptyColumn.slice()
   readonly positions = new PositionColumns()
   /** The time to live of each record in milliseconds, or -1 if it has none. */
-  readonly ttls = new Int32Array(slabCells)
-  readonly batchRemainders = new Uint16Array(slabCells)
+  readonly ttls = new Int32Array(slabRows)
+  readonly batchRemainders = new Uint16Array(slabRows)
   /**
    * For each record, 1 if it was published together with the previous record, in one group of messages that differ only
    * in channel and payload.
    */
-  readonly joined = new Uint8Array(slabCells)
+  readonly joined = new Uint8Array(slabRows)
   readonly publishers: (string | undefined)[] = emptyColumn.slice()
   /**
    * Each publisher's retained messages form a linked list. For each record, this holds the storage addresses of the
    * previous and the next record in that list. See `Accounts`.
    */
-  readonly older = new Int32Array(slabCells)
-  readonly newer = new Int32Array(slabCells)
+  readonly older = new Int32Array(slabRows)
+  readonly newer = new Int32Array(slabRows)
   /** For each record, 1 if its size is not yet charged to its publisher. See `Entry.isRecent`. */
-  readonly recent = new Uint8Array(slabCells)
+  readonly recent = new Uint8Array(slabRows)
   readonly dedupKeys: (DedupKey | undefined)[] = emptyColumn.slice()
   /**
    * For each record, 1 if it is kept so that a retry with the same idempotency key or producer can be recognized. See
    * `DedupKeys`.
    */
-  readonly dedupFlags = new Uint8Array(slabCells)
+  readonly dedupFlags = new Uint8Array(slabRows)
   /**
    * The following columns are optional, and allocated when the first record needs them. `numbers` has three
    * values per record, which `Entry` exposes as `number`, `since` and `preceding`.
@@ -111,16 +111,16 @@ export class Slab {
   lastValue: (LastValue | undefined)[] | undefined
   /** A stack of the indexes of the free rows in this record table. The lowest indexes are used first. */
   readonly #freeRows = allFree.slice()
-  #freeCount = slabCells
+  #freeCount = slabRows
 
   constructor(readonly number: number) {}
 
   /** The memory of this slab in bytes, including its free rows. */
   get bytes(): number {
-    let bytes = rowBytes * slabCells + this.positions.bytes
+    let bytes = rowBytes * slabRows + this.positions.bytes
     if (this.numbers) bytes += this.numbers.byteLength
-    if (this.attributes) bytes += pointerBytes * slabCells
-    if (this.lastValue) bytes += pointerBytes * slabCells
+    if (this.attributes) bytes += pointerBytes * slabRows
+    if (this.lastValue) bytes += pointerBytes * slabRows
     return bytes
   }
 
@@ -129,11 +129,11 @@ export class Slab {
   }
 
   get isEmpty(): boolean {
-    return this.#freeCount === slabCells
+    return this.#freeCount === slabRows
   }
 
-  cellOf(index: number): number {
-    return (this.number << cellBits) | index
+  rowIdOf(index: number): number {
+    return (this.number << rowBits) | index
   }
 
   /** Reserves a free row of this record table, and returns the row's index. */
@@ -160,7 +160,7 @@ export class Slab {
 }
 
 /**
- * Allocates and frees cells, the table rows in which records are stored. Each cell has a unique number. A released cell
+ * Allocates and frees the table rows in which records are stored. Each row has a unique id. A freed row
  * stays unchanged, and can still be read, until the current engine step ends.
  *
  * All origins share the slabs, and a slab is added only when all others are full. So there are never more slabs than
@@ -168,7 +168,7 @@ export class Slab {
  * between the long-lived records of a dead origin could never be used again.
  */
 export class RecordStore {
-  readonly arena = new Arena((cell) => this.#slabOf(cell))
+  readonly arena = new Arena((rowId) => this.#slabOf(rowId))
   readonly #slabs: (Slab | undefined)[] = []
   readonly #withSpace: Slab[] = []
   readonly #spare: Slab[] = []
@@ -195,12 +195,12 @@ export class RecordStore {
     return bytes
   }
 
-  entry(cell: number): Entry {
-    return new Entry(this.#slabOf(cell), indexOf(cell))
+  entry(rowId: number): Entry {
+    return new Entry(this.#slabOf(rowId), indexOf(rowId))
   }
 
-  #slabOf(cell: number): Slab {
-    const slab = this.#slabs[cell >> cellBits]
+  #slabOf(rowId: number): Slab {
+    const slab = this.#slabs[rowId >> rowBits]
     if (!slab) throw new Error('the record was released')
     return slab
   }
@@ -224,25 +224,25 @@ export class RecordStore {
     return slab
   }
 
-  /** Releases the cell of a record. The cell can be reused from the next engine step on. */
-  free(cell: number): void {
-    this.#freedInStep.push(cell)
+  /** Frees the row of a record. The row can be reused from the next engine step on. */
+  free(rowId: number): void {
+    this.#freedInStep.push(rowId)
     this.count--
   }
 
-  /** Frees the cells that were released during the engine step, which no accessor can refer to any longer. */
+  /** Recycles the rows that were freed during the engine step, which no accessor can refer to any longer. */
   endStep(): void {
     this.arena.endStep()
     if (this.#freedInStep.length === 0) return
-    for (const cell of this.#freedInStep) this.#recycle(cell)
+    for (const rowId of this.#freedInStep) this.#recycle(rowId)
     this.#freedInStep = []
   }
 
-  /** Makes a cell available for reuse. If its slab is then empty, keeps the slab as a spare or discards it. */
-  #recycle(cell: number): void {
-    const slab = this.#slabOf(cell)
+  /** Makes a row available for reuse. If its slab is then empty, keeps the slab as a spare or discards it. */
+  #recycle(rowId: number): void {
+    const slab = this.#slabOf(rowId)
     if (slab.isFull) this.#withSpace.push(slab)
-    slab.free(indexOf(cell))
+    slab.free(indexOf(rowId))
     if (!slab.isEmpty) return
     this.#withSpace.splice(this.#withSpace.indexOf(slab), 1)
     if (this.#spare.length < maxSpareSlabs) {
@@ -290,8 +290,8 @@ export class Entry {
   ) {}
 
   /** The record's storage address, with which `RecordStore.entry` can look the record up again later. */
-  get cell(): number {
-    return this.slab.cellOf(this.index)
+  get rowId(): number {
+    return this.slab.rowIdOf(this.index)
   }
 
   is(other: Entry): boolean {
@@ -443,8 +443,8 @@ export class Entry {
 
   /** Makes `newer` the successor of this record in a linked list of retained messages. */
   linkTo(newer: Entry): void {
-    this.slab.newer[this.index] = newer.cell
-    newer.slab.older[newer.index] = this.cell
+    this.slab.newer[this.index] = newer.rowId
+    newer.slab.older[newer.index] = this.rowId
   }
 
   get attributes(): string | undefined {
@@ -486,7 +486,7 @@ export class Entry {
    * `preceding`), so that the record proves only that this one message is stored.
    */
   set number(number: number) {
-    if (number > 0) this.slab.numbers ??= new Float64Array(3 * slabCells)
+    if (number > 0) this.slab.numbers ??= new Float64Array(3 * slabRows)
     if (this.slab.numbers) this.slab.numbers[3 * this.index] = number
     this.since = number
     this.preceding = 0
@@ -718,7 +718,7 @@ export class OriginLog {
   lastAppendMs = 0
   /** The sequence numbers of the records in this log that channels retain as last values. */
   readonly lastValueSeqs = new Set<number>()
-  readonly #cells = new CellIndex()
+  readonly #rowIds = new RowIndex()
   /** The sequence number at which each search of `oldest()` continues. */
   readonly #oldest = [1]
   /** The sequence number at which `oldestRecent()` starts its search. */
@@ -735,14 +735,14 @@ export class OriginLog {
   }
 
   at(seq: number): Entry | undefined {
-    const cell = this.#cells.get(seq)
-    return cell === undefined ? undefined : this.records.entry(cell)
+    const rowId = this.#rowIds.get(seq)
+    return rowId === undefined ? undefined : this.records.entry(rowId)
   }
 
   /** Returns the first stored record whose sequence number is above `seq` and at most `last`. */
   next(seq: number, last = this.received): Entry | undefined {
-    const cell = this.#cells.after(seq)
-    const entry = cell === undefined ? undefined : this.records.entry(cell)
+    const rowId = this.#rowIds.after(seq)
+    const entry = rowId === undefined ? undefined : this.records.entry(rowId)
     return entry && entry.seq <= last ? entry : undefined
   }
 
@@ -786,7 +786,7 @@ export class OriginLog {
       slab.dedupKeys[index] = dedupKey
       entry.number = dedupKey ? number + i : 0
       if (attributes !== undefined) entry.attributes = attributes
-      this.#cells.push(seq + i, entry.cell)
+      this.#rowIds.push(seq + i, entry.rowId)
       entries[i] = entry
     }
 
@@ -835,24 +835,24 @@ export class OriginLog {
     if (this.received === this.committed) return
     this.time = this.timeAt(this.committed)
     for (const { seq } of this.between(this.committed)) this.drop(seq)
-    this.#cells.compact()
+    this.#rowIds.compact()
     this.received = this.committed
   }
 
   /** Resets an empty log so that it continues after `seq`, which may be lower than the log's previous end. */
   restart(seq: number): void {
-    if (seq < this.received) this.#cells.compact()
+    if (seq < this.received) this.#rowIds.compact()
     if (seq !== this.received) this.time = 0
     this.received = seq
   }
 
-  /** Removes the record with this sequence number, if it is stored, and frees its payload and its cell. */
+  /** Removes the record with this sequence number, if it is stored, and frees its payload and its row. */
   drop(seq: number): void {
     const entry = this.at(seq)
     if (!entry) return
     entry.freePayload()
-    this.records.free(entry.cell)
-    this.#cells.delete(seq)
+    this.records.free(entry.rowId)
+    this.#rowIds.delete(seq)
   }
 
   /**

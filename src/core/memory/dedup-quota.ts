@@ -6,7 +6,7 @@ import { missing } from '../../shared/missing.js'
 import type { Results } from '../results.js'
 
 /**
- * The cells of the records that are retained to detect duplicates for one idempotency key or producer, in ascending
+ * The row ids of the records that are retained to detect duplicates for one idempotency key or producer, in ascending
  * order of sequence number. A single address is stored without an array, which saves a fifth of a key's memory.
  */
 export type DedupRecords = number | number[]

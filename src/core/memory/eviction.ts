@@ -49,9 +49,9 @@ interface ChannelLimit {
 /**
  * When a limit on channels is nearly reached, the channels created by publishers are evicted only while they use more
  * than this fraction of the limit. Below that, the shortage is due to subscribers' channels. Channels without messages
- * (`emptyChannels`) have a much lower threshold, because removing them loses no messages.
+ * (`empty`) have a much lower threshold, because removing them loses no messages.
  */
-export const channelShares = { withMessages: 0.5, dead: 0.05 }
+export const channelShares = { withMessages: 0.5, empty: 0.05 }
 
 /**
  * An extra eviction rule for a nearly full limit on channels: when only the fraction `free` of the limit is left, any
@@ -209,12 +209,12 @@ export class Eviction implements Retained {
     for (let account = this.channels.largest; account; account = this.channels.largest) {
       const { name } = account.tenant
       this.#checkedChannelBytes = this.channels.amount
-      const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
+      const isNeeded = (): boolean => this.#isCrowded(name, channelShares.empty) && this.mayContinue()
       if (!isNeeded()) return
 
       // Remove empty channels first: the heaviest publisher's own, and then those of other publishers.
       if (account.dropEmptyChannels(isNeeded)) continue
-      const hasManyEmptyChannels = this.#isCrowded(name, channelShares.dead, this.emptyChannels)
+      const hasManyEmptyChannels = this.#isCrowded(name, channelShares.empty, this.emptyChannels)
       if (hasManyEmptyChannels && this.emptyChannels.largest?.dropEmptyChannels(isNeeded)) continue
 
       const mustEvictMessages =
@@ -264,7 +264,7 @@ export class Eviction implements Retained {
   onChannelAdded(tenant: string): void {
     if (this.isBehind) return
     const hasGrownQuickly = this.channels.amount > this.#checkedChannelBytes * urgentGrowth
-    this.isBehind = hasGrownQuickly && this.#isCrowded(tenant, channelShares.dead)
+    this.isBehind = hasGrownQuickly && this.#isCrowded(tenant, channelShares.empty)
   }
 
   /** Logs which publisher's messages were evicted early to free memory. */

@@ -193,7 +193,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    * - just after the node has started, because it may have formed a view with other new nodes before its old cluster
    *   finds it.
    */
-  get announcerTerm(): string | undefined {
+  get presenceTerm(): string | undefined {
     const { view, frozen } = this.viewChange
     if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>

@@ -71,7 +71,7 @@ const behind: Refusal = {
  * same node. It only applies the order that the members have decided.
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSource {
-  readonly announcerTerm = undefined
+  readonly presenceTerm = undefined
   readonly isObserver = true
   readonly durable = undefined
   /** An observer may always stop immediately, because no member waits for it. */

@@ -58,11 +58,11 @@ interface LocalSession extends Writer {
   readonly subscribers: Set<Subscriber>
   /**
    * The latest client event for which the presence lease has not been updated yet:
-   * - `asked`: a subscriber of the session has polled or connected.
+   * - `polled`: a subscriber of the session has polled or connected.
    * - `closed`: a subscriber has disconnected.
    * - `shortened`: after a disconnect, a lease with a shorter lifetime was sent, and may need to be sent again.
    */
-  pendingEvent: 'asked' | 'closed' | 'shortened' | undefined
+  pendingEvent: 'polled' | 'closed' | 'shortened' | undefined
   /** When the lease is next checked for renewal. */
   dueMs: number
   /**
@@ -178,7 +178,7 @@ export class Leases {
       // A further attempt of a client that is still reconnecting extends its time to reconnect.
       if (isNewConnection && nowMs < localSession.reconnectingUntilMs)
         localSession.reconnectingUntilMs = reconnectingUntilMs
-      this.#recordEvent(localSession, 'asked')
+      this.#recordEvent(localSession, 'polled')
     }
   }
 
@@ -287,12 +287,12 @@ export class Leases {
       const shortestTtlMs = 1
       if (remainingMs > 0) write(shortestTtlMs)
       this.#localSessions.delete(localSession.key)
-    } else if (subscribers.size > 0 || news === 'asked') {
+    } else if (subscribers.size > 0 || news === 'polled') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
       localSession.dueMs = nowMs + remainingMs - ttlMs * renewedBelow
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
-      if (news === 'asked' && hasNewEntry) localSession.dueMs = nowMs
+      if (news === 'polled' && hasNewEntry) localSession.dueMs = nowMs
       // While this node receives no lease updates, another node may have shortened the lease unnoticed. So renew it
       // several times in each grace period, whatever the local copy says.
       if (isBlind) localSession.dueMs = localSession.renewedUntilMs - ttlMs + presenceGraceMs / blindRenewals

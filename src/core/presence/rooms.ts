@@ -1,5 +1,5 @@
 // Turns presence leases into the member lists that subscribers receive. `Engine` reports every change of a lease, and
-// calls `announce` several times a second. All nodes track the rooms, but only one node, the announcer, publishes
+// calls `publishLists` several times a second. All nodes track the rooms, but only one node, the presence leader, publishes
 // lists. A member with an unexpired lease is always listed, and no series of faults can keep a member listed forever.
 
 import type { ByteString } from '../../shared/byte-string.js'
@@ -81,21 +81,21 @@ interface Outage {
 }
 
 /**
- * Tracks all presence rooms. One node, the announcer, publishes a room's member list whenever the room's unexpired
+ * Tracks all presence rooms. One node, the presence leader, publishes a room's member list whenever the room's unexpired
  * leases no longer match the last list. Each list is complete and so corrects any earlier error, which is why a new
- * announcer needs no state from the previous announcer.
+ * presence leader needs no state from the previous presence leader.
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
   /** The rooms that the current pass over all rooms has yet to examine. A pass may take several steps. */
   #round: Iterator<RoomState> | undefined
   #term: string | undefined
-  /** The time of the last call of `announce`, which publishes the member lists of presence rooms. */
+  /** The time of the last call of `publishLists`, which publishes the member lists of presence rooms. */
   #awakeMs: number | undefined
   /**
-   * The time of the last `announce` call during which this node was responsible for publishing the rooms' member lists.
+   * The time of the last `publishLists` call during which this node was responsible for publishing the rooms' member lists.
    */
-  #announcedMs = never
+  #ledMs = never
   #outages: readonly Outage[] = []
 
   constructor(
@@ -103,10 +103,10 @@ export class Rooms {
     private readonly results: Pick<Results, 'reportInternalError' | 'nowMs'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
     /**
-     * True if this node is the announcer, the node that publishes member lists, for this tenant. Only on JetStream does
-     * each tenant have its own announcer.
+     * True if this node is the presence leader, the node that publishes member lists, for this tenant. Only on JetStream does
+     * each tenant have its own presence leader.
      */
-    private readonly announces: (tenant: string) => boolean,
+    private readonly isPresenceLeader: (tenant: string) => boolean,
   ) {}
 
   /**
@@ -116,7 +116,7 @@ export class Rooms {
    */
   startComplete(nowMs: number): void {
     this.#awakeMs = nowMs
-    this.#announcedMs = nowMs
+    this.#ledMs = nowMs
   }
 
   /**
@@ -155,7 +155,7 @@ export class Rooms {
 
   /**
    * Charges a user's write budget for a change of a presence record. The charge covers the work that the change causes
-   * at the announcer: reading the whole room, and publishing a new member list. Further changes of the room within
+   * at the presence leader: reading the whole room, and publishing a new member list. Further changes of the room within
    * `listPauseMs` are free, because they appear in the same list.
    */
   charge(principal: string | undefined, tenant: string, channel: string, out: OwnPublishes): void {
@@ -173,7 +173,7 @@ export class Rooms {
    * identifies this node's current period as the publisher of the lists, and is undefined if it is not the publisher.
    * `term` changes whenever another node may have published lists since the last call.
    */
-  announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
+  publishLists(term: string | undefined, nowMs: number, out: OwnPublishes): void {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
     const awakeMs = this.#awakeMs ?? nowMs - presenceGraceMs
     this.#awakeMs = nowMs
@@ -185,8 +185,8 @@ export class Rooms {
 
     // If this node has only just taken over publishing the lists, keep users with recently expired leases listed a
     // little longer. The cluster's membership change may have delayed their renewals.
-    if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), recoveryMs)
-    this.#announcedMs = nowMs
+    if (this.#ledMs < awakeMs) this.#addOutage(Math.max(this.#ledMs, nowMs - presenceTimeoutMs), recoveryMs)
+    this.#ledMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
     this.#term = term
     this.#checkDueRooms(nowMs, out)
@@ -203,7 +203,7 @@ export class Rooms {
         return
       }
       const isDue = nowMs >= room.dueMs && nowMs >= room.listedMs + listPauseMs
-      if (room.isWriting || !isDue || !this.announces(room.tenant)) continue
+      if (room.isWriting || !isDue || !this.isPresenceLeader(room.tenant)) continue
 
       try {
         this.#checkRoom(room, nowMs, out)
@@ -249,7 +249,7 @@ export class Rooms {
     const isPresent = (id: string): boolean =>
       census.leases.has(id) || this.#staysListed(room, census.ends.get(id), nowMs)
 
-    // The state of a user who is listed only because of an outage is left alone. Another announcer may have erased it.
+    // The state of a user who is listed only because of an outage is left alone. Another presence leader may have erased it.
     for (const [id, state] of census.states) {
       if (census.leases.has(id)) this.#refreshState(room, state, 'present', out)
       else if (!isPresent(id)) this.#refreshState(room, state, lastList.members?.has(id) ? 'left' : 'absent', out)
@@ -334,7 +334,7 @@ export class Rooms {
     const delaysMs = { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }
     const dueMs = acceptedAtMs + delaysMs[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
-    if (dueMs > this.#announcedMs) return
+    if (dueMs > this.#ledMs) return
     const tail = `${version} ${member === 'present' ? text : ''}`
     out.add(room, { tenant, channel: siblingName(channel, 'copy'), head: '', tail, ttlMs })
   }

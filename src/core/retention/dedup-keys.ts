@@ -97,8 +97,8 @@ export class DedupKeys {
   areNew({ tenant, dedupKey, number = 0 }: Block | Entry): boolean {
     if (!dedupKey) return true
     if (dedupKey.ackedBelow === undefined) return false
-    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
-    return this.#search(cells, number) === cells.length
+    const rowIds = listRowIds(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
+    return this.#search(rowIds, number) === rowIds.length
   }
 
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
@@ -137,10 +137,10 @@ export class DedupKeys {
     }
 
     // Look for a later record of the same producer from which the original's id can be computed.
-    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
-    const from = this.#search(cells, number)
-    for (const cell of cells.slice(from, from + maxSearched)) {
-      const later = this.#entry(cell)
+    const rowIds = listRowIds(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
+    const from = this.#search(rowIds, number)
+    for (const rowId of rowIds.slice(from, from + maxSearched)) {
+      const later = this.#entry(rowId)
       const distance = later.number - number
       if (distance > later.preceding) continue
       const original = later.origin.at(later.seq - distance)
@@ -150,7 +150,7 @@ export class DedupKeys {
 
     // This publish is a duplicate of a stored message whose exact id is no longer known. Respond with the id of a later
     // message from the same producer, which the client can still use as a cursor.
-    const ackedBelow = this.#entryOrNone(cells.at(-1))?.dedupKey?.ackedBelow ?? 0
+    const ackedBelow = this.#entryOrNone(rowIds.at(-1))?.dedupKey?.ackedBelow ?? 0
     const isAcked = number < Math.max(ackedBelow, dedupRecord.dedupKey?.ackedBelow ?? 0)
     return { id: formatId(dedupRecord), conflict: isAcked ? ackedNumber : undefined }
   }
@@ -193,21 +193,21 @@ export class DedupKeys {
    * because the new record can make older records redundant.
    */
   #add(account: DedupAccount, dedupKey: DedupKey, entry: Entry, isNewRequest: boolean): void {
-    const cells = listCells(account.dedupKeys.get(dedupKey.key))
-    const before = cells.length
-    if (!this.#insert(cells, entry)) return
+    const rowIds = listRowIds(account.dedupKeys.get(dedupKey.key))
+    const before = rowIds.length
+    if (!this.#insert(rowIds, entry)) return
     if (isNewRequest) {
-      if (dedupKey.ackedBelow) this.#dropAcked(cells, dedupKey.ackedBelow)
+      if (dedupKey.ackedBelow) this.#dropAcked(rowIds, dedupKey.ackedBelow)
       // Deleting and reinserting moves the dedup key to the end of the map, so it is evicted last when the budget is
       // full.
       account.dedupKeys.delete(dedupKey.key)
     }
-    if (cells.length > maxDedupRecords) {
-      const oldestOther = cells[0] === entry.cell ? 1 : 0
-      this.#drop(cells, oldestOther)
+    if (rowIds.length > maxDedupRecords) {
+      const oldestOther = rowIds[0] === entry.rowId ? 1 : 0
+      this.#drop(rowIds, oldestOther)
     }
-    account.dedupKeys.set(dedupKey.key, cells.length === 1 ? (cells[0] as number) : cells)
-    account.quota.add(account, cells.length - before)
+    account.dedupKeys.set(dedupKey.key, rowIds.length === 1 ? (rowIds[0] as number) : rowIds)
+    account.quota.add(account, rowIds.length - before)
   }
 
   /**
@@ -215,10 +215,10 @@ export class DedupKeys {
    * sequence number is already retained, only one of the two is kept. Returns false if the new record is the one
    * dropped.
    */
-  #insert(cells: number[], entry: Entry): boolean {
-    const index = this.#search(cells, entry.number)
-    this.#joinRanges(cells, index, entry)
-    const rival = this.#entryOrNone(cells[index])
+  #insert(rowIds: number[], entry: Entry): boolean {
+    const index = this.#search(rowIds, entry.number)
+    this.#joinRanges(rowIds, index, entry)
+    const rival = this.#entryOrNone(rowIds[index])
     if (rival?.number === entry.number) {
       // Both sides of a network partition may have accepted the same idempotency key or sequence number. All nodes must
       // keep the same one of the two records for duplicate detection. They keep the record from which the ids of more
@@ -230,10 +230,10 @@ export class DedupKeys {
         entry.dedupKey = undefined
         return false
       }
-      this.#drop(cells, index)
+      this.#drop(rowIds, index)
     }
     entry.isDedupRecord = true
-    cells.splice(index, 0, entry.cell)
+    rowIds.splice(index, 0, entry.rowId)
     return true
   }
 
@@ -242,14 +242,14 @@ export class DedupKeys {
    * the range of the new record at `index` with the earlier ranges that it overlaps or touches. All records in the
    * merged range get the same range start, `since`, as `#findCoveringRecord` expects.
    */
-  #joinRanges(cells: readonly number[], index: number, entry: Entry): void {
+  #joinRanges(rowIds: readonly number[], index: number, entry: Entry): void {
     const { number, since } = entry
-    const previous = this.#entryOrNone(cells[index - 1])
-    const next = this.#entryOrNone(cells[index])
+    const previous = this.#entryOrNone(rowIds[index - 1])
+    const next = this.#entryOrNone(rowIds[index])
     const isAdjacent = previous !== undefined && previous.number + 1 >= since
     entry.since = Math.min(since, next?.since ?? number, isAdjacent ? previous.since : number)
-    for (let i = index - 1; i >= 0 && this.#entry(cells[i]).since > entry.since; i--)
-      this.#entry(cells[i]).since = entry.since
+    for (let i = index - 1; i >= 0 && this.#entry(rowIds[i]).since > entry.since; i--)
+      this.#entry(rowIds[i]).since = entry.since
   }
 
   /**
@@ -259,14 +259,14 @@ export class DedupKeys {
    */
   #extend({ dedupKeys }: DedupAccount, dedupKey: DedupKey, entry: Entry, distance = 1): boolean {
     const dedupRecords = dedupKeys.get(dedupKey.key)
-    const lastCell = typeof dedupRecords === 'number' ? dedupRecords : dedupRecords?.[dedupRecords.length - 1]
-    const previous = this.#entryOrNone(lastCell)
+    const lastRowId = typeof dedupRecords === 'number' ? dedupRecords : dedupRecords?.[dedupRecords.length - 1]
+    const previous = this.#entryOrNone(lastRowId)
     if (!previous || !follows(previous, entry, distance)) return false
     entry.since = previous.since
     entry.preceding = previous.preceding + distance
     entry.isDedupRecord = true
-    if (Array.isArray(dedupRecords)) dedupRecords[dedupRecords.length - 1] = entry.cell
-    else dedupKeys.set(dedupKey.key, entry.cell)
+    if (Array.isArray(dedupRecords)) dedupRecords[dedupRecords.length - 1] = entry.rowId
+    else dedupKeys.set(dedupKey.key, entry.rowId)
     releaseDedupRecord(previous)
     return true
   }
@@ -276,26 +276,26 @@ export class DedupKeys {
    * producer will not retry those (as in RIFL, Lee et al., SOSP 2015). A record is dropped only if the next record's
    * range includes its sequence number, so that a delayed old attempt is still recognized as a duplicate.
    */
-  #dropAcked(cells: number[], ackedBelow: number): void {
-    const end = this.#search(cells, ackedBelow)
+  #dropAcked(rowIds: number[], ackedBelow: number): void {
+    const end = this.#search(rowIds, ackedBelow)
     let kept = 0
     for (let i = 0; i < end; i++) {
-      const cell = cells[i] as number
-      const dedupRecord = this.#entry(cell)
-      const nextSince = this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow
+      const rowId = rowIds[i] as number
+      const dedupRecord = this.#entry(rowId)
+      const nextSince = this.#entryOrNone(rowIds[i + 1])?.since ?? ackedBelow
       if (nextSince <= dedupRecord.number) {
         releaseDedupRecord(dedupRecord)
       } else {
-        cells[kept] = cell
+        rowIds[kept] = rowId
         kept++
       }
     }
-    cells.splice(kept, end - kept)
+    rowIds.splice(kept, end - kept)
   }
 
-  #drop(cells: number[], index: number): void {
-    const [cell] = cells.splice(index, 1)
-    releaseDedupRecord(this.#entry(cell))
+  #drop(rowIds: number[], index: number): void {
+    const [rowId] = rowIds.splice(index, 1)
+    releaseDedupRecord(this.#entry(rowId))
   }
 
   /**
@@ -344,14 +344,14 @@ export class DedupKeys {
     const { tenant, dedupKey } = entry
     if (!entry.isDedupRecord || !dedupKey) return
     const account = this.#findAccount(tenant, dedupKey)
-    const cells = listCells(account.dedupKeys.get(dedupKey.key))
-    this.#drop(cells, this.#search(cells, entry.number))
-    if (cells.length === 0) account.dedupKeys.delete(dedupKey.key)
+    const rowIds = listRowIds(account.dedupKeys.get(dedupKey.key))
+    this.#drop(rowIds, this.#search(rowIds, entry.number))
+    if (rowIds.length === 0) account.dedupKeys.delete(dedupKey.key)
     account.quota.add(account, -1)
   }
 
   releaseAll(dedupRecords: DedupRecords): void {
-    for (const cell of listCells(dedupRecords).toReversed()) this.release(this.#entry(cell))
+    for (const rowId of listRowIds(dedupRecords).toReversed()) this.release(this.#entry(rowId))
   }
 
   /**
@@ -382,22 +382,22 @@ export class DedupKeys {
    * undefined if there is none. For an idempotency key, `number` is always 0.
    */
   #findCoveringRecord(tenant: string, dedupKey: DedupKey, number: number): Entry | undefined {
-    const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
-    const dedupRecord = this.#entryOrNone(cells[this.#search(cells, number)])
+    const rowIds = listRowIds(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
+    const dedupRecord = this.#entryOrNone(rowIds[this.#search(rowIds, number)])
     return dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined
   }
 
-  /** Returns the index of the first dedup record in `cells` whose producer sequence number is at least `number`. */
-  #search(cells: readonly number[], number: number): number {
-    return binarySearch(cells.length, (index) => this.#entry(cells[index]).number < number)
+  /** Returns the index of the first dedup record in `rowIds` whose producer sequence number is at least `number`. */
+  #search(rowIds: readonly number[], number: number): number {
+    return binarySearch(rowIds.length, (index) => this.#entry(rowIds[index]).number < number)
   }
 
-  #entry(cell: number | undefined): Entry {
-    return this.context.orderedLog.records.entry(cell ?? missing())
+  #entry(rowId: number | undefined): Entry {
+    return this.context.orderedLog.records.entry(rowId ?? missing())
   }
 
-  #entryOrNone(cell: number | undefined): Entry | undefined {
-    return cell === undefined ? undefined : this.#entry(cell)
+  #entryOrNone(rowId: number | undefined): Entry | undefined {
+    return rowId === undefined ? undefined : this.#entry(rowId)
   }
 
   /**
@@ -434,7 +434,7 @@ export const findConflicts = (messages: readonly NewMessage[], repeats: readonly
   })
 }
 
-const listCells = (dedupRecords: DedupRecords | undefined): number[] =>
+const listRowIds = (dedupRecords: DedupRecords | undefined): number[] =>
   typeof dedupRecords === 'number' ? [dedupRecords] : (dedupRecords ?? [])
 
 /** Stops keeping a record for duplicate detection. The record is freed, unless a channel still retains its message. */

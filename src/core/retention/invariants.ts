@@ -32,7 +32,7 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   const broken: string[] = []
   const { arena } = records
   if (bytes !== arena.bytes) broken.push(`I9: records own ${bytes} of ${arena.bytes} bytes in the arena`)
-  if (count !== records.count) broken.push(`I9: records own ${count} of ${records.count} cells`)
+  if (count !== records.count) broken.push(`I9: records own ${count} of ${records.count} rowIds`)
   return broken
 }
 
@@ -112,8 +112,8 @@ export const auditDedupRecords = (stores: readonly Channels[], { dedupQuotas }: 
   const accounts = Object.values(dedupQuotas).flatMap((budget) => [...budget.accounts.values()])
   for (const { store, dedupKeys, size, user } of accounts) {
     const records = stores.find((each) => each.dedupKeys === store)?.orderedLog.records
-    for (const [key, cells] of dedupKeys) {
-      const dedupRecords = [cells].flat().map((cell) => records?.entry(cell))
+    for (const [key, rowIds] of dedupKeys) {
+      const dedupRecords = [rowIds].flat().map((rowId) => records?.entry(rowId))
       const isRight = (dedupRecord: Entry | undefined, i: number): boolean =>
         dedupRecord?.isDedupRecord === true &&
         dedupRecord.dedupKey?.key === key &&

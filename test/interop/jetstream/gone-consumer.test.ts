@@ -22,7 +22,7 @@ test('a probe finds a consumer gone only when it is', async (t) => {
   t.equal(await consumer.probe(), false)
   await manager.streams.delete('carillon_main')
   await until('it is gone', () => consumer.probe())
-  t.ok(events.includes('gone'))
+  t.ok(events.includes('consumerLost'))
 })
 
 test('a node probes one consumer of a server, and the others only if that one is gone', async (t) => {

@@ -155,7 +155,7 @@ export class JetStreamNode {
     this.link.connected = false
     this.link.events.length = 0
     this.link.readings.clear()
-    this.step({ type: 'log', event: { type: 'away', reason } })
+    this.step({ type: 'log', event: { type: 'disconnected', reason } })
   }
 
   heal(): void {
@@ -175,7 +175,7 @@ export class ScriptedJetStreamCluster {
 
   constructor() {
     this.log.onAnnouncement = (announcement) => {
-      for (const { link } of this.nodes) if (link.connected) link.events.push({ type: 'heard', announcement })
+      for (const { link } of this.nodes) if (link.connected) link.events.push({ type: 'announcement', announcement })
     }
   }
 

@@ -325,8 +325,8 @@ export const meshMutants: Mutants = {
     edits: [[' && !this.expectsCluster', '']],
     caughtBy: 'restartAppendsNothing',
   },
-  /** The announcer waits while no record is committed. */
-  announcerWaits: {
+  /** The presence leader waits while no record is committed. */
+  presenceLeaderWaits: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['!this.orderedLog.origins.some(isWaiting)', 'true']],
     caughtBy: 'reloadDuringFailure',

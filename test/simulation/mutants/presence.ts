@@ -18,7 +18,7 @@ export const presenceMutants: Mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     file: 'core/presence/leases.ts',
-    edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'asked') {"]],
+    edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'polled') {"]],
     caughtBy: 'connectionStaysOpen',
   },
   /** Requests that have waited through a long pause make nobody present. */
@@ -40,11 +40,11 @@ export const presenceMutants: Mutants = {
     caughtBy: 'repeatIsOutdated',
   },
 
-  /** An announcer that was paused removes nobody at first. */
-  cautiousAnnouncer: {
+  /** A presence leader that was paused removes nobody at first. */
+  cautiousPresenceLeader: {
     file: 'core/presence/rooms.ts',
     edits: [['if (nowMs - awakeMs > recoveryMs)', 'if (false)']],
-    caughtBy: 'announcerIsPaused',
+    caughtBy: 'presenceLeaderIsPaused',
   },
   /** An outage spares only the leases that were running when it began. */
   outagesDoNotAddUp: {
@@ -67,13 +67,13 @@ export const presenceMutants: Mutants = {
     edits: [['nowMs < record.acceptedAtMs + handoverMs', 'false']],
     caughtBy: 'leaveOvertakesJoin',
   },
-  /** The announcer copies a state before it expires. */
+  /** The presence leader copies a state before it expires. */
   copyStates: {
     file: 'core/presence/rooms.ts',
     edits: [['present: this.#refreshMs', 'present: 1e9']],
     caughtBy: 'stateLasts',
   },
-  /** The announcer erases the state of a member that has left. */
+  /** The presence leader erases the state of a member that has left. */
   eraseStates: {
     file: 'core/presence/rooms.ts',
     edits: [['left: never }', 'left: 1e9 }']],

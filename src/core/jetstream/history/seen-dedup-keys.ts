@@ -1,4 +1,4 @@
-// Recognizes duplicates among the old messages of a JetStream stream, by the rule of `channels/dedup-keys.ts`. The
+// Recognizes duplicates among the old messages of a JetStream stream, by the rule of `retention/dedup-keys.ts`. The
 // stream may hold a retried publish twice, because two nodes can each store it before reading the other node's copy.
 import { type JetStreamMessage, unseenFrom } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'

@@ -134,7 +134,7 @@ export class JetStreamConsumer {
     )
     if (!isDeleted) return false
     this.server = undefined
-    if (!this.#closed) report({ type: 'gone', epoch })
+    if (!this.#closed) report({ type: 'consumerLost', epoch })
     return true
   }
 

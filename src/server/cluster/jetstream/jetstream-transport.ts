@@ -180,7 +180,7 @@ class JetStreamTransport implements ClusterTransport {
     connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
-        if (announcement) this.#notifyCore({ type: 'heard', announcement })
+        if (announcement) this.#notifyCore({ type: 'announcement', announcement })
       },
     })
 
@@ -245,7 +245,7 @@ class JetStreamTransport implements ClusterTransport {
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
     // NATS servers.
     this.#notifyCore({
-      type: 'away',
+      type: 'disconnected',
       reason: 'there is no connection; see jetstream_disconnected in the log of the node',
     })
   }

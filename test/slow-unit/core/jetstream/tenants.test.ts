@@ -115,7 +115,7 @@ test('a node refuses further tenants when it has too many open', (t) => {
   t.end()
 })
 
-test('each tenant has one announcer, among the nodes that have it open', (t) => {
+test('each tenant has one presence leader, among the nodes that have it open', (t) => {
   const site = new ScriptedJetStreamCluster()
   const nodes = ['oldest', 'two', 'three'].map((name) => {
     site.pass(10)
@@ -223,7 +223,7 @@ test('a node that opens a tenant just after an election waits for the leases tha
   t.end()
 })
 
-test('a node closes a tenant for which it is only the announcer', (t) => {
+test('a node closes a tenant for which it is only the presence leader', (t) => {
   const site = new ScriptedJetStreamCluster()
   const one = site.start('one')
   site.pass(10)
@@ -571,7 +571,7 @@ test('a node remembers at most 4,096 others, and still receives the announcement
   const hear = (i: number, ready: boolean): void => {
     const name = `other-${i}`
     const announcement = { ...(announcements[0] as Announcement), id: name as NodeId, name, ready }
-    node.step({ type: 'log', event: { type: 'heard', announcement } })
+    node.step({ type: 'log', event: { type: 'announcement', announcement } })
   }
   for (let i = 0; i <= 4096; i++) hear(i, false)
   hear(0, true)

@@ -33,7 +33,7 @@ class Store {
 
   release({ slab, index }: Held): void {
     this.arena.free(slab, index)
-    this.#slabs.free(slab.cellOf(index))
+    this.#slabs.free(slab.rowIdOf(index))
   }
 
   /** The end of a step. */
@@ -212,7 +212,7 @@ test('neither the buffer nor a copy of a very long text is kept after its releas
   const store = new Store()
   const held = store.hold('x'.repeat(maxRegionPayloadBytes + 1))
   const { slab, index } = held
-  const stale = { ...slab, regions: slab.regions.slice(), lengths: slab.lengths.slice(), cellOf: slab.cellOf }
+  const stale = { ...slab, regions: slab.regions.slice(), lengths: slab.lengths.slice(), rowIdOf: slab.rowIdOf }
   t.equal(store.arena.read(stale, index).length, maxRegionPayloadBytes + 1)
   store.release(held)
   t.throws(() => store.arena.read(stale, index), /use after free/)

@@ -159,7 +159,7 @@ test('a batch is one block on its way from an observer to a member, the others, 
   t.end()
 })
 
-test('one long-lived message in each batch keeps neither the payloads nor the cells of its block', (t) => {
+test('one long-lived message in each batch keeps neither the payloads nor the rows of its block', (t) => {
   const node = new SingleNode({ retentionCount: 1 })
   const text = (n: number) => `${n}`.padEnd(2000)
   const rounds = range(100)

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { slabCells } from '../../../../src/core/log/arena.js'
+import { slabRows } from '../../../../src/core/log/arena.js'
 import { detachBlock, joinMessages } from '../../../../src/core/log/block.js'
 import { ByteSlice, type NewMessage, type StampedBlock } from '../../../../src/core/log/record.js'
 import { type Entry, OriginLog, RecordStore, type Run } from '../../../../src/core/log/record-store.js'
@@ -25,7 +25,7 @@ const told = (entry: Entry): string => JSON.stringify([entry.origin.id, detachBl
 class Twin {
   readonly slabs = new RecordStore()
   readonly origins = [1, 2, 3].map((n) => new OriginLog(nodeId(n), this.slabs))
-  readonly held: { readonly cell: number; readonly text: string }[] = []
+  readonly held: { readonly rowId: number; readonly text: string }[] = []
   gone: { readonly entry: Entry; readonly text: string }[] = []
   #seq = 0
 
@@ -35,16 +35,16 @@ class Twin {
       const seq = ++this.#seq
       const more: Partial<NewMessage> = seq % 5 === 0 ? { attributes: `,"k":${seq}`, ttlMs: seq } : {}
       const entry = origin.append({ ...message(`c${seq % 7}`, seq), ...more }, seq, seq * 3, seq)[0]
-      this.held.push({ cell: entry.cell, text: told(entry) })
+      this.held.push({ rowId: entry.rowId, text: told(entry) })
     }
   }
 
   go(from: number, count: number): void {
     if (this.held.length === 0) return
-    for (const { cell, text } of this.held.splice(from % this.held.length, count)) {
-      const entry = this.slabs.entry(cell)
+    for (const { rowId, text } of this.held.splice(from % this.held.length, count)) {
+      const entry = this.slabs.entry(rowId)
       this.gone.push({ entry, text })
-      this.slabs.free(cell)
+      this.slabs.free(rowId)
     }
   }
 
@@ -57,8 +57,8 @@ class Twin {
   /** Returns what is wrong; undefined if nothing is. */
   get wrong(): string | undefined {
     if (this.slabs.count !== this.held.length) return `${this.slabs.count} of ${this.held.length}`
-    if (new Set(this.held.map(({ cell }) => cell)).size !== this.held.length) return 'a cell of two records'
-    for (const { cell, text } of this.held) if (told(this.slabs.entry(cell)) !== text) return `no longer ${text}`
+    if (new Set(this.held.map(({ rowId }) => rowId)).size !== this.held.length) return 'a rowId of two records'
+    for (const { rowId, text } of this.held) if (told(this.slabs.entry(rowId)) !== text) return `no longer ${text}`
     for (const { entry, text } of this.gone) if (told(entry) !== text) return `gone too early: ${text}`
     return undefined
   }
@@ -83,17 +83,17 @@ test('a record is unchanged while it is held, and until the end of the step that
 
 test('all but a few empty slabs are freed, and those few are reused by any origin', (t) => {
   const twin = new Twin()
-  twin.come(20 * slabCells, 0)
+  twin.come(20 * slabRows, 0)
   const most = twin.slabs.size
   t.equal(most, 20)
   twin.go(0, twin.held.length)
   twin.step()
   t.equal(twin.slabs.count, 0)
   t.equal(twin.slabs.size, 4)
-  twin.come(3 * slabCells, 1)
+  twin.come(3 * slabRows, 1)
   t.equal(twin.slabs.size, 4)
   t.equal(twin.wrong, undefined)
-  twin.come(2 * slabCells, 2)
+  twin.come(2 * slabRows, 2)
   t.equal(twin.slabs.size, 5)
   t.equal(twin.wrong, undefined)
   t.end()
@@ -102,12 +102,12 @@ test('all but a few empty slabs are freed, and those few are reused by any origi
 test('a few long-lived records among many short-lived ones occupy no more slabs than needed', (t) => {
   const twin = new Twin()
   for (let round = 0; round < 100; round++) {
-    twin.come(slabCells, 0)
+    twin.come(slabRows, 0)
     // One of each hundred records stays.
     for (let i = twin.held.length - 1; i >= 0; i--) if (i % 100 !== 0) twin.go(i, 1)
     twin.step()
   }
-  t.ok(twin.slabs.size <= twin.held.length / slabCells + 3, `${twin.slabs.size} for ${twin.held.length}`)
+  t.ok(twin.slabs.size <= twin.held.length / slabRows + 3, `${twin.slabs.size} for ${twin.held.length}`)
   t.equal(twin.wrong, undefined)
   t.end()
 })
@@ -119,16 +119,16 @@ const appendBlock = (origin: OriginLog, seq: number, texts: readonly unknown[]):
   return origin.append(joinMessages(messages, Number.POSITIVE_INFINITY)[0] ?? missing(), seq, seq, 0)
 }
 
-test('a slab is filled before the next one opens, and a released cell is used again after the step', (t) => {
+test('a slab is filled before the next one opens, and a released row is used again after the step', (t) => {
   const origin = createLog()
   const { records } = origin
-  const [{ cell }] = appendBlock(origin, 1, new Array(slabCells).fill(0))
+  const [{ rowId }] = appendBlock(origin, 1, new Array(slabRows).fill(0))
   t.equal(records.size, 1)
   origin.drop(1)
   records.endStep()
-  t.equal(appendBlock(origin, slabCells + 1, [0])[0].cell, cell)
+  t.equal(appendBlock(origin, slabRows + 1, [0])[0].rowId, rowId)
   t.equal(records.size, 1)
-  t.throws(() => records.entry(slabCells), /the record was released/)
+  t.throws(() => records.entry(slabRows), /the record was released/)
   t.end()
 })
 

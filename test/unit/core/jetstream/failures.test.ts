@@ -466,7 +466,7 @@ test('a consumer that is gone is replaced without a refusal, even if the first r
   const { epoch } = node.link.readings.get('main') ?? missing()
   node.link.readings.clear()
   site.log.leaderless.add('main')
-  node.step({ type: 'log', event: { type: 'gone', tenant: 'main', epoch } })
+  node.step({ type: 'log', event: { type: 'consumerLost', tenant: 'main', epoch } })
   site.log.leaderless.clear()
   store(1)
   site.pass(500)
@@ -563,7 +563,7 @@ test('a node says only once that another node uses a different JetStream stream'
   site.pass(1000)
   site.log.onAnnouncement = (sent) => {
     const tenants = sent.tenants.map((tenant) => ({ ...tenant, stream: 'elsewhere' }))
-    node.link.events.push({ type: 'heard', announcement: { ...sent, tenants } })
+    node.link.events.push({ type: 'announcement', announcement: { ...sent, tenants } })
   }
   site.pass(10_000)
   t.strictSame(node.reports, ['stream_lost'])

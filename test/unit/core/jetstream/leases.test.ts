@@ -84,7 +84,7 @@ test('a node that is still loading the leases tells a reconnect that times out f
   t.end()
 })
 
-test('a member list that NATS stores after the list of the next announcer is dropped', (t) => {
+test('a member list that NATS stores after the list of the next presence leader is dropped', (t) => {
   const cluster = new ScriptedJetStreamCluster()
   const a = cluster.start('a')
   cluster.pass(1000)
@@ -104,7 +104,7 @@ test('a member list that NATS stores after the list of the next announcer is dro
   cluster.kill(a)
   join(b, 'cyd')
   cluster.pass(10_000)
-  t.ok(delayed.length > 0, 'the first announcer has written a list without Cyd')
+  t.ok(delayed.length > 0, 'the first presence leader has written a list without Cyd')
   for (const request of delayed) ask(b.link, { ...request, ticket: 0 } as LogRequest)
   cluster.pass(3000)
   const counts = b.pushes.get(ann)?.flatMap(({ messages }) => messages.map(({ tail }) => JSON.parse(`{${tail}`).count))

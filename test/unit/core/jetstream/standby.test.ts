@@ -162,7 +162,7 @@ test('a node that cannot reach NATS does not finish its start, and stands by for
   const announcements: Announcement[] = []
   site.log.onAnnouncement = (announcement) => announcements.push(announcement)
   site.pass(1500)
-  for (const announcement of announcements) two.step({ type: 'log', event: { type: 'heard', announcement } })
+  for (const announcement of announcements) two.step({ type: 'log', event: { type: 'announcement', announcement } })
   t.strictSame([announcements.length > 0, two.tenants, two.engine.ready], [true, [], false])
   t.end()
 })

@@ -1,6 +1,6 @@
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
-import { CellIndex } from '../../../../src/core/log/cell-index.js'
+import { RowIndex } from '../../../../src/core/log/cell-index.js'
 import { fc } from '../../../support/seed.js'
 
 const moves = fc.array(
@@ -14,8 +14,8 @@ const moves = fc.array(
 test('the index agrees with a plain list, whatever is added and removed', (t) => {
   fc.assert(
     fc.property(moves, (list) => {
-      const index = new CellIndex()
-      const held: { seq: number; cell: number }[] = []
+      const index = new RowIndex()
+      const held: { seq: number; rowId: number }[] = []
       const probes = [0]
       let seq = 0
       for (const move of list) {
@@ -24,13 +24,13 @@ test('the index agrees with a plain list, whatever is added and removed', (t) =>
           for (let i = 0; i < move.push; i++) {
             seq += move.step
             index.push(seq, probes.length)
-            held.push({ seq, cell: probes.length })
+            held.push({ seq, rowId: probes.length })
             if (i % 40 === 0 || i === move.push - 1) probes.push(seq - 1, seq)
           }
         for (const probe of probes) {
           const later = held.filter((each) => each.seq > probe)
-          deepStrictEqual(index.get(probe), held.find((each) => each.seq === probe)?.cell)
-          deepStrictEqual(index.after(probe), later[0]?.cell)
+          deepStrictEqual(index.get(probe), held.find((each) => each.seq === probe)?.rowId)
+          deepStrictEqual(index.after(probe), later[0]?.rowId)
         }
       }
     }),
@@ -41,7 +41,7 @@ test('the index agrees with a plain list, whatever is added and removed', (t) =>
 })
 
 test('one old record does not make the index grow with the records that follow it', (t) => {
-  const index = new CellIndex()
+  const index = new RowIndex()
   index.push(1, 7)
   for (let seq = 2; seq < 100_000; seq++) {
     index.push(seq, seq)

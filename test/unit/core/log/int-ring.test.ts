@@ -21,33 +21,33 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
 )
 
 const play = (list: readonly Move[]): boolean => {
-  const cells = new Int32Ring()
+  const rowIds = new Int32Ring()
   const twin: number[] = []
   let number = -1
   for (const move of list) {
     const { length } = twin
     if ('push' in move)
       for (let i = 0; i < move.push; i++) {
-        cells.push(++number)
+        rowIds.push(++number)
         twin.push(number)
       }
     else if ('shift' in move)
-      for (let i = 0; i < move.shift && cells.length > 0; i++) {
-        cells.shift()
+      for (let i = 0; i < move.shift && rowIds.length > 0; i++) {
+        rowIds.shift()
         twin.shift()
       }
     else if ('insert' in move) {
-      cells.insert(move.insert % (length + 1), ++number)
+      rowIds.insert(move.insert % (length + 1), ++number)
       twin.splice(move.insert % (length + 1), 0, number)
     } else if (length > 0 && 'remove' in move) {
-      cells.remove(move.remove % length)
+      rowIds.remove(move.remove % length)
       twin.splice(move.remove % length, 1)
     } else if (length > 0 && 'put' in move) {
-      cells.set(move.put % length, ++number)
+      rowIds.set(move.put % length, ++number)
       twin[move.put % length] = number
     }
-    if (cells.length !== twin.length || cells.at(twin.length) !== undefined) return false
-    if (!twin.every((each, i) => cells.at(i) === each)) return false
+    if (rowIds.length !== twin.length || rowIds.at(twin.length) !== undefined) return false
+    if (!twin.every((each, i) => rowIds.at(i) === each)) return false
   }
   return true
 }

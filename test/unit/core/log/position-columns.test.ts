@@ -1,7 +1,7 @@
 import { deepStrictEqual, equal } from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
 import { test } from 'tap'
-import { slabCells } from '../../../../src/core/log/arena.js'
+import { slabRows } from '../../../../src/core/log/arena.js'
 import { PositionColumns } from '../../../../src/core/log/position-columns.js'
 import { type PositionSource, sharePosition } from '../../../../src/core/log/record.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
@@ -35,10 +35,10 @@ test('columns return and compare positions as a plain array does', (t) => {
 test('only origins that publish take a column, however high their sequence numbers are', (t) => {
   const columns = new PositionColumns()
   const origins = Array.from({ length: 50 }, (_, n) => nodeId(n))
-  for (let row = 0; row < slabCells; row++) {
+  for (let row = 0; row < slabRows; row++) {
     const seqs = origins.map((_, n) => 2 ** 40 + (n < 3 ? row : 0))
     columns.set(row, sharePosition(origins, seqs))
   }
-  t.equal(columns.bytes / slabCells, 2 + 3 * 4)
+  t.equal(columns.bytes / slabRows, 2 + 3 * 4)
   t.end()
 })

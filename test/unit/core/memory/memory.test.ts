@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
-import { slabCells } from '../../../../src/core/log/arena.js'
+import { slabRows } from '../../../../src/core/log/arena.js'
 import type { ByteSlice } from '../../../../src/core/log/record.js'
 import { costs, includedFloors } from '../../../../src/core/memory/usage.js'
 import { maintenanceLimits } from '../../../../src/core/retention/channel-registry.js'
@@ -71,9 +71,9 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
 })
 
 test('restarts of a busy peer with a few long-lived messages do not add tables of records', (t) => {
-  const cluster = new LastValueCluster('ab', { channelRetention: ['user=1000:1h'], retentionCount: 4 * slabCells })
+  const cluster = new LastValueCluster('ab', { channelRetention: ['user=1000:1h'], retentionCount: 4 * slabRows })
   const tables = range(3).map(() => {
-    cluster.publish('b', ...range(2 * slabCells).map((n) => message(n % 500 === 0 ? 'user' : 'busy', n)))
+    cluster.publish('b', ...range(2 * slabRows).map((n) => message(n % 500 === 0 ? 'user' : 'busy', n)))
     cluster.restart('b', 'a')
     cluster.net.pass(1500)
     return cluster.node('a').engine.channels[0]?.orderedLog.records.size

@@ -46,14 +46,14 @@ const storeDamages: readonly (readonly [RegExp, (store: Channels) => unknown])[]
   [/I7: \S+ lost 3, committed 2/, (store) => originOf(store).floors.raise('evicted', 3)],
   [/I7: a floor 3 of/, (store) => store.getOrCreate('main', 'a').raiseFloor(originOf(store), 3, 0)],
   [/I9: records own \d+ of \d+ bytes/, (store) => entry(strayLogIn(store), 3, 3, 'a', { tail: 'x'.repeat(1000) })],
-  [/I9: records own 2 of 3 cells/, (store) => entry(strayLogIn(store), 3, 3)],
+  [/I9: records own 2 of 3 rowIds/, (store) => entry(strayLogIn(store), 3, 3)],
   [/I9: the sums are off/, (store) => store.count++],
   [/I9: the sums are off/, (store) => entryOf(store, 1).slab.sizes.fill(1)],
   [/I9: a has a foreign record at 0/, (store) => Object.assign(entryOf(store, 1), { isRetained: false })],
   [/I9: a is not in order at 1/, swapTimes],
   [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', [])],
-  [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', Array(2).fill(entryOf(store, 1).cell))],
-  [/I11: other has wrong holders/, (store) => accountOf(store).dedupKeys.set('other', entryOf(store, 1).cell)],
+  [/I11: k has wrong holders/, (store) => accountOf(store).dedupKeys.set('k', Array(2).fill(entryOf(store, 1).rowId))],
+  [/I11: other has wrong holders/, (store) => accountOf(store).dedupKeys.set('other', entryOf(store, 1).rowId)],
 ]
 
 test('the audit names each kind of damage to logs and rings', (t) => {

@@ -382,8 +382,8 @@ test('a member that has left must vanish in time', (t) => {
   t.strictSame(left(killed(room()), 66_000), {})
   t.strictSame(left(killed(room()), 68_000), { 'stale member': 1 })
   const late = (ms: number) => killed(room().member('ann', 'left').wait(10_000)).wait(ms).end().found
-  t.strictSame(late(17_000), {}, 'a new announcer waits')
-  t.strictSame(late(19_000), { 'stale member': 1 }, 'a new announcer waits')
+  t.strictSame(late(17_000), {}, 'a new presence leader waits')
+  t.strictSame(late(19_000), { 'stale member': 1 }, 'a new presence leader waits')
   const changed = (ms: number) => room().member('ann', 'left').wait(10_000).whole().wait(ms).end().found
   t.strictSame(changed(17_000), {}, 'also after a change of views without a fault')
   t.strictSame(changed(19_000), { 'stale member': 1 }, 'also after a change of views without a fault')
