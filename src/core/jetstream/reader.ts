@@ -4,7 +4,7 @@
 import { describeTenant, kindOf } from '../channels/names.js'
 import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
 import type { JetStreamStatus } from '../status.js'
-import { RetransmissionTimeout } from './patience.js'
+import { RetransmissionTimeout } from './retransmission-timeout.js'
 import type { TenantContext } from './tenant-context.js'
 import { endOf } from './tenant-log.js'
 

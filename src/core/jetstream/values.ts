@@ -10,7 +10,7 @@ import { splitAll } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Publish } from '../step.js'
-import { RetransmissionTimeout } from './patience.js'
+import { RetransmissionTimeout } from './retransmission-timeout.js'
 import type { TenantContext } from './tenant-context.js'
 import { toSaved } from './tenant-log.js'
 

@@ -14,7 +14,6 @@ import type { ByteString } from '../../shared/byte-string.js'
 import { missing } from '../../shared/missing.js'
 import { Arena, indexOf, noRegion, rowBits, slabRows } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
-import { RowIndex } from './cell-index.js'
 import { Floors } from './floors.js'
 import { keepShapes } from './keep-shape.js'
 import type { NodeId } from './node-id.js'
@@ -31,6 +30,7 @@ import {
   type Retirement,
   type StampedBlock,
 } from './record.js'
+import { RowIndex } from './row-index.js'
 
 /** The maximum number of empty slabs that are kept for reuse. */
 const maxSpareSlabs = 4

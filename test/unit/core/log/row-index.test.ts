@@ -1,6 +1,6 @@
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
-import { RowIndex } from '../../../../src/core/log/cell-index.js'
+import { RowIndex } from '../../../../src/core/log/row-index.js'
 import { fc } from '../../../support/seed.js'
 
 const moves = fc.array(
