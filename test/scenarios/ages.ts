@@ -1,4 +1,4 @@
-// One scenario for each rule of ages in src/core/channels/README.md. The mutants of those rules must fail them.
+// One scenario for each rule of ages in src/core/retention/README.md. The mutants of those rules must fail them.
 
 import type { From } from '../../src/core/step.js'
 import { message, SingleNode, textsOf } from '../support/single-node.js'

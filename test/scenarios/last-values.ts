@@ -1,4 +1,4 @@
-// One scenario for each rule of last values in src/core/channels/README.md. The mutants of those rules must fail them.
+// One scenario for each rule of last values in src/core/retention/README.md. The mutants of those rules must fail them.
 
 import type { From } from '../../src/core/step.js'
 import { message, textsOf } from '../support/single-node.js'
@@ -20,7 +20,7 @@ export const valuesOutliveTheirOrigin = scenario('last values remain readable af
 })
 
 export const copyIsNotRedelivered = scenario(
-  'a carried value is not delivered again to a subscriber that has passed it',
+  'a copied value is not delivered again to a subscriber that has passed it',
   () => {
     const cluster = new LastValueCluster('ab')
     cluster.publish('a', message('v:1', 1))
@@ -33,7 +33,7 @@ export const copyIsNotRedelivered = scenario(
 
 /** Both origins use the same Lamport times. The subscriber is interrupted before, between and after the copies. */
 export const pagesAcrossCopies = scenario(
-  'a paged read of last values returns each once, although they are carried over in between',
+  'a paged read of last values returns each once, although they are copied forward in between',
   () => {
     for (const maxPatternChannels of [0, 256]) {
       const cluster = new LastValueCluster('ab', { maxPatternChannels, maxStepWork: 5 })
@@ -55,8 +55,8 @@ export const pagesAcrossCopies = scenario(
   },
 )
 
-/** One side replaces and deletes values. Later, the other side carries the old values over. */
-export const copyMeetsNewerValue = scenario('a carried value never replaces a newer value or a deletion', () => {
+/** One side replaces and deletes values. Later, the other side copies the old values forward. */
+export const copyMeetsNewerValue = scenario('a copied value never replaces a newer value or a deletion', () => {
   const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
   const [a, b] = [cluster.node('a'), cluster.node('b')]
   cluster.publish('a', message('v:1', 'kept'), message('v:2', 'old'), message('v:3', 'old'))
@@ -70,7 +70,7 @@ export const copyMeetsNewerValue = scenario('a carried value never replaces a ne
   return expect(`${cluster.read('a')}, ${cluster.read('b')}`, 'kept new, kept new')
 })
 
-/** A machine is suspended until the deletion has been carried over, or until even its tombstone has ended. */
+/** A machine is suspended until the deletion has been copied forward, or until even its tombstone has ended. */
 export const suspendedNodeHasDeletedValue = scenario(
   'a machine that resumes from suspension does not bring a deleted value back',
   () => {
@@ -123,10 +123,10 @@ export const deletionMeetsOlderValue = scenario(
 )
 
 /**
- * A cursor from one side of a partition is later than a value of the other side, which is carried before it is read.
+ * A cursor from one side of a partition is later than a value of the other side, which is copied before it is read.
  */
 export const lateValueIsCarried = scenario(
-  'a subscriber gets a gap for a late value that is carried over before it is read',
+  'a subscriber gets a gap for a late value that is copied forward before it is read',
   () => {
     const cluster = new LastValueCluster('ab', { retentionMs: 300_000, maxCursorOrigins: 2 })
     const { net } = cluster
@@ -183,12 +183,12 @@ export const pagesAcrossForgottenOrigin = scenario(
 )
 
 /**
- * During a partition, a carries a value that c has never had. A subscriber reads a page from a, then a later message
- * from c, and returns to a with a time beyond the place of the carried value. In one round, c has no last values at
+ * During a partition, a copies a value that c has never had. A subscriber reads a page from a, then a later message
+ * from c, and returns to a with a time beyond the place of the copied value. In one round, c has no last values at
  * all.
  */
 export const pagesAcrossUnknownCopy = scenario(
-  'a paged read gets a gap if a visit to another node has moved it past a carried value',
+  'a paged read gets a gap if a visit to another node has moved it past a copied value',
   () => {
     for (const hasValues of [true, false]) {
       const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })

@@ -1,4 +1,4 @@
-// One scenario for each rule of purges in src/core/channels/README.md.
+// One scenario for each rule of purges in src/core/retention/README.md.
 
 import { joinNames, markerName } from '../../src/core/channels/names.js'
 import { purgeLimits, toPublishes } from '../../src/core/channels/purges.js'

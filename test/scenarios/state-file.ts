@@ -1,4 +1,4 @@
-// One scenario for each rule of the state file in src/core/channels/README.md that the simulator does not check.
+// One scenario for each rule of the state file in src/core/retention/README.md that the simulator does not check.
 
 import type { CoreOptions } from '../../src/core/options.js'
 import { type journalLimits, StateJournal } from '../../src/server/node/state-journal.js'

@@ -153,3 +153,20 @@ test('ARCHITECTURE.md and the READMEs beside the code name only files and folder
   )
   t.end()
 })
+
+test('a table of files in a README names only files that lie beside it', (t) => {
+  const readmes = readdirSync(fromRoot('src'), { recursive: true, encoding: 'utf8' })
+    .map((name) => posix.join('src', ...name.split(sep)))
+    .filter((file) => file.endsWith('/README.md'))
+  const named = readmes.flatMap((file) => {
+    const firstCells = readText(file).match(/^\| `[^|]*/gm) ?? []
+    const names = firstCells.join().match(/(?<=`)[\w-]+\.(?:ts|py)(?=`)/g) ?? []
+    return names.map((name) => posix.join(posix.dirname(file), name))
+  })
+  compare(t, named.length, '>', 0)
+  t.strictSame(
+    named.filter((path) => !existsSync(fromRoot(path))),
+    [],
+  )
+  t.end()
+})

@@ -150,7 +150,7 @@ export const clusterMutants: Mutants = {
     edits: [['if (this.#hasDiedRecently(origin, nowMs)) return false', '']],
     caughtBy: 'observerMissesRestart',
   },
-  /** An origin is not forgotten before its last values are carried over. */
+  /** An origin is not forgotten before its last values are copied forward. */
   lastValueKeepsOrigin: {
     file: 'core/cluster/tombstones.ts',
     edits: [['lastValueSeqs.size === 0', 'true']],

@@ -42,7 +42,7 @@ test('last refuses too many channels unless all are last-value channels', (t) =>
   t.end()
 })
 
-test('a value ends at its age, also after it was carried over, and frees its share', (t) => {
+test('a value ends at its age, also after it was copied forward, and frees its share', (t) => {
   const cluster = new LastValueCluster('ab', { channelRetention: ['v:*=newest:20s'], retentionBytes: 3000 })
   const endMs = cluster.net.ms + 20_000
   cluster.publish('a', message('v:1', 1))
