@@ -298,9 +298,9 @@ export class CarillonAdapter extends Adapter {
    * Writes an entry to the log, and returns the entry's JSON. Pending changes of sockets' rooms are written first.
    * Throws if the entry cannot be encoded.
    */
-  #append(fields: EntryContent, returned?: ReadBackCallback): string {
+  #append(fields: EntryContent, onReadBack?: ReadBackCallback): string {
     this.#storeChanged()
-    return this.#shared.log.append(this.nsp.name, fields, returned)
+    return this.#shared.log.append(this.nsp.name, fields, onReadBack)
   }
 
   #reply(to: string, values: unknown[]): void {

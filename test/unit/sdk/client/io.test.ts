@@ -108,9 +108,9 @@ for (const [isStream, status, type, inputs] of [
 test('a query goes to the next node after an unexpected response, but not after a refusal', async (t) => {
   const refusal = new Response(errorReply(403, 'forbidden').text, { status: 403 })
   const calls = replaceFetch(t, new Response('{}'), new Response('[]', { status: 502 }), new Response('[]'), refusal)
-  const question = { path: '/cluster', timeoutMs: 600_000, isValidResponse: Array.isArray }
-  t.strictSame(await requestAnyNode(['a', 'b', 'c/'], question), { server: 'c', text: '[]' })
-  await t.rejects(requestAnyNode(['a', 'b'], { ...question, body: '{}', token: 'key' }), { name: 'RefusedError' })
+  const request = { path: '/cluster', timeoutMs: 600_000, isValidResponse: Array.isArray }
+  t.strictSame(await requestAnyNode(['a', 'b', 'c/'], request), { server: 'c', text: '[]' })
+  await t.rejects(requestAnyNode(['a', 'b'], { ...request, body: '{}', token: 'key' }), { name: 'RefusedError' })
   t.strictSame(
     calls.map(({ method }) => method),
     ['GET', 'GET', 'GET', 'POST'],
@@ -120,12 +120,12 @@ test('a query goes to the next node after an unexpected response, but not after 
 })
 
 test('a query that fails says why', async (t) => {
-  const question = { path: '/cluster', timeoutMs: 600_000, signal: AbortSignal.abort(new Error('enough')) }
-  await t.rejects(requestNode('http://127.0.0.1:2', question), {
+  const request = { path: '/cluster', timeoutMs: 600_000, signal: AbortSignal.abort(new Error('enough')) }
+  await t.rejects(requestNode('http://127.0.0.1:2', request), {
     code: 'unreachable',
     reason: 'http://127.0.0.1:2: enough',
   })
-  await t.rejects(requestAnyNode(['http://127.0.0.1:2'], question), {
+  await t.rejects(requestAnyNode(['http://127.0.0.1:2'], request), {
     code: 'unreachable',
     reason: 'http://127.0.0.1:2: enough',
   })
