@@ -1,9 +1,20 @@
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+// Finds the files of the repository. Data files stay beside the sources, and are not copied to `dist`.
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, sep } from 'node:path'
 
-/** Tests run as JavaScript from `dist/test`. Their data files stay beside their sources. */
-export const root = fileURLToPath(new URL('../../../', import.meta.url))
+/** Returns the nearest folder with a package.json, from `folder` upwards. */
+const findPackageFolder = (folder: string): string => {
+  if (existsSync(join(folder, 'package.json'))) return folder
+  const parent = dirname(folder)
+  if (parent === folder) throw new Error('the tests must run inside a checkout of the repository')
+  return findPackageFolder(parent)
+}
+
+/**
+ * The root of the repository, with a final separator. The depth of this file varies: `npm test` runs it from
+ * `dist/test`, and tap's own runner from `test`.
+ */
+export const root = findPackageFolder(import.meta.dirname) + sep
 
 export const fromRoot = (...path: readonly string[]): string => join(root, ...path)
 
