@@ -62,7 +62,7 @@ export class Run {
   contested: Key | undefined
   readonly publishers: readonly Publisher[]
   readonly subscribers: readonly Subscriber[]
-  readonly pushSubscriberCount: readonly (PushSubscriber | CentrifugoClient)[]
+  readonly pushSubscribers: readonly (PushSubscriber | CentrifugoClient)[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
   readonly occupants: Occupants | undefined
@@ -133,7 +133,7 @@ export class Run {
       },
       onExit: (incarnation) => {
         this.views.onExit(incarnation)
-        for (const subscriber of this.pushSubscriberCount) subscriber.onExit(incarnation)
+        for (const subscriber of this.pushSubscribers) subscriber.onExit(incarnation)
         this.features?.onExit(incarnation)
         this.stateFiles?.onExit(incarnation)
         this.presence?.onExit(incarnation)
@@ -160,7 +160,7 @@ export class Run {
     this.publishers = Array.from({ length: settings.load.publishers }, (_, i) => new Publisher(this, i))
     this.subscribers = Array.from({ length: settings.load.subscribers }, (_, i) => new Subscriber(this, i))
     const pushSubscriberCount = settings.load.subscribers > 0 ? this.prng.fork('followers').integer(1, 2) : 0
-    this.pushSubscriberCount = settings.load.hasCentrifugo
+    this.pushSubscribers = settings.load.hasCentrifugo
       ? Array.from({ length: 4 }, (_, i) => new CentrifugoClient(this, i))
       : Array.from({ length: pushSubscriberCount }, (_, i) => new PushSubscriber(this, i))
     if (settings.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))

@@ -89,7 +89,7 @@ const runPhases = (run: Run): void => {
   run.stateFiles?.finish()
   run.longLived?.finish()
   const alive = new Set(run.world.incarnations.map(({ id }) => id))
-  for (const subscriber of [...run.subscribers, ...run.pushSubscriberCount]) {
+  for (const subscriber of [...run.subscribers, ...run.pushSubscribers]) {
     subscriber.chain.checkRetainedDelivered(retained, subscriber.start === 'earliest')
     // Tryton's clients learn of a gap with the next message, and there may be none.
     if (subscriber.start !== 'recent') subscriber.chain.checkNoneMissed(alive)
@@ -110,7 +110,7 @@ const drain = (run: Run): void => {
   const { schedule } = run.world
   const [incarnation] = run.world.incarnations
   if (!incarnation) return
-  const subscribers = [...run.subscribers, ...run.pushSubscriberCount]
+  const subscribers = [...run.subscribers, ...run.pushSubscribers]
   for (const subscriber of subscribers) subscriber.drain()
   run.features?.drain()
   const untilMs = schedule.nowMs + drainMs
@@ -136,7 +136,7 @@ const drain = (run: Run): void => {
 
 const createVerdict = (run: Run, failure: Violation | undefined): Verdict => {
   const { trace, world, views, settings } = run
-  const subscribers = [...run.subscribers, ...run.pushSubscriberCount]
+  const subscribers = [...run.subscribers, ...run.pushSubscribers]
   const sum = (of: (subscriber: (typeof subscribers)[number]) => number): number =>
     subscribers.reduce((total, subscriber) => total + of(subscriber), 0)
   const plain = {

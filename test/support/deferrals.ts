@@ -6,8 +6,8 @@ export class Deferrals {
   readonly #polls = new WeakMap<Subscriber, Subscribe>()
   readonly #subscribed = new WeakSet<Subscriber>()
 
-  /** Watches a step, and returns the polls that must be sent again. */
-  take(input: Input, effects: readonly Effect[]): Subscribe[] {
+  /** Records a step, and returns the polls that must be sent again. */
+  onStep(input: Input, effects: readonly Effect[]): Subscribe[] {
     if (input.type === 'subscribe') this.#polls.set(input.subscriber, input)
     if (input.type === 'subscribe') this.#subscribed.delete(input.subscriber)
     if (input.type === 'cancel') this.#polls.delete(input.subscriber)

@@ -86,7 +86,7 @@ export class SingleNode {
     const effects = this.engine.step(input, this.now)
     this.effects.push(...effects)
     this.maxWork = Math.max(this.maxWork, this.engine.work)
-    this.#deferred.push(...this.#deferrals.take(input, effects))
+    this.#deferred.push(...this.#deferrals.onStep(input, effects))
     return effects
   }
 

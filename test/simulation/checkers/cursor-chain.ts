@@ -164,7 +164,7 @@ export class CursorChain {
     const isEvicted = (attempt: Attempt): boolean =>
       attempt.seq <= (tip?.get(attempt.origin as NodeId) ?? 0) && !retained?.has(attempt)
     if (parsePosition(cursor).hasHash)
-      this.#evictedAtStart = new Set(this.#facts.model.orderedAttempts().filter(isEvicted))
+      this.#evictedAtStart = new Set(this.#facts.model.positionedAttempts().filter(isEvicted))
     this.#startAtCurrentCursor()
   }
 
@@ -207,7 +207,7 @@ export class CursorChain {
       return
     // After a majority has lost its state, no node can know what is missing, so every subscriber receives a gap.
     if (this.#time < this.#facts.lossTime()) return
-    if (wasPartitionedSince(this.#startMs) && model.orderedAttempts().some(isCrowdedOut)) return
+    if (wasPartitionedSince(this.#startMs) && model.positionedAttempts().some(isCrowdedOut)) return
     if (this.#facts.hasOtherTenants && this.#facts.nowMs() > this.#facts.retentionMs) return
     for (const origin of model.origins)
       for (const attempt of model.after(origin, this.#vector.get(origin) ?? 0))
@@ -275,7 +275,8 @@ export class CursorChain {
       for (let i = (this.#vector.get(origin) ?? 0) + 1; i <= seq; i++) {
         const cause = this.#facts.model.at(origin, i)
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
-        // An observer may have come from the other side of a partition, or all members have restarted.
+        // The attempt may have been sent to an observer that then changed sides in a partition, or outlived all
+        // members.
         if (attempt.isForwarded && this.#facts.mayHaveLostSince(cause.sentMs)) continue
         if (i <= (this.#reported.get(origin) ?? 0) || this.#evictedAtStart.has(cause)) continue
         if (!this.#mayBeDuplicate(cause) && !this.#mayForget(origin, i) && !this.#assumeDiscarded(cause))
@@ -435,7 +436,7 @@ export class CursorChain {
    */
   checkNoneMissed(alive: ReadonlySet<NodeId>): void {
     const fromMs = Math.max(this.#startMs, this.#gapMs)
-    for (const attempt of this.#facts.model.orderedAttempts()) {
+    for (const attempt of this.#facts.model.positionedAttempts()) {
       const isOwed = attempt.sentMs > fromMs && this.#channels.has(attempt.payload.channel)
       if (!isOwed || this.seen.has(attempt) || this.#mayBeDuplicate(attempt)) continue
       if (attempt.replicaSets.some((members) => members.some((id) => alive.has(id))))

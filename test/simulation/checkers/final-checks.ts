@@ -16,7 +16,7 @@ class EvictionLimits {
     this.#run = run
     const counts = new Map<string, number>()
     let bytes = 0
-    const newestFirst = run.model.orderedAttempts().sort((a, b) => (precedes(a, b) ? 1 : -1))
+    const newestFirst = run.model.positionedAttempts().sort((a, b) => (precedes(a, b) ? 1 : -1))
     for (const attempt of newestFirst) {
       const { channel } = attempt.payload
       const count = counts.get(channel) ?? 0

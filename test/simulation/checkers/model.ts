@@ -57,7 +57,9 @@ export class Payload {
   ) {}
 
   toString(): string {
-    return `p${this.index} on ${this.channel}${this.key ? ` with ${this.key.name} ${this.key.number ?? ''}` : ''}`
+    const number = this.key?.number === undefined ? '' : ` number ${this.key.number}`
+    const key = this.key ? ` with ${this.key.name}${number}` : ''
+    return `p${this.index} on ${this.channel}${key}`
   }
 }
 
@@ -150,12 +152,15 @@ export class Attempt {
   }
 
   toString(): string {
-    const place = this.origin ? `${this.origin}#${this.seq}@${this.time}` : 'no known position'
-    return `${this.payload} attempt ${this.payload.attempts.indexOf(this)} (${place})`
+    const position = this.origin ? `${this.origin}#${this.seq}@${this.time}` : 'no known position'
+    return `${this.payload} attempt ${this.payload.attempts.indexOf(this)} (${position})`
   }
 }
 
-/** False for a duplicate, which has no payload, and for the tenants that have checks of their own. */
+/**
+ * True for a message of the main tenant `d`. False for a duplicate, which has no payload, and for the tenants that have
+ * checks of their own.
+ */
 export const isChecked = ({ tenant, tail }: NewMessage): boolean => tenant === 'd' && tail.length > 0
 
 /** True if `a` comes before `b` in the total order. */
@@ -172,7 +177,7 @@ export class Model {
   /** For each Lamport time, when a cursor with that time was first issued. */
   readonly #firstIssuedMs = new Map<number, number>()
   /** For each node, the attempts that it has delivered, oldest first. */
-  readonly #delivered = new Map<NodeId, { readonly createAttempt: Attempt; readonly atMs: number }[]>()
+  readonly #delivered = new Map<NodeId, { readonly attempt: Attempt; readonly atMs: number }[]>()
 
   constructor(readonly dedupWindowMs: number) {}
 
@@ -248,7 +253,7 @@ export class Model {
   }
 
   /** Returns every attempt whose position in the total order is known. */
-  orderedAttempts(): Attempt[] {
+  positionedAttempts(): Attempt[] {
     return this.payloads.flatMap(({ attempts }) => attempts.filter(({ origin }) => origin !== undefined))
   }
 
@@ -256,8 +261,8 @@ export class Model {
     if (attempt.deliveredBy.has(by)) return
     attempt.deliveredBy.set(by, nowMs)
     const delivered = this.#delivered.get(by)
-    if (delivered) delivered.push({ createAttempt: attempt, atMs: nowMs })
-    else this.#delivered.set(by, [{ createAttempt: attempt, atMs: nowMs }])
+    if (delivered) delivered.push({ attempt, atMs: nowMs })
+    else this.#delivered.set(by, [{ attempt, atMs: nowMs }])
   }
 
   /** Returns the attempts that a node has delivered for the first time between these times. */
@@ -265,7 +270,7 @@ export class Model {
     const delivered = this.#delivered.get(by) ?? []
     let from = delivered.length
     while (from > 0 && (delivered[from - 1]?.atMs ?? 0) > fromMs) from--
-    return delivered.slice(from).flatMap(({ createAttempt, atMs }) => (atMs < toMs ? createAttempt : []))
+    return delivered.slice(from).flatMap(({ attempt, atMs }) => (atMs < toMs ? attempt : []))
   }
 
   recordPosition(attempt: Attempt, origin: NodeId, seq: number, time: number): void {

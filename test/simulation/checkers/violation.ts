@@ -18,7 +18,7 @@ export const meanings = {
   'unreported gap': 'a subscriber missed a message, and no gap was reported',
   'unreported eviction': 'a node that is short of memory evicted a message, and no gap was reported',
   'unreported restart': 'an acknowledged message was lost with all members, and no gap was reported',
-  'never delivered': 'a surviving node had a message that a subscriber received neither itself nor as a gap',
+  'never delivered': 'by the end of the run, a subscriber got neither a surviving message nor a gap for it',
   'false gap': 'a gap was reported although no message was missing',
   'horizon ahead': 'a node reported a loss up to a time that no clock has reached',
   'bad cursor': 'a cursor or a message id is malformed, has moved back, or does not cover its message',
@@ -26,7 +26,7 @@ export const meanings = {
 
   // "All subscribers see the same order".
   'out of order': 'a subscriber received messages out of the total order, or with a wrong `late` flag',
-  causality: 'a subscriber received a message without one that had been delivered before it was published',
+  causality: 'a subscriber received a message, but not an earlier one on which it may depend',
   'publisher order': 'the messages of one publisher are not in the order in which it published them',
   quorum: 'with `--quorum`, a minority installed a view, or a message was late or lost without a gap',
 
@@ -46,13 +46,13 @@ export const meanings = {
   stuck: 'the cluster or a subscriber did not recover after the faults had ended',
   'late response': 'a node responded after the deadline of the request',
   'bad response': 'a response does not match its request, or a request got two responses',
-  'wrong view': 'a node installed a view with other members than were proposed',
+  'wrong view': 'a node installed a view whose members differ from its proposal',
   'needless exclusion': 'a view excludes a running node that all members can reach',
   'second cluster': 'a node founded a cluster, although another node had refused its connection',
 
   // Features. The file of the same topic in `clients/` has the details.
   'unfair eviction': 'the messages of a light publisher were evicted for those of a heavy one',
-  'pattern mismatch': 'a subscriber of a pattern received something else than one of the matching channels would',
+  'pattern mismatch': 'a subscription by pattern differs from one to the matching channels by name',
   'multi-channel message': 'a message on several channels was delivered twice, or named the wrong channels',
   'expired message': 'a message was delivered after its TTL',
   'last value': 'a last value was lost, outdated, delivered twice, or missed without a gap',
@@ -81,7 +81,7 @@ export const meanings = {
 
   // The core's side of its interface, and the simulator itself.
   exception: 'the core threw an exception',
-  'direct push': 'the fast path built another delivery than the general path',
+  'direct push': 'the fast path and the general path built different deliveries',
   'bad frame': 'a node sent a frame that its peers cannot decode',
   'protocol error': 'a node closed a link because of a frame from a correct peer',
   'unknown address': 'a node dialled an address that no host has',

@@ -163,7 +163,7 @@ export class CentrifugoClient {
   #onNotRecovered(host: Host): void {
     const { settings, facts, model } = this.#run
     const missed = model
-      .orderedAttempts()
+      .positionedAttempts()
       .filter((each) => each.payload.channel === this.#channel && !this.chain.seen.has(each))
     if (
       !this.#isReplacing &&

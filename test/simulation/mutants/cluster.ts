@@ -30,13 +30,13 @@ export const clusterMutants: Mutants = {
     caughtBy: 'oneLinkIsCut',
   },
   /** A restarted node replaces its former incarnation, even if its clock was set back. */
-  livingOutranks: {
+  restartOutranks: {
     file: 'core/cluster/failure-detector.ts',
     edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive', '']],
     caughtBy: ['clocksback', 4, 'stuck'],
   },
   /** R11: `--dead-node-timeout` also ends for a node that is known only from the roster. */
-  goneFromRoster: {
+  forgottenFromRoster: {
     file: 'core/cluster/failure-detector.ts',
     edits: [[' || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs', '']],
     caughtBy: 'forgetAcrossRestarts',

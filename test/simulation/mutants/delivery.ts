@@ -46,7 +46,7 @@ export const deliveryMutants: Mutants = {
    * The gap exemption of a paged read of last values ends for an origin that the serving node has forgotten. Otherwise
    * another node would repeat that origin's values.
    */
-  lastValueExcuseEnds: {
+  gapExemptionEnds: {
     file: 'core/delivery/delivery-builder.ts',
     edits: [['if (hasValues) reading.clampGapExemption()', '']],
     caughtBy: 'pagesAcrossForgottenOrigin',
@@ -96,7 +96,7 @@ export const deliveryMutants: Mutants = {
   },
 
   /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
-  lastValueExcuse: {
+  lastValueGapExemption: {
     file: 'core/delivery/gaps.ts',
     edits: [
       ['time = Math.max(horizon, Math.min(...timesBeforeFirst))', ''],
@@ -196,7 +196,7 @@ export const deliveryMutants: Mutants = {
    * The gap exemption of a paged read of last values ends for records that the serving node lacks. Otherwise another
    * node would skip the values among them.
    */
-  lastValueExcuseShrinks: {
+  gapExemptionShrinks: {
     file: 'core/delivery/read-position.ts',
     edits: [['Math.min(this.#reportedOf(id), committed)', 'this.#reportedOf(id)']],
     caughtBy: 'pagesAcrossUnknownCopy',
@@ -221,7 +221,7 @@ export const deliveryMutants: Mutants = {
     caughtBy: ['swarm', 58, 'causality'],
   },
   /** A poll whose search stops responds immediately. */
-  searchAnswers: {
+  searchResponds: {
     file: 'core/delivery/subscribers.ts',
     edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
     caughtBy: 'searchStops',

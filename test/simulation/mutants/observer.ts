@@ -23,7 +23,7 @@ export const observerMutants: Mutants = {
   },
 
   /** An observer delivers copied records only when all of them have arrived. */
-  wholeAnswers: {
+  wholeCopies: {
     file: 'core/observer/observer-log.ts',
     edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
     caughtBy: ['observers', 1, 'unreported gap'],

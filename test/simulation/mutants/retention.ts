@@ -4,7 +4,7 @@ import type { Mutants } from './mutant.js'
 
 export const retentionMutants: Mutants = {
   /** A new pattern inherits the floors of its channels. */
-  patternTakesFloors: {
+  patternInheritsFloors: {
     file: 'core/retention/channel-map.ts',
     edits: [['pattern.inheritFloors(channel)\n    this.addHeap', 'this.addHeap']],
     caughtBy: ['features', 2, 'pattern mismatch'],

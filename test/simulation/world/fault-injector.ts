@@ -123,11 +123,11 @@ export class FaultInjector {
     this.#cut(this.#routesAcross([host.index]), forMs)
     host.suspend(world.nowMs)
     this.#undoAfter(forMs, () => {
-      const stoodMs = host.endSuspension(world.nowMs)
+      const suspendedMs = host.endSuspension(world.nowMs)
       if (lagMs > 0) {
-        host.skewMs -= stoodMs
+        host.skewMs -= suspendedMs
         this.#undoAfter(lagMs, () => {
-          host.skewMs += stoodMs
+          host.skewMs += suspendedMs
         })
       }
     })

@@ -42,9 +42,9 @@ export class Host {
   incarnations = 0
   /** Its wall time at the start of its latest incarnation. */
   startedWall = 0
-  /** How long its monotonic clock was stopped, in all suspends together. */
+  /** How long its monotonic clock was stopped, in all suspensions together. */
   #totalSuspendedMs = 0
-  /** When the present suspend began, in true time. */
+  /** When the current suspension began, in true time. */
   #suspendedSinceMs = Number.POSITIVE_INFINITY
   readonly name: string
   readonly address: string
@@ -121,7 +121,7 @@ export class Incarnation {
 
   /**
    * True if the engine is notified of a link to this peer. A member is notified only of other members, and an observer
-   * only of the nodes in its `--join`.
+   * only of the nodes in its `--observe`.
    */
   isToFollow({ host }: Incarnation): boolean {
     return this.host.isObserver ? this.dialer?.isSeed(host) === true : !host.isObserver

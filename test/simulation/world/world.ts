@@ -67,8 +67,8 @@ export class World {
     })
   }
 
-  set listener(witness: WorldListener) {
-    this.#listener = witness
+  set listener(listener: WorldListener) {
+    this.#listener = listener
   }
 
   get incarnations(): Incarnation[] {
@@ -115,8 +115,8 @@ export class World {
   }
 
   /**
-   * Returns the hosts in a node's `--join`. Members and the first observer get the members. Each further observer gets
-   * the members, or other observers, which may form a ring.
+   * Returns the hosts in a node's `--join` or `--observe`. Members and the first observer get the members. Each further
+   * observer gets the members, or other observers, which may form a ring.
    */
   #seedsOf(host: Host): Host[] {
     const members = this.hosts.filter((other) => other !== host && !other.isObserver)
@@ -223,7 +223,7 @@ export class World {
     for (const effect of effects) this.#execute(incarnation, effect)
     if (incarnation.alive) this.#setTimer(incarnation)
     if (input.type === 'subscribe') this.#pollEndsMs.set(input.subscriber, this.nowMs + input.waitMs)
-    for (const poll of this.#deferrals.take(input, effects))
+    for (const poll of this.#deferrals.onStep(input, effects))
       if (this.#deferrals.isDue(poll)) this.#resend(incarnation, poll)
   }
 
