@@ -5,7 +5,8 @@
 //   npm test -- test/unit/core/log       the test files in these folders, or single files
 //   npm test -- --watch test/unit/server/json   the same again whenever a source file changes
 //
-// The runner of tap takes three times as long to start a file, so this one replaces it.
+// The runner of tap takes three times as long to start a file, so this one replaces it. It still works for a
+// unit test, with the settings in .taprc.
 import { spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { readFileSync, watch, writeFileSync } from 'node:fs'
@@ -181,7 +182,7 @@ const select = (name) => {
 }
 
 const stray = allFiles.find((file) => !suiteOf(file))
-if (stray) throw new Error(`${stray} is in no suite: move it to the folder of one (see CONTRIBUTING.md)`)
+if (stray) throw new Error(`${stray} is in no suite: move it to the folder of one (see test/README.md)`)
 
 const names = process.argv.slice(2)
 if (names[0] === '--watch') await watchTests(names.slice(1))

@@ -2,15 +2,31 @@ import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
 import { wholeProgram } from '../../support/program.js'
-import { anchorsOf, codeBlocks, designNotes, documents, linksOf, read, root } from './markdown.js'
+import { anchorsOf, codeBlocks, designNotes, documents, linksOf, read, root, testGuides } from './markdown.js'
 
 test('every link between documents leads somewhere', (t) => {
-  for (const document of [...documents, ...designNotes, 'CHANGELOG.md', 'SECURITY.md']) {
+  for (const document of [...documents, ...designNotes, ...testGuides, 'CHANGELOG.md', 'SECURITY.md']) {
     for (const link of linksOf(read(document)).filter((target) => !/^https?:/.test(target))) {
       const [path = '', anchor] = link.split('#')
       const target = path === '' ? document : normalize(join(dirname(document), path))
       t.ok(existsSync(join(root, target)), `${document}: ${link}`)
       if (anchor) t.ok(anchorsOf(read(target)).includes(anchor), `${document}: ${link}`)
+    }
+  }
+  t.end()
+})
+
+test('the guides to the tests name only files that exist, and quote only lines that those files have', (t) => {
+  for (const guide of testGuides) {
+    const text = read(guide)
+    for (const [path] of text.matchAll(/(?<![\w/])(?:src|test)\/[\w/.-]+\.ts\b/g))
+      t.ok(existsSync(join(root, path)), `${guide}: ${path}`)
+    for (const { code } of codeBlocks(text).filter(({ language }) => language === 'ts')) {
+      const [heading = '', ...lines] = code.split('\n').map((line) => line.trim())
+      const path = heading.replace('// ', '')
+      const source = read(path)
+      const outdated = lines.filter((line) => line !== '// …' && !source.includes(line))
+      t.strictSame(outdated, [], `${guide} quotes ${path}`)
     }
   }
   t.end()

@@ -17,6 +17,9 @@ export const designNotes: readonly string[] = ['src', 'bench'].flatMap((folder) 
     .map((name) => `${folder}/${name}`),
 )
 
+/** The guides to the tests, relative to the root. */
+export const testGuides: readonly string[] = ['test/README.md', 'test/simulation/README.md']
+
 export interface CodeBlock {
   readonly language: string
   readonly code: string
