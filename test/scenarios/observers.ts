@@ -251,7 +251,10 @@ export const memberReturnsDuringPublish = scenario(
   },
 )
 
-/** An operator removes a node that is only cut off. Its messages are delivered late when it returns, but none is lost. */
+/**
+ * An operator removes a node that is only partitioned. Its messages are delivered late when it returns, but none is
+ * lost.
+ */
 export const emptyNodeCompletesMajority = scenario(
   'no acknowledged message is lost if an operator removes a node that is only cut off',
   () => {

@@ -314,7 +314,7 @@ const expectDataLost = (node: ScriptedNode, cursor: string): string | undefined 
   return expectOneGap([node], [cursor])
 }
 
-/** The members die while a former member catches up: their ports refuse it, or their links close, or they are silent. */
+/** The members crash while a former member catches up. Their ports refuse it, their links close, or they are silent. */
 export const laggingMemberSurvives = scenario(
   'a member that outlives the others while it catches up reports the loss',
   () => {

@@ -44,7 +44,8 @@ const { simulate, minimize } = await loadSubject(values.mutant)
 
 const summarize = (verdict: Verdict): string => {
   const { seed, profile, atMs, acknowledged, deliveries, gaps, installs, wasPartitioned, hash } = verdict
-  const what = `${acknowledged} acknowledged, ${deliveries} deliveries, ${gaps} gaps, ${installs} views${wasPartitioned ? ', partitioned' : ''}`
+  const partitioned = wasPartitioned ? ', partitioned' : ''
+  const what = `${acknowledged} acknowledged, ${deliveries} deliveries, ${gaps} gaps, ${installs} views${partitioned}`
   return `${profile} ${seed}: ${(atMs / 1000).toFixed(1)} s, ${what}, ${hash.toString(16)}`
 }
 

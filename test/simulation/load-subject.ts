@@ -9,7 +9,7 @@ import { mutants } from './mutants/index.js'
 
 export type Subject = typeof import('./subject.js')
 
-/** Returns the sources that a mutant changes, by path, with its edits. Each text must occur exactly once in its file. */
+/** Returns the edited sources of a mutant, by path. Each replaced text must occur exactly once in its file. */
 export const mutatedSources = (name: string): ReadonlyMap<string, string> => {
   const mutant = mutants[name]
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)

@@ -477,9 +477,7 @@ export const profiles: { readonly [name: string]: Profile } = {
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
-  /**
-   * Short pauses follow each other beside partitions and long pauses. Leases are short, so that a seed costs little.
-   */
+  /** Repeated short pauses, together with partitions and long pauses. Leases are short, so that a run is quick. */
   ghosts: {
     ...withPresence,
     kinds: (prng) => prng.pick([['pause'], ['partition'], ['pause', 'partition', 'crash', 'leave']] as const),

@@ -118,18 +118,18 @@ const drain = (run: Run): void => {
   for (;;) {
     // Dead origins may be forgotten meanwhile.
     const { vector: tip } = parsePosition(run.tip(incarnation))
-    // Leases of presence and occupancy move the end of the log for ever. All messages lie before `first`.
+    // Leases of presence and occupancy keep advancing the end of the log. All messages lie before `first`.
     const vector = (run.occupants ?? run.presence) ? new Map([...first].filter(([origin]) => tip.has(origin))) : tip
     const retained = retainedByAll(run)
     const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, retained))
     if (!behind && (run.features?.hasEnded ?? true)) return
     if (!behind && schedule.nowMs > untilMs + settleMs)
       throw new Violation('stuck', 'a subscriber of a pattern does not reach the end of the log')
-    if (behind && schedule.nowMs > untilMs)
-      throw new Violation(
-        'stuck',
-        `${behind.chain.name} does not reach the end of the log: ${behind.chain.cursor} of ${run.tip(incarnation)}, without ${behind.chain.findMissing(retained)}`,
-      )
+    if (behind && schedule.nowMs > untilMs) {
+      const { chain } = behind
+      const progress = `${chain.cursor} of ${run.tip(incarnation)}, without ${chain.findMissing(retained)}`
+      throw new Violation('stuck', `${chain.name} does not reach the end of the log: ${progress}`)
+    }
     schedule.run(schedule.nowMs + stepMs)
   }
 }

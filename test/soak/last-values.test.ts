@@ -1,4 +1,4 @@
-// 100,000 last values through rolling restarts. Smaller versions are in test/simulation and test/process.
+// 100,000 last values through rolling restarts. Smaller versions are in test/slow-unit and test/process.
 import { test } from 'tap'
 import { rollValues } from '../scenarios/support/last-value-cluster.js'
 import { rollProcesses } from '../support/last-value-processes.js'

@@ -1,5 +1,6 @@
 // Occupancy through the faults of real processes: three members, one of them with workers, and an observer, behind
-// HAProxy. The simulated tests in test/simulation check the deadlines; this one prints how long each step took.
+// HAProxy. The tests in test/slow-unit/core/occupancy check the deadlines.
+// This one prints how long each step took.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { startProxy } from '../interop/proxies/proxy.js'

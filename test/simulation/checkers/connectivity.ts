@@ -74,9 +74,10 @@ export class ConnectivityChecker {
     if ((settings.core.suspectTimeoutMs ?? minSuspectMs) < minSuspectMs) return
     const excluded = incarnations.find(({ id, leaving }) => !leaving && !members.includes(id))
     if (!excluded || this.#mayExclude || !this.isOneView) return
+    const atMs = Math.round(this.#world.nowMs)
     throw new Violation(
       'needless exclusion',
-      `${incarnation.host.name} excludes ${excluded.host.name}, which all members can reach, at ${Math.round(this.#world.nowMs)} ms`,
+      `${incarnation.host.name} excludes ${excluded.host.name}, which all members can reach, at ${atMs} ms`,
     )
   }
 

@@ -238,8 +238,8 @@ export class Views {
   }
 
   /**
-   * Permits a gap for the cursors before this Lamport time. A loss concerns only the past, so the simulator's own record
-   * of the clocks sets the limit. A node may claim less than that, but not more.
+   * Permits a gap for the cursors before this Lamport time. A loss concerns only the past, so the simulator's own
+   * record of the clocks sets the limit. A node may claim less than that, but not more.
    */
   #allowGapsBefore(time: number): void {
     const { nowMs } = this.#world

@@ -36,7 +36,7 @@ const summary = (messages: readonly DeliveredMessage[]): string => messages.map(
 
 export class LastValue {
   readonly #writes = new Map<string, Write>()
-  /** The acknowledged writes that each member is known to have held, or to have held a later write for. */
+  /** For each member, the acknowledged writes that it must have, unless a later write has replaced them. */
   readonly #held = new Map<NodeId, ReadonlySet<Write>>()
   readonly #readers: Reader[] = [0, 1, 2, 3].map(() => ({ from: { last: 1 }, seen: new Set() }))
 

@@ -42,7 +42,7 @@ const fail = (incarnation: Incarnation, what: string): never => {
 export class LongLived {
   readonly #sent = new Map<string, Sent>()
   readonly #readers: Reader[]
-  /** The transfers whose latest page has left floors to be sent, with the time of that page. */
+  /** The unfinished transfers that still have floors to send, with the time of their latest page. */
   readonly #unfinished = new Map<string, number>()
 
   constructor(

@@ -24,12 +24,12 @@ const repairMs = 3000
 const silenceMs = 1500
 const checkMs = 250
 
-/** One call of `update`. Its state is `{ number }`. */
+/** One call of `room.update` by a tab. The state that it sets is `{ number }`. */
 interface Update {
   readonly number: number
   readonly sentMs: number
   confirmedMs: number
-  /** When a watcher first saw that its member had left after it. */
+  /** When a watcher first saw that the member had left after this update, which erases its state. */
   erasedMs: number
   version: number
   /** When a node last confirmed the update or a repeat of it. */

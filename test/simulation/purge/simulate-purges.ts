@@ -17,7 +17,7 @@ const channels = ['u:1', 'u:2', 'u:20', 'v:1', 'v:2', 'other']
 const destinations = [...channels.map((name) => [name]), ['u:1', 'other'], ['u:2', 'u:20']]
 const targets = ['u:1', 'u:2', 'u:2*', 'u:*', 'v:1', 'v:*']
 
-/** In runs that change the retention, it is so short that markers expire, unless a rule or a value needs them. */
+/** The retention time of runs that change their rules. Markers then expire, unless a rule or a value needs them. */
 const briefMs = 2000
 const valueRules = [['v:*=newest:30d'], ['v:*=newest:1h'], [], [], [], []]
 const messageRules = [['other=1000:1h'], ['u:*=1000:8s'], [], [], [], [], [], []]
@@ -47,7 +47,7 @@ interface Purge {
   readonly startMs: number
   /** The last values whose age the purging member could know. They stay purged under any rules. */
   readonly values: ReadonlySet<unknown>
-  /** The nodes that have had this very marker and not only a later one, or have started with the file of such a node. */
+  /** The nodes that have had this exact marker, and not only a later one, or have started with such a node's file. */
   readonly witnesses: Set<ScriptedNode>
 }
 
@@ -284,8 +284,9 @@ class PurgeRun {
   }
 
   /**
-   * The messages of a channel that were confirmed before a purge of which this node knows. If the rules change, a marker
-   * may expire before a last value whose age the purging member could not know from its rules, its file or its memory.
+   * Returns the messages of a channel that were confirmed before a purge of which this node knows. If the rules change,
+   * a marker may expire before a last value whose age the purging member could not know from its rules, its file or its
+   * memory.
    */
   #purgedAt(node: ScriptedNode, channel: string): Sent[] {
     const mayOutliveMarker = ({ startMs }: Purge): boolean =>

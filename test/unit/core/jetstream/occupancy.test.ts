@@ -1,4 +1,5 @@
-// Occupancy while its stream has no leader. The other rules of occupancy are tested in test/simulation.
+// Occupancy while its stream has no leader. The other rules of occupancy are tested in
+// test/slow-unit/core/occupancy.
 import { test } from 'tap'
 import { occupancyTenant } from '../../../../src/core/channels/names.js'
 import { bucketCount } from '../../../../src/core/occupancy/table.js'
