@@ -27,13 +27,17 @@ export const confirmationLimits = {
   checkIntervalMs: 20,
 }
 
-/** What a process replies once the change is in effect there. It replies with undefined if the change has not arrived. */
+/**
+ * What a process replies once the change is in effect there. It replies with undefined if the change has not arrived.
+ */
 interface Confirmation {
   /** Whether the process has written the change to its state file. Undefined if it has no state file. */
   readonly isSaved: boolean | undefined
 }
 
-/** Runs the surveys that confirm one kind of change. One caller gets at most half of each limit, and delays no other. */
+/**
+ * Runs the surveys that confirm one kind of change. One caller gets at most half of each limit, and delays no other.
+ */
 export class ConfirmationQueue {
   readonly #queue: FairQueue
 
@@ -65,7 +69,9 @@ export const publishChange = (
     node.step({ type: 'publish', publisher: { settle }, messages, ack: 'all', minReplicas: 1, principal })
   })
 
-/** Waits until `isDone` returns true, but at most for the checks of `confirmationLimits`. Resolves with its last result. */
+/**
+ * Waits until `isDone` returns true, but at most for the checks of `confirmationLimits`. Resolves with its last result.
+ */
 export const waitUntil = async (isDone: () => boolean): Promise<boolean> => {
   const { maxChecks, checkIntervalMs } = confirmationLimits
   for (let i = 0; i < maxChecks && !isDone(); i++) await sleep(checkIntervalMs)

@@ -45,8 +45,8 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
     refuse(`a purge needs 1 to ${purgeLimits.names} channels or patterns`)
   if (!patterns.every((pattern) => /^[^*]*\*$/.test(pattern)))
     refuse('a pattern to purge must end in its only *, such as user:42:*')
-  // The names of channels and tenants are taken literally. So a wildcard there would remove nothing, and the purge would
-  // still be confirmed.
+  // The names of channels and tenants are taken literally. So a wildcard there would remove nothing, and the purge
+  // would still be confirmed.
   if (channels.some((name) => name.includes('*'))) refuse('a channel to purge must not contain *: pass it as a pattern')
   if (request.tenant.includes('*')) refuse('a purge applies to one tenant, without *: repeat it for each tenant')
 

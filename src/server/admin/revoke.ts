@@ -1,5 +1,5 @@
-// The routes that revoke a user's tokens or ban the user, and that list these revocations. `server/auth/api-keys.ts` enforces
-// the revocations.
+// The routes that revoke a user's tokens or ban the user, and that list these revocations. `server/auth/api-keys.ts`
+// enforces the revocations.
 
 import { hash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -152,7 +152,9 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     node.report({ event, detail: { kind, user, tenant, by: request.identity.user } })
   }
 
-  /** Stores revocations, confirms them and responds. If this is the second round, `earlier` is the result of the first. */
+  /**
+   * Stores revocations, confirms them and responds. If this is the second round, `earlier` is the result of the first.
+   */
   const revoke = async (
     request: HttpRequest,
     expected: RevocationBatch,

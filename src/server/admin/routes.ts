@@ -8,7 +8,7 @@ import { NodeError, type Refusal } from '../../shared/errors.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'
-import { Directory, identify } from '../http/directory.js'
+import { Directory, describeClusterIdentity } from '../http/directory.js'
 import { toErrorResponse } from '../http/errors.js'
 import type { HttpRequest, RequestContext, Route } from '../http/request.js'
 import { json } from '../http/response.js'
@@ -240,7 +240,7 @@ export class Admin {
     // Compute the `ready` field of the status response in the same way as `/readyz`, so that the two never disagree.
     const unready = (this.parts.siblings?.unready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
-    return { ...status, ...readiness, ...identify(status), version, limits }
+    return { ...status, ...readiness, ...describeClusterIdentity(status), version, limits }
   }
 
   /**

@@ -1,5 +1,6 @@
 // The interface through which one process of a node with `--workers` reads the state of the node's other processes, and
-// delegates work to them. `server/node/workers.ts` implements it for the main process, and `server/node/worker.ts` for a worker.
+// delegates work to them. `server/node/workers.ts` implements it for the main process, and `server/node/worker.ts` for
+// a worker.
 import type { Moves } from '../../core/balancer.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Refusal } from '../../shared/errors.js'

@@ -153,7 +153,7 @@ export class RemoteKeys implements KeySource {
   /**
    * Called when this process has a new JSON Web Key Set, so that the node can share the set with its other processes.
    */
-  onKnown = (): void => {}
+  onNewKeySet = (): void => {}
   #set: KeySet | undefined
   /**
    * The signing key ids (`kid`) that the node has already looked up at the key set's URL, whether it found them or not.
@@ -281,6 +281,6 @@ export class RemoteKeys implements KeySource {
     this.known = fetched
     for (const { kid } of set) this.#checkedIds.set(String(kid), true)
     if (before && before.text !== fetched.text) this.#onChange()
-    this.onKnown()
+    this.onNewKeySet()
   }
 }

@@ -80,7 +80,7 @@ export const checkUserSub = (claims: RawClaims): void => {
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
 
-const quoted = (channel: string): string => JSON.stringify(channel)
+const quote = (channel: string): string => JSON.stringify(channel)
 
 /** Returns the `publisher` of a token without `sub`. Tokens that may publish to the same channels get the same name. */
 const nameByChannels = (publish: Patterns): string => {
@@ -145,7 +145,7 @@ export class Permissions implements Identity {
     // the pattern `*` in its claim `tenants` for that.
     const isForAllTenants = permission === 'admin' || (permission === 'revoke' && this.isAdmin)
     if (!isForAllTenants && !this.tenants.matches(tenant)) {
-      const message = `the token is not for this tenant: choose another tenant, or add ${quoted(tenant)} to its claim "tenants"`
+      const message = `the token is not for this tenant: choose another tenant, or add ${quote(tenant)} to its claim "tenants"`
       throw attachIdentity(this, insufficientScope(message))
     }
     return this
@@ -173,19 +173,19 @@ export class Permissions implements Identity {
     for (const channel of channels) {
       const name = plainName(channel)
       if (!this.subscribe.matches(name))
-        throw insufficientScope(`the token or API key has no permission to subscribe to ${quoted(name)}`)
+        throw insufficientScope(`the token or API key has no permission to subscribe to ${quote(name)}`)
     }
     return channels
   }
 
   checkOccupancy(channel: string): void {
     if (!this.subscribe.matches(channel) && !this.publish.matches(channel))
-      throw insufficientScope(`occupancy needs the permission to subscribe or publish to ${quoted(channel)}`)
+      throw insufficientScope(`occupancy needs the permission to subscribe or publish to ${quote(channel)}`)
   }
 
   checkPublish(channel: string): void {
     if (!this.publish.matches(channel))
-      throw insufficientScope(`the token or API key has no permission to publish to ${quoted(channel)}`)
+      throw insufficientScope(`the token or API key has no permission to publish to ${quote(channel)}`)
   }
 }
 

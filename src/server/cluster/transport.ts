@@ -1,5 +1,5 @@
-// The interface between a node and its transport, which is either a mesh of direct links to other nodes, or NATS
-// JetStream.
+// The interface between a node and its cluster transport, which is either a mesh of direct links to other nodes, or
+// NATS JetStream.
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { CounterValues } from '../../core/metric-names.js'

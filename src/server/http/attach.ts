@@ -126,7 +126,7 @@ const addressOf = ({ remoteAddress, destroyed }: Socket): string | undefined =>
  * Pushes a parsed request head back into its socket's input, so that another server can read the request from the
  * start.
  */
-const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, rest: Buffer): void => {
+const unshiftHead = ({ socket, method, url, httpVersion, headers }: IncomingMessage, rest: Buffer): void => {
   const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
   const head = `${method} ${url} HTTP/${httpVersion}\r\n${lines.join('')}\r\n`
   socket.unshift(Buffer.concat([Buffer.from(head, 'latin1'), rest]))
@@ -180,7 +180,7 @@ const servePort = (port: HttpServer): Serve => {
     if (isEncrypted(incoming)) headers['x-forwarded-proto'] ??= 'https'
     // Only an upgrade has `rest`: the bytes that node:http has already read beyond the request head.
     if (rest) {
-      unread(incoming, rest)
+      unshiftHead(incoming, rest)
       port.adopt(socket, addressOf(socket))
     } else {
       // Remove the `Upgrade` header, so that the request is treated as plain HTTP. A WebSocket needs the raw socket,
@@ -236,7 +236,7 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
    */
   const ignoreUpgrade = (incoming: IncomingMessage, socket: Socket, rest: Buffer): void => {
     delete incoming.headers.upgrade
-    unread(incoming, rest)
+    unshiftHead(incoming, rest)
     server.emit(isEncrypted(incoming) ? 'secureConnection' : 'connection', socket)
   }
   // Register a listener, because node:http emits `upgrade` only if there is one.

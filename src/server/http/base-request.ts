@@ -221,8 +221,8 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /**
-   * Checks that the client may subscribe to the `requested` channels, and returns the channels to subscribe it to. Throws
-   * NodeError if it may not.
+   * Checks that the client may subscribe to the `requested` channels, and returns the channels to subscribe it to.
+   * Throws NodeError if it may not.
    */
   authorizeChannels(
     requested: readonly string[],

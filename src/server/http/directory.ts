@@ -50,7 +50,7 @@ export class Directory {
 
     const status = this.status()
     const { ready, members, observers = [] } = status
-    const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...identify(status) }
+    const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...describeClusterIdentity(status) }
     const withoutLoads = toByteString(JSON.stringify(list, publicFields))
     this.#listing = {
       builtMs: nowMs,
@@ -59,7 +59,7 @@ export class Directory {
       // If the list of nodes is unchanged, keep the previous string object. Every connection compares the list with the
       // one it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
-      hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
+      hidden: JSON.stringify({ ready, observers: [], members: [], ...describeClusterIdentity(status) }),
       earlyListsLeft: maxEarlyLists,
     }
     return this.#listing
@@ -169,7 +169,7 @@ const normalizeUrl = (url: string): string => url.replace('//localhost:', '//127
  * them to detect separate clusters behind one proxy. They include node ids, which clients can already see in
  * cursors.
  */
-export const identify = ({ members, log, observer }: Status): object => {
+export const describeClusterIdentity = ({ members, log, observer }: Status): object => {
   const ids = members.filter(({ in_view: inView }) => inView).map(({ id }) => id)
   return { view_ids: ids.sort(), alone: members.length === 1 && log.kind === 'mesh' && !observer }
 }

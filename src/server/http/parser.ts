@@ -21,7 +21,9 @@ export interface RequestHead {
   readonly size: number
 }
 
-/** The length of a body whose end is not known. It exceeds every limit, and stays the same when bytes are subtracted. */
+/**
+ * The length of a body whose end is not known. It exceeds every limit, and stays the same when bytes are subtracted.
+ */
 export const unknownLength = Number.POSITIVE_INFINITY
 
 /** The heap memory that each header name and value takes in addition to its characters. */

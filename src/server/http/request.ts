@@ -100,7 +100,7 @@ interface RequestReader {
 }
 
 /**
- * One HTTP request: `begin` checks its head, `receive` takes its body, its route handles it, and `write` sends the
+ * One HTTP request: `begin` checks its head, `receive` reads its body, its route handles it, and `write` sends the
  * response. Results that arrive after a response, or after the connection has closed, are dropped.
  */
 export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable {
@@ -317,7 +317,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     this.reader = undefined
   }
 
-  /** Takes the next part of the request's body: the bytes from index `from` up to `end`. */
+  /** Handles the next part of the request's body: the bytes from index `from` up to `end`. */
   receive(bytes: Buffer, from: number, end: number): void {
     const { options, inbound } = this.context
     const bodyLimit = this.#bodyLimit
@@ -391,9 +391,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Rejects the request with status 503 because the node is overloaded, after `minDelayMs` at the earliest. With the header
-   * `X-Carillon-Shed-Status: 429`, the status is 429 instead. That is for proxies that retry every 503 at another node,
-   * which would multiply the load.
+   * Rejects the request with status 503 because the node is overloaded, after `minDelayMs` at the earliest. With the
+   * header `X-Carillon-Shed-Status: 429`, the status is 429 instead. That is for proxies that retry every 503 at
+   * another node, which would multiply the load.
    */
   shed(minDelayMs = 0): void {
     const wants429 = this.headers['x-carillon-shed-status'] === '429'

@@ -1,8 +1,8 @@
 // One HTTP port of a node: it accepts connections, and owns the services that their requests share.
 //
-// `server/node/client-port.ts` creates the server and adds the routes of the front ends to its router. The server itself knows
-// no path. It counts each connection from the moment it is accepted, enforces the time limits, moves clients for load
-// balancing, and closes gracefully when the node stops.
+// `server/node/client-port.ts` creates the server and adds the routes of the front ends to its router. The server
+// itself knows no path. It counts each connection from the moment it is accepted, enforces the time limits, moves
+// clients for load balancing, and closes gracefully when the node stops.
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import type { Moves } from '../../core/balancer.js'
@@ -78,8 +78,8 @@ export class HttpServer {
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
   /**
-   * The connections on which a client may be long polling. `#listPolling` removes those that have since closed or switched
-   * to SSE or WebSocket.
+   * The connections on which a client may be long polling. `#listPolling` removes those that have since closed or
+   * switched to SSE or WebSocket.
    */
   #httpProtocols: HttpProtocol[] = []
   readonly #server: Server

@@ -405,7 +405,9 @@ const decodesTo = (bytes: Buffer, from: number, to: number, name: string): boole
   return at === to
 }
 
-/** The error for a text that exceeds `maxJsonValues`. The value at which the reader has stopped need not be at fault. */
+/**
+ * The error for a text that exceeds `maxJsonValues`. The value at which the reader has stopped need not be at fault.
+ */
 export class TooManyValuesError extends NodeError {
   constructor({ maxJsonValues }: JsonLimits) {
     super('too_large', `the body has more than ${maxJsonValues} values and escapes: send fewer messages at a time`)

@@ -1,5 +1,5 @@
-// Assembles a node from its options: chooses the transport (mesh, worker or JetStream), reads the secrets and starts the
-// node.
+// Assembles a node from its options: chooses the transport (mesh, worker or JetStream), reads the secrets and starts
+// the node.
 
 import { refuseOption } from '../../shared/errors.js'
 import { Mesh, type MeshOptions } from '../cluster/mesh/mesh.js'

@@ -38,7 +38,7 @@ export class LiveConfig {
     this.peerSecrets.splice(0, this.peerSecrets.length, ...secrets.secrets)
     this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
     this.remoteKeys?.adopt(fetchedKeys)
-    if (this.remoteKeys) this.remoteKeys.onKnown = this.onKeysFetched
+    if (this.remoteKeys) this.remoteKeys.onNewKeySet = this.onKeysFetched
     return changed.map(([file]) => file)
   }
 

@@ -292,7 +292,9 @@ export class MemoryBudget {
     return this.#clamp(name, configured, Math.max(this.configured.http.maxBatchBytes, Math.floor(bytes)))
   }
 
-  /** Returns the limit `configured`, but at most `max`, and records it if it was lowered. A limit of 0 becomes `max`. */
+  /**
+   * Returns the limit `configured`, but at most `max`, and records it if it was lowered. A limit of 0 becomes `max`.
+   */
   #clamp(name: string, configured: number, max: number): number {
     if (configured > max) this.#lowered.push(`${name}: ${configured} to ${max}`)
     return configured > 0 ? Math.min(configured, max) : max

@@ -154,7 +154,7 @@ export class Monitor {
     this.#balance(status, nowMs)
   }
 
-  /** Notes whether the node has shed requests since the last check, and logs the start of each overload episode. */
+  /** Records whether the node has shed requests since the last check, and logs the start of each overload episode. */
   #recordShedding({ limits, queueDelayMs }: Traffic, nowMs: number): void {
     const count = limits.get('queue_delay') ?? 0
     if (count <= this.#shed.count) return

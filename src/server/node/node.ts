@@ -290,9 +290,9 @@ export class NodeRuntime implements NodeHandle {
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
       const configuredPort = client?.port ?? 0
-      const listenOptions =
+      const portToOpen =
         this.#parts.role?.part === 'member' ? await reservePort(configuredPort, addresses[0]) : configuredPort
-      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, listenOptions)
+      const { port } = await this.http.listen(this.#parts.role ? [] : addresses, portToOpen)
       this.#setIdentity(client && { ...client, port }, await this.#transport.listen())
       this.#startEngine()
     } catch (error) {
@@ -365,7 +365,10 @@ export class NodeRuntime implements NodeHandle {
     return this.#closing
   }
 
-  /** Performs the steps of `close` in order. All waits together end within the drain timeout, which only `handOver` extends. */
+  /**
+   * Performs the steps of `close` in order. All waits together end within the drain timeout, which only `handOver`
+   * extends.
+   */
   async #drain(): Promise<void> {
     let end = performance.now() + this.config.options.drainTimeout * 1000
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
@@ -420,8 +423,8 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /**
-   * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step loop,
-   * the monitor, webhooks and the bridges to Tryton's databases.
+   * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step
+   * loop, the monitor, webhooks and the bridges to Tryton's databases.
    */
   #startEngine(): void {
     const { name, address, url } = this
@@ -459,7 +462,7 @@ export class NodeRuntime implements NodeHandle {
     if (bytes !== engine.retentionLimit || reclaimedBytes > 0) this.step({ type: 'retain', bytes, reclaimedBytes })
   }
 
-  /** Tells the other parts of the node about new revocations, and about a change of readiness. */
+  /** Notifies the other parts of the node of new revocations, and of a change of readiness. */
   #notifyChanges(engine: Engine): void {
     if (engine.revocations.changed.size > 0) this.http.server.confirmUsers(engine.revocations.changed)
     if (engine.ready === this.#wasReady) return

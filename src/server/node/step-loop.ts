@@ -71,7 +71,7 @@ export class StepLoop {
 
   close(): void {
     this.#closed = true
-    this.#wakeTimer.clear()
+    this.#wakeTimer.cancel()
   }
 
   /** Passes one input to the engine, and then, in order, all inputs that were queued meanwhile. */
@@ -86,7 +86,7 @@ export class StepLoop {
         now = clock.now()
         for (const effect of engine.step(input, now)) this.#execute(effect)
       }
-      if (!this.#wakeTimer.isDue) this.#wakeTimer.set(engine.wakeAt, now.ms)
+      if (!this.#wakeTimer.isDue) this.#wakeTimer.schedule(engine.wakeAt, now.ms)
     } catch (error) {
       this.#fail(error)
       return
@@ -103,7 +103,7 @@ export class StepLoop {
     if (!engine || this.#closed) return
     const { ms } = clock.now()
     if (engine.wakeAt <= ms) this.step({ type: 'tick' })
-    else this.#wakeTimer.set(engine.wakeAt, ms)
+    else this.#wakeTimer.schedule(engine.wakeAt, ms)
   }
 
   /** Carries out one effect. Results go to their subscribers or publisher, and network requests to the transport. */

@@ -21,8 +21,8 @@ type WatchedNode = Pick<NodeRuntime, 'ready' | 'status'>
 /**
  * Returns a function for each check, which says whether the start is complete. That is so once the node is ready, so
  * that a rolling restart stops the next node only after this one has copied the messages. The first node of a cluster
- * has nothing to copy, and cannot become ready without a quorum, so its start is complete when it finds no ready member.
- * An observer, or a node on JetStream, does not depend on the start of its equals, and must become ready.
+ * has nothing to copy, and cannot become ready without a quorum, so its start is complete when it finds no ready
+ * member. An observer, or a node on JetStream, does not depend on the start of its equals, and must become ready.
  */
 export const createStartCheck = (node: WatchedNode): (() => boolean) => {
   let checksAlone = 0
@@ -41,7 +41,8 @@ export const createStartCheck = (node: WatchedNode): (() => boolean) => {
 /**
  * Returns a function that sends one message to systemd. Node.js cannot write to a Unix datagram socket, so the program
  * `systemd-notify` does. A small shell starts it, because a node with gigabytes of messages would pause for each fork.
- * The shell ends when this process does. If a signal to the whole unit ends it earlier, the next message starts another.
+ * The shell ends when this process does. If a signal to the whole unit ends it earlier, the next message starts
+ * another.
  */
 const openNotifier = (): ((message: string) => void) => {
   const script = 'while read -r message; do systemd-notify "$message"; done'

@@ -92,7 +92,7 @@ export class ProcessMetrics {
 
   constructor(
     private readonly send: (message: MetricsMessage) => void,
-    /** Collects this process's metrics, to answer a request for them from the main process or a worker. */
+    /** Collects this process's metrics, to respond to a request for them from the main process or a worker. */
     private readonly collect: () => Promise<readonly string[]>,
   ) {}
 
@@ -110,7 +110,7 @@ export class ProcessMetrics {
     return this.#pendingRequest
   }
 
-  /** Answers a request for this process's metrics, or completes `request` with the other process's reply. */
+  /** Responds to a request for this process's metrics, or completes `request` with the other process's reply. */
   async receive({ metrics }: MetricsMessage): Promise<void> {
     if (metrics === 'wanted') this.send({ metrics: await this.collect().catch(() => []) })
     else this.#onResponse(metrics)

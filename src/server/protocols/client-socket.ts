@@ -27,7 +27,7 @@ export interface SocketContext {
 /** Creates what the WebSockets of one route share. `transport` names them in the metrics and in `carillon clients`. */
 export const createSocketContext = (pushRegistry: PushRegistry, transport: string): SocketContext => ({
   pushRegistry,
-  counts: pushRegistry.countsOf(transport),
+  counts: pushRegistry.getOrCreateCounts(transport),
   parser: createFrameParser(pushRegistry.options),
 })
 

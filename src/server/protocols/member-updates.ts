@@ -9,7 +9,7 @@ import type { PublishFormat } from '../http/base-request.js'
 import { readInteger, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { toByteString } from '../json/to-byte-string.js'
-import { type Defaults, type PublishContext, type PublishItem, toNewMessage } from './publishing.js'
+import { type PublishContext, type PublishDefaults, type PublishItem, toNewMessage } from './publishing.js'
 import { checkMember, readObjectText, subscribeReaders } from './subscribing.js'
 
 /** The parsers for the fields that a presence request (a state update or a leave) has instead of `message`. */
@@ -32,7 +32,7 @@ export type MemberFields = {
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
   context: PublishContext,
-  defaults: Defaults,
+  defaults: PublishDefaults,
 ): NewMessage => {
   const {
     channel: room = '',

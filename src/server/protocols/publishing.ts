@@ -165,7 +165,7 @@ export const createDedupKey = (
 const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 
 /** The values that a publish request sets for all of its messages. */
-export interface Defaults {
+export interface PublishDefaults {
   readonly traceparent?: string | undefined
   /**
    * The state of an idempotent producer: a client that numbers its messages so that the node can recognize retries.
@@ -211,7 +211,11 @@ const readTtl = (reader: JsonReader): number | undefined => {
  * Converts one item of a publish request to a message for the core. Throws NodeError if the channel or the message is
  * missing.
  */
-export const toNewMessage = (item: PublishItem, context: PublishContext, defaults: Defaults = {}): NewMessage => {
+export const toNewMessage = (
+  item: PublishItem,
+  context: PublishContext,
+  defaults: PublishDefaults = {},
+): NewMessage => {
   const { message, key, traceparent, ttl } = item
   const channel = kindOf(context.tenant) === 'leases' ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are required')

@@ -57,7 +57,9 @@ export const subscribeReaders = {
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
-/** Returns the pattern if it is a valid channel name with at most `maxStarsPerPattern` wildcards, or throws NodeError. */
+/**
+ * Returns the pattern if it is a valid channel name with at most `maxStarsPerPattern` wildcards, or throws NodeError.
+ */
 export const checkPattern = (pattern: string, options: HttpOptions): string => {
   const stars = checkChannel(pattern, options).split('*').length - 1
   return stars > options.maxStarsPerPattern
@@ -144,15 +146,15 @@ export const clampWaitMs = (waitMs: number, { untilMs, maxWaitMs = waitMs }: Ide
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/
 
-const quoted = (text: string): ByteString => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
+const quote = (text: string): ByteString => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
 /**
  * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
  * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
  */
 export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): ByteString => {
-  const channelsField = channels ? `"channels":[${channels.map(quoted)}],` : ''
-  const start = `"channel":${quoted(channel)},${channelsField}"message":`
+  const channelsField = channels ? `"channels":[${channels.map(quote)}],` : ''
+  const start = `"channel":${quote(channel)},${channelsField}"message":`
   return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
 }
 

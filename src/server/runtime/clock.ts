@@ -45,7 +45,7 @@ export class WakeTimer {
    * Makes the timer fire at `at` or earlier. A past deadline uses `setImmediate`, because `setTimeout` would add a
    * millisecond.
    */
-  set(at: number, now: number): void {
+  schedule(at: number, now: number): void {
     if (this.isDue) return
     if (at <= now) {
       this.#immediate = setImmediate(() => {
@@ -66,7 +66,7 @@ export class WakeTimer {
     )
   }
 
-  clear(): void {
+  cancel(): void {
     clearTimeout(this.#timer)
     clearImmediate(this.#immediate)
     this.#immediate = undefined

@@ -93,7 +93,8 @@ const lock = async (name: string): Promise<void> => {
  * returned before. On Linux, that includes the calls of other running processes.
  */
 export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
-  // If the caller accepts any port (0), try the next port of the range `freePorts`. After its last port comes its first.
+  // If the caller accepts any port (0), try the next port of the range `freePorts`. After its last port comes its
+  // first.
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
   const candidate = port || nextPort
   try {

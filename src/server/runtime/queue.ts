@@ -1,4 +1,4 @@
-/** Items that have been taken are removed from the array in batches of this size, because `Array.shift` is slow. */
+/** Items that have been dequeued are removed from the array in batches of this size, because `Array.shift` is slow. */
 const batchSize = 256
 
 /** A first-in, first-out queue. */
@@ -19,7 +19,7 @@ export class Queue<Item> {
     this.#items.push(item)
   }
 
-  /** Takes the oldest item or, with `isLifo`, the newest. */
+  /** Removes and returns the oldest item or, with `isLifo`, the newest. */
   dequeue(isLifo = false): Item | undefined {
     if (isLifo && this.length > 0) return this.#items.pop()
     const item = this.#items[this.#next]

@@ -23,7 +23,7 @@ export class RoundRobinQueue<Item> {
     this.length++
   }
 
-  /** Takes the oldest item of the key whose turn is next or, with `isLifo`, its newest item. */
+  /** Removes and returns the oldest item of the key whose turn is next or, with `isLifo`, its newest item. */
   dequeue(isLifo = false): Item | undefined {
     const [key = '', queue] = this.#queues.entries().next().value ?? []
     if (!queue) return undefined

@@ -20,13 +20,13 @@ export interface Tls {
 
 const minVersion = 'TLSv1.2'
 
-export const clientPort = ({ cert, key }: Tls) => ({ cert, key, minVersion }) as const
+export const clientPortOptions = ({ cert, key }: Tls) => ({ cert, key, minVersion }) as const
 
 /**
  * Returns the TLS options of the peer port. With `peerCa`, a connecting node must present a certificate signed by that
  * authority.
  */
-export const peerPort = ({ cert, key, peerCa: ca }: Tls) => {
+export const peerPortOptions = ({ cert, key, peerCa: ca }: Tls) => {
   const mutual = ca !== undefined
   return { cert, key, ca, minVersion, requestCert: mutual, rejectUnauthorized: mutual } as const
 }
@@ -35,7 +35,7 @@ export const peerPort = ({ cert, key, peerCa: ca }: Tls) => {
  * Returns the TLS options for connecting to a peer. With `peerCa`, the host name in the peer's certificate is not
  * checked, because the addresses of nodes change.
  */
-export const peerDial = ({ cert, key, peerCa: ca, isLocal = false }: Tls) => {
+export const peerDialOptions = ({ cert, key, peerCa: ca, isLocal = false }: Tls) => {
   const anyName = ca === undefined ? {} : { checkServerIdentity: () => false }
   return { cert, key, ca, minVersion, rejectUnauthorized: !isLocal, ...anyName } as const
 }

@@ -49,8 +49,8 @@ export class WriteBatch {
   }
 
   /**
-   * Writes up to `maxPortionBytes` of the pending responses, and schedules the rest for the next turn of the event loop.
-   * Writing many large responses at once would hold up other requests.
+   * Writes up to `maxPortionBytes` of the pending responses, and schedules the rest for the next turn of the event
+   * loop. Writing many large responses at once would hold up other requests.
    */
   readonly #writePortion = (): void => {
     this.#write(maxPortionBytes)

@@ -43,8 +43,8 @@ function* listAll({ pushRegistry, connections }: HttpServer): Generator<OpenClie
 }
 
 /**
- * Calls `visit` for each client of this process that matches the filter. The generator yields after each client, so that
- * a long scan does not block the event loop.
+ * Calls `visit` for each client of this process that matches the filter. The generator yields after each client, so
+ * that a long scan does not block the event loop.
  */
 export function* visitClients(
   server: HttpServer,

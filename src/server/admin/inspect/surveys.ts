@@ -19,7 +19,7 @@ export const surveyLimits = {
   waitMs: 5000,
   /**
    * The limit on concurrent surveys. It applies separately to the surveys that a process starts and to those that it
-   * answers.
+   * replies to.
    */
   maxOpen: 16,
   /**
@@ -58,7 +58,7 @@ export interface Replies<Value> extends Coverage {
 
 /**
  * Sends a query to all processes of the cluster. `earlier` is the optional result of a previous, related query:
- * processes that did not answer that query are not waited for again.
+ * processes that did not reply to that query are not waited for again.
  */
 export type StartSurvey<Query, Value> = (query: Query, earlier?: Coverage) => Promise<Replies<Value>>
 
@@ -92,7 +92,7 @@ export class Surveys {
   /**
    * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
    * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.maxOpen` does not
-   * apply to answering surveys of this kind.
+   * apply to replying to surveys of this kind.
    */
   define<Query, Value>(
     kind: string,
@@ -162,8 +162,8 @@ export class Surveys {
   }
 
   /**
-   * Forwards a query to all neighbours, and answers it. `route` receives this process's reply and all that arrive
-   * later. If answering fails, the reply has no value.
+   * Forwards a query to all neighbours, and replies to it. `route` receives this process's reply and all that arrive
+   * later. If the handler fails, the reply has no value.
    */
   #flood(query: Survey, route: (reply: Survey) => void): void {
     this.#routes.set(keyOf(query), route)

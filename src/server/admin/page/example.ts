@@ -250,7 +250,7 @@ const poller: Poller = new Poller(
     const { nodes } = createModel(poller)
     showChildren(elementById('nodes'), nodes.map(drawNode))
     stopButtons.update(nodes)
-    if (people.length > 0 || !poller.listening.refused) return
+    if (people.length > 0 || !poller.primarySource.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'
     setMessage(elementById('summary'), advice, 'warn')
   },

@@ -114,7 +114,7 @@ const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]
  * observers.
  */
 export const createModel = (poller: Poller): Model => {
-  const status = poller.listening.report?.status
+  const status = poller.primarySource.report?.status
   const members = byName(status?.members ?? [])
   const observers = byName(status?.observers ?? []).map(
     (each) => ({ ...each, state: 'alive', in_view: true, heard_ms: 0 }) as const,
@@ -124,7 +124,7 @@ export const createModel = (poller: Poller): Model => {
   const labels = shortenLabels(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
     const { name, url, subscribers, heard_ms: lastSeenMs } = node
-    const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
+    const { status: own, point } = (hasEnded(node) ? undefined : poller.getOwnReport(name)) ?? {}
     const isSilent = poller.sources.some((source) => source.url === url && source.silence)
     return {
       name,

@@ -37,7 +37,7 @@ const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
  * state of the cluster.
  */
 const chooseHeadline = ({ nodes }: Model): Sentence => {
-  const { report, refused, silence } = poller.listening
+  const { report, refused, silence } = poller.primarySource
   if (refused) return { text: 'Enter a token to see the status of this node.', tone: 'warn' }
   if (poller.isDisconnected) {
     const isLost = report !== undefined || silence !== undefined
@@ -53,7 +53,7 @@ const chooseHeadline = ({ nodes }: Model): Sentence => {
 /** Shows the headline, and updates the page's title and the classes that depend on the connection. */
 const showHeadline = (model: Model): void => {
   const { nodes } = model
-  const { report, refused } = poller.listening
+  const { report, refused } = poller.primarySource
   const { text, tone } = chooseHeadline(model)
   setMessage(elementById('sentence'), text, tone)
   document.body.classList.toggle('lost', poller.isDisconnected)
@@ -66,7 +66,7 @@ const showHeadline = (model: Model): void => {
 
 /** Shows which node the page gets the cluster's state from, and which nodes are missing from the totals. */
 const showSources = ({ nodes }: Model): void => {
-  const { report } = poller.listening
+  const { report } = poller.primarySource
   if (!report) return
   const { name, log } = report.status
   const isAway = log.kind === 'jetstream' && log.state === 'away'
@@ -91,7 +91,7 @@ const render = (): void => {
 let frame = 0
 /** Called after each poll. Asks for a token if the node has refused access, and schedules a redraw. */
 const onChange = (): void => {
-  const { refused } = poller.listening
+  const { refused } = poller.primarySource
   if (refused) {
     // A visitor who has not entered a token yet has done nothing wrong, and gets no error.
     const lacksToken = refused.status === 401 && token.value === ''

@@ -91,7 +91,7 @@ export class Poller {
    */
   readonly #reports = new Map<string, NodeReport>()
   /** The node whose view of the cluster the page shows. */
-  listening: PolledNode
+  primarySource: PolledNode
   /** True if the cluster has other nodes that the page may not call, because it was opened through a proxy. */
   isProxied = false
   #wakers = new Set<() => void>()
@@ -106,7 +106,7 @@ export class Poller {
     home: string,
     private readonly changed: () => void,
   ) {
-    this.listening = this.#add(home)
+    this.primarySource = this.#add(home)
   }
 
   get sources(): readonly PolledNode[] {
@@ -114,14 +114,14 @@ export class Poller {
   }
 
   /** Returns the latest report that the named node has given about itself, unless that report is stale. */
-  own(name: string): NodeReport | undefined {
+  getOwnReport(name: string): NodeReport | undefined {
     return this.#reports.get(name)
   }
 
   /** The URLs of the nodes that respond, beginning with the node whose view of the cluster the page shows. */
   get responding(): readonly string[] {
     const responding = this.sources.filter(({ report, silence }) => report && silence === undefined)
-    return [...new Set([this.listening, ...responding].map(({ url }) => url))]
+    return [...new Set([this.primarySource, ...responding].map(({ url }) => url))]
   }
 
   nameOf(url: string): string {
@@ -130,7 +130,7 @@ export class Poller {
 
   /** True if no node has responded recently. */
   get isDisconnected(): boolean {
-    return !this.listening.report || !this.#isFresh(this.listening.report)
+    return !this.primarySource.report || !this.#isFresh(this.primarySource.report)
   }
 
   /** Polls all nodes now. */
@@ -157,7 +157,7 @@ export class Poller {
     limitMs = inspectMs,
   ): Promise<Result | string> {
     try {
-      const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, limitMs)
+      const response = await this.request(`${this.primarySource.url}${path}?${new URLSearchParams(query)}`, limitMs)
       const body = (await response.json()) as Result & { readonly error: AccessRefusal }
       return response.ok ? body : `${response.status} ${body.error.code}: ${body.error.message}`
     } catch {
@@ -191,7 +191,7 @@ export class Poller {
   #chooseInterval(source: PolledNode): number {
     if (this.ports.isHidden()) return hiddenMs
     const isResponding = source.silence === undefined
-    return isResponding || source === this.listening ? everyMs : unresponsiveMs
+    return isResponding || source === this.primarySource ? everyMs : unresponsiveMs
   }
 
   /** Resolves after `ms`, or earlier if `wake` is called. */
@@ -242,8 +242,8 @@ export class Poller {
     source.silence = undefined
     source.refused = undefined
 
-    if (this.isDisconnected) this.listening = source
-    if (this.listening !== source) return
+    if (this.isDisconnected) this.primarySource = source
+    if (this.primarySource !== source) return
     this.#updateSources(source)
     const missesNodes = this.isProxied || this.responding.length < this.#sources.size
     if (!isPartial && missesNodes) void this.#survey()
@@ -283,10 +283,10 @@ export class Poller {
    */
   #recordSilence(source: PolledNode, why: string): void {
     source.silence = why
-    if (source !== this.listening) return
+    if (source !== this.primarySource) return
     const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
     if (other) {
-      this.listening = other
+      this.primarySource = other
       this.#updateSources(other)
     } else this.wake()
   }

@@ -133,7 +133,7 @@ export class Tail {
     if (error.code !== 'not_found') return `${error.status} ${error.code}: ${error.message}`
     // The page was opened on the admin port (`--admin-listen`), which serves no messages, so point the user to the
     // client port.
-    const { report, url } = this.poller.listening
+    const { report, url } = this.poller.primarySource
     const bus = report?.status.members.find(({ self }) => self)?.url ?? url
     return `the admin port does not serve messages. Open this page at ${bus} instead.`
   }

@@ -171,7 +171,9 @@ export class JetStreamConsumer {
     if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#flush())
   }
 
-  /** Handles a status message of NATS. The status 100 is a heartbeat or a flow control request, and others are errors. */
+  /**
+   * Handles a status message of NATS. The status 100 is a heartbeat or a flow control request, and others are errors.
+   */
   #handleStatus(message: Msg, code: number): void {
     const { connection, epoch, report } = this.#options
     const { headers, reply } = message

@@ -1,5 +1,5 @@
-// Erases the messages and saved last values of purged channels from a tenant's JetStream streams. NATS finds messages by
-// subject, so it can erase only batches that were for a single channel. A batch for several channels stays until it
+// Erases the messages and saved last values of purged channels from a tenant's JetStream streams. NATS finds messages
+// by subject, so it can erase only batches that were for a single channel. A batch for several channels stays until it
 // expires, and nodes hide it until then.
 import type { StoredMsg } from '@nats-io/jetstream'
 import { Glob } from '../../../core/channels/glob.js'

@@ -58,8 +58,8 @@ interface JetStreamDependencies extends ClusterTransportOptions {
 }
 
 /**
- * The transport for NATS JetStream. It sends the core's requests to NATS and reports the results back. All decisions are
- * left to the core.
+ * The transport for NATS JetStream. It sends the core's requests to NATS and reports the results back. All decisions
+ * are left to the core.
  */
 class JetStreamTransport implements ClusterTransport {
   readonly counters: CounterValues = {}
@@ -106,8 +106,8 @@ class JetStreamTransport implements ClusterTransport {
   }
 
   /**
-   * Probes one consumer on each NATS server, so that the cost does not grow with the number of tenants. If that consumer
-   * is gone, probes the server's other consumers too.
+   * Probes one consumer on each NATS server, so that the cost does not grow with the number of tenants. If that
+   * consumer is gone, probes the server's other consumers too.
    */
   #probe(): void {
     const consumers = [...this.#consumers.values()]

@@ -8,7 +8,7 @@ import { isIP, type LookupFunction } from 'node:net'
 import { connect } from 'node:tls'
 import { WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
-import { formatDay, peerDial } from '../../runtime/tls.js'
+import { formatDay, peerDialOptions } from '../../runtime/tls.js'
 import type { ClusterTransportOptions } from '../transport.js'
 import { isResponse, PeerError, tooSlow } from '../wire/peer-error.js'
 import { formatRange, negotiateVersion, type Protocols, protocolHeader } from '../wire/versions.js'
@@ -79,7 +79,7 @@ class Dial {
     // Request the path `/peer`. A peer port accepts any path, but a client port responds with 404, which reveals that
     // `--join` names the wrong port.
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
-      ...(tls ? peerDial(tls) : {}),
+      ...(tls ? peerDialOptions(tls) : {}),
       ...socketOptions(dependencies.options),
       ...(dependencies.ip && { lookup: fixedLookup(dependencies.ip) }),
       headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: formatRange(protocols) },

@@ -157,14 +157,14 @@ export class Link {
   }
 
   /** The number of bytes in this link's send queue. */
-  get queued(): number {
+  get queuedBytes(): number {
     return this.#socket.bufferedAmount
   }
 
   /** Sends a frame, and returns its size on the wire. Returns 0 if the link is closed or its queue is full. */
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
-    if (this.queued + bytes.length <= this.#options.maxQueueBytes) {
+    if (this.queuedBytes + bytes.length <= this.#options.maxQueueBytes) {
       // Writing frames straight to the TCP socket cannot reorder them with frames sent through the `ws` library,
       // because `ws` has no send queue of its own while compression is off.
       if (bytes.length <= maxShortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))

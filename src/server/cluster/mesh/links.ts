@@ -200,7 +200,7 @@ export class Links {
   /** Returns the current links, the dialled addresses, and the numbers of unauthenticated and refused connections. */
   status() {
     return {
-      links: [...this.#links.values()].map(({ peer, queued }) => ({ ...peer, queued })),
+      links: [...this.#links.values()].map(({ peer, queuedBytes }) => ({ ...peer, queued: queuedBytes })),
       addresses: this.#dialer.all,
       unauthenticated: this.#listener.unauthenticated,
       refused: this.#refusals.count,

@@ -10,7 +10,7 @@ import type { AddressInfo, Server as NetServer, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { listenOnOtherAddresses, ownPort } from '../../runtime/listening.js'
-import { describeEndpoints, peerPort, type Tls } from '../../runtime/tls.js'
+import { describeEndpoints, peerPortOptions, type Tls } from '../../runtime/tls.js'
 import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
 import { formatRange, type Protocols, protocolHeader } from '../wire/versions.js'
 import { type PeerOptions, socketOptions } from './limits.js'
@@ -98,12 +98,13 @@ export class PeerListener {
         .end(peersOnly)
     }
     this.#server = tls
-      ? createSecureServer({ ...httpOptions, ...peerPort(tls), handshakeTimeout: options.preauthMs }, refuse)
+      ? createSecureServer({ ...httpOptions, ...peerPortOptions(tls), handshakeTimeout: options.preauthMs }, refuse)
       : createServer(httpOptions, refuse)
 
     if (tls) this.#server.on('connection', (raw) => this.#awaitTls(raw))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) => {
-      // A stopping node ends its attempts to connect in the middle of a handshake. That is no sign of wrong credentials.
+      // A stopping node ends its attempts to connect in the middle of a handshake. That is no sign of wrong
+      // credentials.
       const hasHungUp = error.code === 'ECONNRESET' && !raw.authorizationError
       on.onRefused(
         raw.remoteAddress ?? '',
@@ -117,7 +118,7 @@ export class PeerListener {
   }
 
   applyConfig(tls: Tls): void {
-    if (this.#server instanceof SecureServer) this.#server.setSecureContext(peerPort(tls))
+    if (this.#server instanceof SecureServer) this.#server.setSecureContext(peerPortOptions(tls))
   }
 
   get unauthenticated(): number {

@@ -1,5 +1,5 @@
-// The transport of a cluster whose nodes replicate directly to each other. It carries out the core's network requests by
-// calling `Links`.
+// The transport of a cluster whose nodes replicate directly to each other. It carries out the core's network requests
+// by calling `Links`.
 import { Engine } from '../../../core/engine.js'
 import type { NodeId } from '../../../core/log/node-id.js'
 import { MeshLog } from '../../../core/mesh/mesh-log.js'

@@ -11,7 +11,9 @@ export interface Field<T> {
 
 const notValid = (what: string): PeerError => badFrame(`expected ${what}`)
 
-/** Returns a field whose value is sent unchanged. Parsing checks it with `isValid`, and `what` names it in the error. */
+/**
+ * Returns a field whose value is sent unchanged. Parsing checks it with `isValid`, and `what` names it in the error.
+ */
 const asIs = <T>(what: string, isValid: (raw: unknown) => raw is T): Field<T> => ({
   pack: (value) => value,
   parse: (raw) => {

@@ -36,8 +36,8 @@ export interface Identity {
    */
   authorizeChannels(channels: readonly string[]): readonly string[]
   /**
-   * True if the client may subscribe to wildcard patterns of channel names. The permission check `authorizeChannels` is then given
-   * one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
+   * True if the client may subscribe to wildcard patterns of channel names. The permission check `authorizeChannels` is
+   * then given one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
    */
   readonly readsPatterns?: boolean
   /** What other members of a presence room see about this client, such as a display name. */

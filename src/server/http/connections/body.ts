@@ -77,8 +77,8 @@ export class RequestBody {
   #size = 0
 
   /**
-   * `charge` is called with the buffer's size, and charges it to the sender's memory quota. `InboundQuota.openAccount` creates
-   * that function. Without it, the body is not charged.
+   * `charge` is called with the buffer's size, and charges it to the sender's memory quota. `InboundQuota.openAccount`
+   * creates that function. Without it, the body is not charged.
    */
   constructor(
     private readonly maxBytes: number,

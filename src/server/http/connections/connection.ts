@@ -128,7 +128,7 @@ export class Connection implements Sheddable {
   }
 
   /**
-   * Takes the first `size` bytes of a buffer as input. They go to the handler immediately, unless earlier input is
+   * Handles the first `size` bytes of a buffer as input. They go to the handler immediately, unless earlier input is
    * still waiting (`#buffered`). The caller reuses the buffer, so input that must wait is copied.
    */
   onData(bytes: Buffer, size: number): void {
@@ -309,7 +309,7 @@ export class Connection implements Sheddable {
     this.#readBuffered()
   }
 
-  /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
+  /** Called when the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
   onInputEnd(): void {
     this.#isInputEnded = true
     if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.recordAbandoned()
@@ -358,8 +358,8 @@ export class Connection implements Sheddable {
 
   /**
    * Charges the client for `bytes` of heap memory, which a large request head or an incomplete WebSocket message takes.
-   * An anonymous client is also charged for its buffered input beyond `maxBufferedBytes`. Returns false if the total would
-   * exceed the client's quota.
+   * An anonymous client is also charged for its buffered input beyond `maxBufferedBytes`. Returns false if the total
+   * would exceed the client's quota.
    */
   tryChargeHeap(bytes: number): boolean {
     const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#bufferedBytes - maxBufferedBytes) : 0

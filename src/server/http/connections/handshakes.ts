@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { missing } from '../../../shared/missing.js'
 import { RoundRobinQueue } from '../../runtime/round-robin-queue.js'
-import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
+import { clientPortOptions, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'
 import { connectionMemoryFull, shedding, throttling } from '../errors.js'
@@ -12,8 +12,8 @@ import { type Allocation, type ConnectionMemory, connectionCosts } from './memor
 import { splitLargeWrites } from './tls-writes.js'
 
 /**
- * An accepted connection that has not finished its TLS handshake. Either `onSecure` or `onAbandoned` is called later, but
- * never both.
+ * An accepted connection that has not finished its TLS handshake. Either `onSecure` or `onAbandoned` is called later,
+ * but never both.
  */
 export interface TlsHandshake {
   readonly socket: Socket
@@ -63,7 +63,7 @@ export class Handshakes {
     private readonly memory: ConnectionMemory,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
-    this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
+    this.#server = createServer({ ...clientPortOptions(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket))
     this.#server.on('tlsClientError', (_, socket) => {
       context.counters.recordDisconnect('tls', socket.remoteAddress ?? '')
@@ -123,7 +123,7 @@ export class Handshakes {
 
   /** Replaces the certificate for new connections after a reload. */
   applyConfig(tls: Tls): void {
-    this.#server.setSecureContext(clientPort(tls))
+    this.#server.setSecureContext(clientPortOptions(tls))
   }
 
   /** Closes all connections that have not finished their handshake. */

@@ -23,7 +23,7 @@ import {
 
 /** What a protocol, such as server-sent events or WebSocket, provides to a push connection. */
 export interface ConnectionTransport {
-  /** The metrics counters of this transport, obtained from `PushRegistry.countsOf`. */
+  /** The metrics counters of this transport, obtained from `PushRegistry.getOrCreateCounts`. */
   readonly counts: TransportCounts
   /** True if the client is known to reconnect and continue from its cursors when the node ends the connection. */
   readonly resumes?: boolean

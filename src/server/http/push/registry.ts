@@ -21,7 +21,7 @@ import { allSent } from './subscription.js'
  * What the periodic check visits: each connection, and each subscription that was added to a connection. A primary
  * subscription is checked as a part of its connection.
  */
-type Checked = PushConnection | PushSubscription
+type CheckTarget = PushConnection | PushSubscription
 
 const expired = new NodeError('unauthorized', 'the token has expired')
 const notReady = createErrorResponse('not_ready', 'the node is not ready: reconnect with the last cursor')
@@ -82,7 +82,7 @@ export class PushRegistry {
    * The connections and subscriptions for which the periodic check has queued a task, each with the principal that is
    * charged for that task. See `#isQueued`.
    */
-  readonly #queued = new Map<Checked, string | undefined>()
+  readonly #queued = new Map<CheckTarget, string | undefined>()
   /** How early pings are sent. See `pingLead`. */
   #leadMs = 0
   #timer: NodeJS.Timeout | undefined
@@ -112,7 +112,7 @@ export class PushRegistry {
    * Returns the counters of a transport, such as `sse`. The first call creates them, which adds the transport to the
    * metrics.
    */
-  countsOf(transport: string): TransportCounts {
+  getOrCreateCounts(transport: string): TransportCounts {
     const counts = this.counts.get(transport) ?? { open: 0, delivered: 0 }
     this.counts.set(transport, counts)
     return counts
@@ -187,7 +187,7 @@ export class PushRegistry {
   }
 
   /** Schedules the first heartbeat, a random time early, and starts the periodic check unless it is running. */
-  #startChecking(checked: Checked): void {
+  #startChecking(checked: CheckTarget): void {
     const { heartbeatIntervalMs, pushCheckMs } = this.options
     // The time without connections must not count as a delay of the next check.
     if (!this.#timer) this.nowMs = Math.floor(performance.now())
@@ -293,7 +293,7 @@ export class PushRegistry {
    * that is late would otherwise queue the same work again every second. A check of access does not wait for a task in
    * the user's own queue, because the user could prolong its access by filling that queue.
    */
-  #isQueued(checked: Checked): boolean {
+  #isQueued(checked: CheckTarget): boolean {
     if (!this.#queued.has(checked)) return false
     const isOwnWork = this.#queued.get(checked) === undefined
     return isOwnWork || !this.#mayHaveLostAccess(checked)
@@ -304,20 +304,20 @@ export class PushRegistry {
    * without access control have none, because one key or address may stand for all users, unless they ask for more
    * pings than usual. A check of access is always the node's own work.
    */
-  #findPrincipal(checked: Checked): string | undefined {
+  #findPrincipal(checked: CheckTarget): string | undefined {
     if (this.#mayHaveLostAccess(checked)) return undefined
     const hasFrequentPings = checked instanceof PushConnection && checked.watch?.isFrequent
     return hasFrequentPings ? checked.request.principal : checked.principal
   }
 
   /** True if the token has expired, or the credentials must be checked again. */
-  #mayHaveLostAccess(checked: Checked): boolean {
+  #mayHaveLostAccess(checked: CheckTarget): boolean {
     if (checked instanceof PushConnection) return this.#hasExpired(checked.identity) || this.#isStale(checked)
     return this.#hasExpired(checked.grant)
   }
 
   /** Queues a task for these connections and subscriptions, and keeps them in `#queued` until it runs. */
-  #defer(slice: readonly Checked[], work: () => void, principal?: string): void {
+  #defer(slice: readonly CheckTarget[], work: () => void, principal?: string): void {
     for (const checked of slice) this.#queued.set(checked, principal)
     this.context.workQueue.defer(() => {
       for (const checked of slice) this.#queued.delete(checked)
@@ -336,7 +336,7 @@ export class PushRegistry {
    * Sends pings and heartbeats to these connections and subscriptions, or ends them. The state of each is tested again,
    * because it may have changed while this work was queued.
    */
-  #runChecks(slice: readonly Checked[]): void {
+  #runChecks(slice: readonly CheckTarget[]): void {
     // Send a heartbeat early if the connection is about to send a ping or another heartbeat, so that both take one
     // system call. System calls are the main cost of an idle connection. Pings are spread evenly over time, so this
     // also keeps heartbeats from all falling due together after a broadcast.
@@ -383,7 +383,7 @@ export class PushRegistry {
    * True if the client reads too slowly, or if too many messages were skipped while its socket's send buffer was full.
    * Also updates `unsentSinceMs`. `previousMs` is the time of the previous check.
    */
-  #isSlow(checked: Checked, previousMs: number): boolean {
+  #isSlow(checked: CheckTarget, previousMs: number): boolean {
     // Look at the socket only after a recent write, or if there is known to be unsent or skipped data. Inspecting every
     // idle socket would cost several CPU cache misses each.
     const mayBeSlow = checked.writtenMs >= previousMs || checked.unsentSinceMs <= previousMs || checked.skippedBytes > 0
@@ -398,7 +398,7 @@ export class PushRegistry {
   }
 
   /** Schedules the end of a connection whose client reads too slowly. */
-  #endSlowSoon(checked: Checked): void {
+  #endSlowSoon(checked: CheckTarget): void {
     this.#defer([checked], () => {
       if (checked.isClosed) return
       this.#slow++
@@ -420,13 +420,13 @@ export class PushRegistry {
     return identity?.untilMs !== undefined && this.nowMs >= identity.untilMs
   }
 
-  #endExpired(checked: Checked): void {
+  #endExpired(checked: CheckTarget): void {
     checked.request.reportAccess('connected', undefined, expired)
     checked.end(toErrorResponse(expired))
   }
 
   /** True if a heartbeat is due before the next check, or within `earlyMs` after it. */
-  #isIdle(checked: Checked, earlyMs = 0): boolean {
+  #isIdle(checked: CheckTarget, earlyMs = 0): boolean {
     const probedMs = checked instanceof PushConnection ? checked.probedMs : undefined
     const dueMs = (probedMs ?? checked.writtenMs) + this.options.heartbeatIntervalMs
     return dueMs <= this.nowMs + this.options.pushCheckMs + earlyMs

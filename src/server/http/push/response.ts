@@ -54,9 +54,9 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
   }
 
   /**
-   * Sends the response's status line and headers, followed by the text `first`. This normally happens in the `encodeStart`
-   * callback, once the starting cursor is known. For a connection without a primary subscription, the route calls this
-   * method.
+   * Sends the response's status line and headers, followed by the text `first`. This normally happens in the
+   * `onStarted` callback, once the starting cursor is known. For a connection without a primary subscription, the route
+   * calls this method.
    */
   begin(first: Output): void {
     this.#hasBegun = true

@@ -132,8 +132,8 @@ export class PushSubscription implements ResultHandler {
   #from: From = 'earliest'
   needsBarrier = false
   /**
-   * Which one-time notification the transport gets next: first `onStarted`, when the starting cursor is known, and then
-   * `onCaughtUp`, when all stored messages have been sent.
+   * Which one-time notification the transport gets next: first `started`, when the starting cursor is known, and then
+   * `caughtUp`, when all stored messages have been sent.
    */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   /** The tracked channels in whose occupancy this subscription counts. */

@@ -12,7 +12,7 @@ const dot = 0x2e
  * Returns the start of a message's compact frame, which the payload follows as in a plain frame. Returns undefined if
  * the message needs a plain frame.
  */
-export const compactHead = (
+export const encodeCompactHead = (
   subscription: number | undefined,
   message: DeliveredMessage,
   previous: Previous | undefined,
@@ -41,10 +41,14 @@ export const compactHead = (
 
 /**
  * Returns the compact start of each message of one subscription in the response to a poll, or undefined where a message
- * needs a plain frame. That response must stay JSON, so the result of `compactHead` becomes the name of a property.
+ * needs a plain frame. That response must stay JSON, so the result of `encodeCompactHead` becomes the name of a
+ * property.
  */
-export const compactPollHeads = (subscription: number, messages: readonly DeliveredMessage[]): (string | undefined)[] =>
+export const encodeCompactPollHeads = (
+  subscription: number,
+  messages: readonly DeliveredMessage[],
+): (string | undefined)[] =>
   messages.map((message, i) => {
-    const head = compactHead(subscription, message, messages[i - 1])
+    const head = encodeCompactHead(subscription, message, messages[i - 1])
     return head && `{"${head.trimEnd()}":{`
   })

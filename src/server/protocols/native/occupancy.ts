@@ -187,8 +187,8 @@ class Watch {
 
   /**
    * Compares the table's buckets with the digests in the cursor, from bucket `cursor.next` on, until all are done or
-   * `maxWorkPerTurn` is used up. Responds if a bucket has changed. After the last bucket, it also responds if the poll's
-   * time is up (`isDue`) or the watcher is catching up.
+   * `maxWorkPerTurn` is used up. Responds if a bucket has changed. After the last bucket, it also responds if the
+   * poll's time is up (`isDue`) or the watcher is catching up.
    */
   #compare(nowMs: number, isDue: boolean): void {
     const { request, table, scope, pattern, cursor } = this

@@ -16,7 +16,7 @@ import {
   readChannels,
   subscribeReaders,
 } from '../subscribing.js'
-import { compactPollHeads } from './compact.js'
+import { encodeCompactPollHeads } from './compact.js'
 import { type NumberedSubscribeRequest, PollOfMany, readFrom, readSubscriptions } from './subscriptions.js'
 
 export const pollFields = new Fields({
@@ -32,7 +32,7 @@ export const pollFields = new Fields({
 })
 
 /** Returns the number of seconds in the header `Prefer: wait=…` (RFC 7240). An invalid value is ignored. */
-const preferredWait = (prefer: string | string[] | undefined): number | undefined => {
+const parsePreferredWait = (prefer: string | string[] | undefined): number | undefined => {
   if (prefer === undefined) return undefined
   const digits = /(?:^|[,;])\s*wait\s*=\s*"?(\d{1,9})"?\s*(?:[,;]|$)/i.exec(String(prefer))?.[1]
   return digits === undefined ? undefined : Number(digits)
@@ -55,7 +55,8 @@ const formatPage = ({ messages, cursor, gap, more }: Delivery, heads?: readonly 
 }
 
 /** Formats a poll's response with compact messages. Its only subscription has the number 0. */
-const formatCompactPage = (delivery: Delivery): Output => formatPage(delivery, compactPollHeads(0, delivery.messages))
+const formatCompactPage = (delivery: Delivery): Output =>
+  formatPage(delivery, encodeCompactPollHeads(0, delivery.messages))
 
 /** A long poll for several subscriptions, whose messages are compact frames where possible. */
 class CompactPollOfMany extends PollOfMany {
@@ -63,7 +64,8 @@ class CompactPollOfMany extends PollOfMany {
   #heads: (string | undefined)[] = []
 
   protected override addResult(subscribeRequest: NumberedSubscribeRequest, result: Delivery | ErrorResponse): boolean {
-    if ('messages' in result) this.#heads = compactPollHeads(subscribeRequest.subscription, result.messages).reverse()
+    if ('messages' in result)
+      this.#heads = encodeCompactPollHeads(subscribeRequest.subscription, result.messages).reverse()
     return super.addResult(subscribeRequest, result)
   }
 
@@ -81,7 +83,7 @@ export const poll: Route['handle'] = (request, body) => {
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(defaultPollLimit, maxPollLimit), timeout, compact } = fields
 
-  const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
+  const seconds = timeout ?? parsePreferredWait(headers.prefer) ?? pollTimeoutMs / 1000
   // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
   // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)

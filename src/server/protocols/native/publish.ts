@@ -12,10 +12,10 @@ import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '
 import {
   createDedupKey,
   createPublishContext,
-  type Defaults,
   formatPublishResponse,
   itemReaders,
   type PublishContext,
+  type PublishDefaults,
   type PublishItem,
   readHeaderKey,
   readMinReplicas,
@@ -35,7 +35,7 @@ type BatchItem = (PublishItem & MemberFields) | NodeError
 /**
  * Converts an item of a publish to a message or a presence update. Throws the item's error if it could not be parsed.
  */
-const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: Defaults): NewMessage => {
+const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: PublishDefaults): NewMessage => {
   if (item instanceof NodeError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
   const isMemberUpdate = item.state !== undefined || item.leave !== undefined
@@ -144,7 +144,7 @@ export const publish = (
   const publishContext = createPublishContext(request)
   const item = publishFields.readBody(body, publishContext)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
-  const defaults: Defaults = { traceparent, producer: createProducer(item, publishContext) }
+  const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publishContext) }
   const key = readHeaderKey(headers)
   if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
     refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
@@ -158,7 +158,7 @@ interface ParsedPublish {
   readonly request: BaseRequest
   readonly item: ReturnType<typeof publishFields.readBody>
   readonly publishContext: PublishContext
-  readonly defaults: Defaults
+  readonly defaults: PublishDefaults
   /** The value of the `Idempotency-Key` header. */
   readonly key: string | undefined
 }
@@ -167,7 +167,7 @@ interface ParsedPublish {
  * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
  * Throws NodeError if these fields are inconsistent.
  */
-const createProducer = (item: ParsedPublish['item'], publishContext: PublishContext): Defaults['producer'] => {
+const createProducer = (item: ParsedPublish['item'], publishContext: PublishContext): PublishDefaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   const hasProducer = producer !== undefined
   const hasSequence = item.sequence !== undefined

@@ -38,7 +38,7 @@ const event = (type: string, id: string | undefined, data: object): string =>
  * Returns the `retry:` line that sets the client's reconnection delay. The delay is random, so that the clients of a
  * stopping node do not all reconnect together.
  */
-const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(retryMs * (1 + Math.random()))}\n`
+const encodeRetryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(retryMs * (1 + Math.random()))}\n`
 
 /**
  * Formats messages as SSE events. If the client has missed earlier messages, a `gap` event comes first. When messages
@@ -85,7 +85,7 @@ const events = new LastResult(encodeEvents)
  * Creates a format for SSE responses. `framing` holds the headers that say how the body is delimited, and `wrap`
  * delimits a group of events accordingly, for example as an HTTP chunk.
  */
-const formatWith = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
+const createEventFormat = (framing: readonly string[], wrap: (events: Output) => Output): EventFormat => {
   const wrapped = new LastResult((delivery: Delivery) => wrap(events.get(delivery)))
   const frames = new Frames({
     add(builder, before, middle, after) {
@@ -97,24 +97,24 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
   })
   return {
     headers: [...eventHeaders, ...framing],
-    encodeStart: (cursor, options) => wrap(retryLine(options) + event('position', cursor, { cursor })),
+    encodeStart: (cursor, options) => wrap(encodeRetryLine(options) + event('position', cursor, { cursor })),
     encodeDelivery: (delivery) => wrapped.get(delivery),
     encodeCaughtUp: (cursor) => wrap(event('caught_up', cursor, { cursor })),
     encodeHeartbeat: (cursor, moved) => wrap(encodeHeartbeat(cursor, moved)),
-    encodeEnd: ({ body }, options) => wrap(`${retryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
+    encodeEnd: ({ body }, options) => wrap(`${encodeRetryLine(options)}event: end\ndata: ${body || '{}'}\n\n`),
     frames,
   }
 }
 
 /** The SSE format without chunked encoding, in which the response ends when the connection closes. */
-const plainEvents = formatWith(['Connection', 'close'], (body) => body)
+const plainEvents = createEventFormat(['Connection', 'close'], (body) => body)
 
 /**
  * The SSE format with chunked encoding. The terminating chunk is deliberately never sent, so a closed response always
  * looks interrupted. This matters because some clients reconnect only after an interrupted response. Without chunked
  * encoding, `fetch` in Node.js 20 would treat the closed response as complete.
  */
-const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
+const chunkedEvents = createEventFormat(['Transfer-Encoding', 'chunked'], (body) =>
   wrapOutput(`${body.length.toString(16)}\r\n`, body, '\r\n'),
 )
 
@@ -122,7 +122,8 @@ const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
  * Chooses chunked encoding, unless the client uses HTTP/1.0 or sends `Connection: close`. PHP sends that header, and
  * would buffer the events of a chunked response.
  */
-const formatFor = ({ head }: HttpRequest): EventFormat => (head.isHttp10 || head.isLast ? plainEvents : chunkedEvents)
+const chooseFormat = ({ head }: HttpRequest): EventFormat =>
+  head.isHttp10 || head.isLast ? plainEvents : chunkedEvents
 
 /**
  * True if the request seems to come from an `EventSource`, which sends `Accept: text/event-stream` and reconnects by
@@ -141,7 +142,7 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const triesNextNode = promisesToResume(request) && refusal.limit !== 'queue_delay'
   const hidesStatus = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
   if (!hidesStatus || !isEventSource(request)) return undefined
-  const format = formatFor(request)
+  const format = chooseFormat(request)
   return wrapOutput(formatOpenEndedHead(request, format), format.encodeEnd(refusal, request.context.options))
 }
 
@@ -152,7 +153,7 @@ export const eventsFields = new Fields({ subscriptions: readSubscriptions })
  * body. A POST request lists subscriptions in its body.
  */
 export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {
-  const counts = pushRegistry.countsOf('sse')
+  const counts = pushRegistry.getOrCreateCounts('sse')
 
   /** Opens a connection with one subscription, which the query string names. */
   const openByQuery = (request: HttpRequest): void => {
@@ -161,7 +162,7 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
     const lastId = request.headers['last-event-id']
     const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : subscribeRequest.from
 
-    const response = new PushResponse(request, pushRegistry, formatFor(request), counts)
+    const response = new PushResponse(request, pushRegistry, chooseFormat(request), counts)
     response.resumes = isEventSource(request) || promisesToResume(request)
     response.pushConnection.startPrimary(response, authorized, from)
   }
@@ -170,7 +171,7 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
   const openByBody = (request: HttpRequest, body: JsonReader): void => {
     const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, pushRegistry.options)
 
-    const format = formatFor(request)
+    const format = chooseFormat(request)
     const response = new PushResponse(request, pushRegistry, format, counts)
     response.resumes = promisesToResume(request)
     response.begin('')

@@ -20,7 +20,7 @@ import { toByteString } from '../../json/to-byte-string.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
 import { encodeMessageEnd, encodeMessageStart, subscribeReaders } from '../subscribing.js'
 import { SubscriptionQuota, SubscriptionSet, tooMany, type UnvalidatedSubscribeRequest } from '../subscription-set.js'
-import { compactHead, type Previous } from './compact.js'
+import { encodeCompactHead, type Previous } from './compact.js'
 
 /**
  * Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
@@ -101,7 +101,7 @@ export class Frames {
    */
   encodeFrame(type: string, subscription: number | undefined, object: ByteString): Output {
     const builder = new RopeBuilder()
-    addFrame(this.framing, builder, frameStart(type, subscription), object)
+    addFrame(this.framing, builder, encodeFrameStart(type, subscription), object)
     return this.framing.wrap(builder.end())
   }
 
@@ -230,11 +230,11 @@ export class PollOfMany extends LongPoll<NumberedSubscribeRequest> implements Fr
   protected addResult({ subscription, from }: NumberedSubscribeRequest, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) {
       this.request.context.counters.recordRefusal(result, this.request.logContext)
-      addFrame(this, this.#body, frameStart('error', subscription), result.body)
+      addFrame(this, this.#body, encodeFrameStart('error', subscription), result.body)
     } else {
       const { cursor, more } = result
       addDelivery(this, this.#body, subscription, result, formatFrom(from))
-      addFrame(this, this.#body, frameStart('heartbeat', subscription), encodeJson({ cursor, more }))
+      addFrame(this, this.#body, encodeFrameStart('heartbeat', subscription), encodeJson({ cursor, more }))
     }
     return this.#size >= maxResponseBytes
   }
@@ -290,7 +290,7 @@ export const readSubscriptions = (reader: JsonReader, options: HttpOptions): rea
  * Returns the start of a frame's JSON. `subscription` is the number that the client gave the subscription. It is
  * undefined if the client subscribed through the WebSocket's URL, which assigns no number.
  */
-const frameStart = (type: string, subscription: number | undefined): ByteString =>
+const encodeFrameStart = (type: string, subscription: number | undefined): ByteString =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
 /** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
@@ -316,12 +316,12 @@ const addDelivery = (
   const { gap, messages, cursor } = delivery
   if (gap) {
     const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
-    addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
+    addFrame(framing, builder, encodeFrameStart('gap', subscription), encodeJson(members))
   }
 
-  const start = frameStart('message', subscription)
+  const start = encodeFrameStart('message', subscription)
   for (const message of messages) {
-    const head = compact && compactHead(subscription, message, compact.previous)
+    const head = compact && encodeCompactHead(subscription, message, compact.previous)
     framing.add(builder, head || start + encodeMessageStart(message), message.tail, encodeMessageEnd(message))
     if (compact) compact.previous = message
   }

@@ -77,13 +77,13 @@ const toChannelFields = (names: readonly string[]): object => {
  * Builds a WebSocket frame that holds one JSON object: first the fields in `head`, then the fields of the JSON object
  * `body`.
  */
-const withHead = (head: ByteString, body: ByteString): ByteString => encodeFrame(`{${head},${body.slice(1)}`)
+const encodeMergedFrame = (head: ByteString, body: ByteString): ByteString => encodeFrame(`{${head},${body.slice(1)}`)
 
-const idText = (id: RequestId | undefined): ByteString =>
+const encodeIdField = (id: RequestId | undefined): ByteString =>
   id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
 
 /** Returns a WebSocket text frame that contains the object as JSON. */
-const jsonFrame = (members: object): ByteString => encodeFrame(toByteString(JSON.stringify(members)))
+const encodeJsonFrame = (members: object): ByteString => encodeFrame(toByteString(JSON.stringify(members)))
 
 /** Encodes messages for subscribers as WebSocket text frames. */
 const frames = new Frames({
@@ -133,11 +133,11 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 
   onStarted(cursor: string, channels: readonly string[]): void {
-    this.pushConnection.write(jsonFrame({ type: 'subscribed', ...toChannelFields(channels), cursor }))
+    this.pushConnection.write(encodeJsonFrame({ type: 'subscribed', ...toChannelFields(channels), cursor }))
   }
 
   onCaughtUp(cursor: string): void {
-    this.pushConnection.write(jsonFrame({ type: 'caught_up', cursor }))
+    this.pushConnection.write(encodeJsonFrame({ type: 'caught_up', cursor }))
   }
 
   end(why: EndReason): void {
@@ -224,7 +224,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   #removeSubscription(subscription: number): void {
     this.subscriptions?.remove(subscription)
-    this.pushConnection.write(jsonFrame({ type: 'unsubscribed', subscription }))
+    this.pushConnection.write(encodeJsonFrame({ type: 'unsubscribed', subscription }))
   }
 
   /**
@@ -237,7 +237,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     try {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
       await request.readmit('connect', token, this.pushConnection)
-      this.pushConnection.write(jsonFrame({ type: 'authenticated', id }))
+      this.pushConnection.write(encodeJsonFrame({ type: 'authenticated', id }))
       await this.subscriptions?.authorize()
     } catch (error) {
       this.#refuse(request.toRefusal(error), id)
@@ -258,7 +258,8 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       // same key, and count as a duplicate.
       (request) => publish(request, this.#read(data), {}),
       (result) => {
-        if (typeof result === 'string') this.pushConnection.write(withHead(`"type":"published"${idText(id)}`, result))
+        if (typeof result === 'string')
+          this.pushConnection.write(encodeMergedFrame(`"type":"published"${encodeIdField(id)}`, result))
         else this.#refuse(result, id)
       },
     )
@@ -266,7 +267,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
     this.countRefusal(refusal)
-    this.pushConnection.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
+    this.pushConnection.write(encodeMergedFrame(`"type":"error"${encodeIdField(id)}`, refusal.body))
   }
 
   /** Sends an error frame with the full text, and closes the socket. */
@@ -285,7 +286,7 @@ const closeCodeBytes = 2
  * 1013 (RFC 6455, section 5.5.1).
  */
 const shedFrames =
-  withHead('"type":"error"', shedding.body) +
+  encodeMergedFrame('"type":"error"', shedding.body) +
   String.fromCharCode(
     closeFrameByte,
     closeCodeBytes,

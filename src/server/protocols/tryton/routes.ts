@@ -34,7 +34,7 @@ export const trytonFields = new Fields({
 })
 
 /** Formats a poll's response as Tryton's clients expect it: one message, or nulls if there is none. */
-const trytonBody = ({ messages, gap }: Delivery): Output => {
+const formatTrytonBody = ({ messages, gap }: Delivery): Output => {
   const [message] = messages
   if (!message) return '{"channel":null,"message":null}'
   const body = new RopeBuilder()
@@ -55,7 +55,7 @@ export const pollForTryton: Route['handle'] = (request, body) => {
   const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
   const from = cursor === undefined ? { recentMs } : { cursor }
   const terms = { limit: 1, waitMs: clampWaitMs(longPollTimeoutMs, identity), lenientMs: recentMs }
-  new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, trytonBody).begin()
+  new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, formatTrytonBody).begin()
 }
 
 /** Reads a JSON string and returns its source text, including quotes and escapes. */

@@ -26,7 +26,7 @@ const linesRoute = (pushRegistry: PushRegistry): Route => ({
   permission: 'subscribe',
   handle(request) {
     const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
-    const response = new PushResponse(request, pushRegistry, lines, pushRegistry.countsOf('lines'))
+    const response = new PushResponse(request, pushRegistry, lines, pushRegistry.getOrCreateCounts('lines'))
     response.pushConnection.startPrimary(response, wanted)
   },
 })

@@ -47,7 +47,7 @@ test('during the pause, a token waits for a running refresh, and a removed key i
 test('only a newer set of the same URL is adopted, and only other keys count as a change', (t) => {
   const { source } = createSource(t)
   const told: string[] = []
-  source.onKnown = () => told.push('known')
+  source.onNewKeySet = () => told.push('known')
   source.watch(() => told.push('changed'), t.fail)
   const adopt = (atMs: number, kid: string, from = url): string[] => {
     source.adopt({ url: from, text: writeSet(kid), atMs })

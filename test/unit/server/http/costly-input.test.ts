@@ -63,7 +63,7 @@ test('push connections whose tokens expire together end in several turns', async
     workQueue: new WorkQueue({ ...httpDefaults, turnMs: 0 }, () => 0),
   }
   const pushRegistry = new PushRegistry({ ...parts, node: { ready: true, serves: true } } as never)
-  const counts = pushRegistry.countsOf('ws')
+  const counts = pushRegistry.getOrCreateCounts('ws')
   for (let i = 0; i < 100; i++) {
     const identity = { ...anonymous, untilMs: 0 }
     const socket = { writableLength: 0, cork() {}, uncork() {} }

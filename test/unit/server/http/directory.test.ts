@@ -1,7 +1,7 @@
 // Which clients receive the list of nodes, and when.
 import { type Test, test } from 'tap'
 import type { Status } from '../../../../src/core/status.js'
-import { Directory, identify, maxEarlyLists } from '../../../../src/server/http/directory.js'
+import { Directory, describeClusterIdentity, maxEarlyLists } from '../../../../src/server/http/directory.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import type { HttpRequest } from '../../../../src/server/http/request.js'
 import { stopClock } from '../../../support/clock.js'
@@ -66,8 +66,8 @@ test('a changed list reaches a limited number of clients in each check', (t) => 
 
 test('only the single member of a mesh is alone', (t) => {
   const single = { ...new FakeNode().status(), members: membersAt('a') }
-  t.hasStrict(identify(single), { alone: true })
+  t.hasStrict(describeClusterIdentity(single), { alone: true })
   for (const more of [{ members: membersAt('a', 'b') }, { log: { kind: 'jetstream' } }, { observer: {} }])
-    t.hasStrict(identify({ ...single, ...more } as Status), { alone: false })
+    t.hasStrict(describeClusterIdentity({ ...single, ...more } as Status), { alone: false })
   t.end()
 })

@@ -32,7 +32,7 @@ const open = (t: Test, from: From) => {
     occupy() {},
   }
   const connection = new PushConnection(pushRegistry, request as never, {
-    counts: pushRegistry.countsOf('test'),
+    counts: pushRegistry.getOrCreateCounts('test'),
     end() {},
   })
   const transport: SubscriptionTransport = {

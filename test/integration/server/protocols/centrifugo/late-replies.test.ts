@@ -31,7 +31,7 @@ for (const recovered of [true, false])
     t.strictSame([confirmed.recovered, confirmed.publications], [true, []])
     t.match(await client.replies.find(({ push }) => push?.pub), { push: { pub: { data: { n: 2 } } } })
     t.equal((await listPushes()).length, 1)
-    t.equal(server.node.http.server.pushRegistry.countsOf('centrifugo').delivered, recovered ? 2 : 1)
+    t.equal(server.node.http.server.pushRegistry.getOrCreateCounts('centrifugo').delivered, recovered ? 2 : 1)
   })
 
 test('a client that has discarded recovered: false is told so again', async (t) => {

@@ -23,7 +23,7 @@ const modelFor = (changes: readonly object[], publishing = 'ab', sources: readon
   })
   const own = (name: string) => (publishing.includes(name) ? { status: {}, point: { published: 1 } } : undefined)
   return createModel({
-    listening: { report: { status: { members, log: { kind: 'mesh' } } } },
+    primarySource: { report: { status: { members, log: { kind: 'mesh' } } } },
     own,
     sources,
   } as unknown as Poller)

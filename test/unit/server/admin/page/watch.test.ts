@@ -87,18 +87,18 @@ test('the poller discovers the other nodes, and switches to one of them when its
   world.up(['a', 'b', 'c'])
   const watch = world.watch(urlOf('a'))
   await world.pass(1000)
-  t.equal(watch.listening.url, urlOf('a'))
+  t.equal(watch.primarySource.url, urlOf('a'))
   t.strictSame(watch.sources.map(({ url }) => url).sort(), ['a', 'b', 'c'].map(urlOf))
-  t.equal(watch.own('c')?.status.name, 'c')
+  t.equal(watch.getOwnReport('c')?.status.name, 'c')
   world.up(['b', 'c'], ['a'])
   await world.pass(1500)
-  t.not(watch.listening.url, urlOf('a'))
+  t.not(watch.primarySource.url, urlOf('a'))
   t.equal(watch.isDisconnected, false)
   const before = world.asked.filter((url) => url === urlOf('a')).length
   world.up(['a', 'b', 'c'])
   await world.pass(4000)
   compare(t, world.asked.filter((url) => url === urlOf('a')).length, '>', before, 'it is asked again')
-  t.not(watch.listening.url, urlOf('a'), 'and it stays where it is')
+  t.not(watch.primarySource.url, urlOf('a'), 'and it stays where it is')
 })
 
 test('after all nodes were down, the poller continues with the first one that returns', async (t) => {
@@ -113,7 +113,7 @@ test('after all nodes were down, the poller continues with the first one that re
   world.up(['b'], ['a'])
   await world.pass(4000)
   t.equal(watch.isDisconnected, false)
-  t.equal(watch.listening.url, urlOf('b'))
+  t.equal(watch.primarySource.url, urlOf('b'))
 })
 
 test('the poller stops polling a node that was removed', async (t) => {
@@ -152,16 +152,16 @@ test('the poller shows a refusal, retries with a token, and accepts a partial re
   world.answers.set(urlOf('a'), { status: 401, body: { error } })
   const watch = world.watch(urlOf('a'))
   await world.pass(500)
-  t.strictSame(watch.listening.refused, { status: 401, ...error })
+  t.strictSame(watch.primarySource.refused, { status: 401, ...error })
   const member = { url: urlOf('a'), state: 'alive', ready: true, in_view: true, subscribers: 2 }
   world.answers.set(urlOf('a'), { body: { ready: true, members: [member, { ...member, url: urlOf('b') }] } })
   world.token = 'x'
   watch.wake()
-  await until('told', () => watch.listening.report)
+  await until('told', () => watch.primarySource.report)
   t.equal(world.sent.at(-1), 'Bearer x')
-  t.equal(watch.listening.refused, undefined)
-  t.equal(watch.listening.report?.isPartial, true)
-  t.equal(watch.own('a:1'), undefined)
+  t.equal(watch.primarySource.refused, undefined)
+  t.equal(watch.primarySource.report?.isPartial, true)
+  t.equal(watch.getOwnReport('a:1'), undefined)
   const { nodes } = createModel(watch)
   t.match(nodes, [
     { name: 'a:1', phase: 'ready' },
@@ -172,7 +172,7 @@ test('the poller shows a refusal, retries with a token, and accepts a partial re
     body: { error: { code: 'not_ready', message: 'the node is starting' } },
   })
   await world.pass(2000)
-  t.equal(watch.listening.silence, 'the node is starting')
+  t.equal(watch.primarySource.silence, 'the node is starting')
 })
 
 test('behind a proxy, totals cover the nodes that its requests reach', async (t) => {
