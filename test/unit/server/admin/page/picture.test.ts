@@ -21,10 +21,11 @@ const modelFor = (changes: readonly object[], publishing = 'ab', sources: readon
       ...change,
     }
   })
-  const own = (name: string) => (publishing.includes(name) ? { status: {}, point: { published: 1 } } : undefined)
+  const getOwnReport = (name: string) =>
+    publishing.includes(name) ? { status: {}, point: { published: 1 } } : undefined
   return createModel({
     primarySource: { report: { status: { members, log: { kind: 'mesh' } } } },
-    own,
+    getOwnReport,
     sources,
   } as unknown as Poller)
 }
