@@ -24,6 +24,8 @@ const allowed = [
   /^dist\/client\/carillon\.js$/,
   /^dist\/page\/(page|example)\.(js|css|html)$/,
   /^dist\/page\/report\.css$/,
+  // ARCHITECTURE.md and the READMEs of the core link to these sources.
+  /^src\/core\/(channels\/ring-buffer|log\/floors|log\/lamport-ordered-log|mesh\/gossip)\.ts$/,
   /^src\/sdk\/tryton\/carillon_bus\.py$/,
   /^src\/sdk\/python\/pyproject\.toml$/,
   /^src\/sdk\/python\/carillon\/\w+\.py$/,
