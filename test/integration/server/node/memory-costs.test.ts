@@ -13,11 +13,6 @@ import { message, SingleNode } from '../../../support/single-node.js'
 
 /** A charge must be at least the measured memory, and at most this many times as much. */
 const maxMargin = 1.6
-/**
- * The least heap that a message can take: four references in its slab. A message at a single node takes only 2 bytes
- * more on Node.js 24, which is right at `maxMargin`. So that margin is checked with the messages of a cluster.
- */
-const minMessageBytes = 4 * 8
 const count = 30_000
 /** Keeps all nodes alive, so that none is collected during a measurement. */
 const measured: unknown[] = []
@@ -79,13 +74,11 @@ test('a message, if three nodes publish in turn', (t) => {
 test("a message keeps no copy of its publisher's name when memory fills", (t) => {
   const publish = (node: SingleNode, n: number) =>
     node.publish(message('c', 'x', { publisher: Buffer.alloc(64, `${n % 2}`).toString() }))
-  // V8 compiles in the background, which moves the heap's size by up to 200 kB between two readings. With `count`
-  // messages, that would be 6 bytes for each. The memory grows by the same factor, so that it fills as far.
+  // V8 compiles and discards code in the background, which moves the heap's size by up to 200 kB between two readings.
+  // With `count` messages, that would be 6 of a message's 36 bytes. `maxMemory` is scaled too, so that it fills as far.
   const scale = 8
   const { heap } = measureAlone(publish, { retentionCount: 1e6, maxMemory: scale * 2 ** 25 }, scale * count)
-  t.comment(`its heap: ${heap} of ${costs.message} bytes`)
-  compare(t, costs.message, '>=', heap, 'it is charged enough, which it would not be with a copy of 64 bytes')
-  compare(t, heap, '>=', minMessageBytes, 'the messages were retained')
+  check(t, 'its heap', heap, costs.message)
   t.end()
 })
 
