@@ -1,7 +1,7 @@
 // A publisher of the main tenant. It records each attempt in the model, and checks each outcome against the model.
 import type { Outcome } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import { asRead } from '../../support/pieces.js'
+import { asRead } from '../../support/byte-slices.js'
 import type { IssuedCursor } from '../checkers/cursor-chain.js'
 import { type Attempt, Key, type Payload, parsePosition, precedes } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'

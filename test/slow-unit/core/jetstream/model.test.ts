@@ -3,7 +3,7 @@ import type { Owned } from '../../../../src/core/log/record.js'
 import type { Delivery } from '../../../../src/core/step.js'
 import type { FakeStream } from '../../../scenarios/support/fake-jetstream.js'
 import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
-import { asRead } from '../../../support/pieces.js'
+import { asRead } from '../../../support/byte-slices.js'
 import { fc } from '../../../support/seed.js'
 import { message, textsOf } from '../../../support/single-node.js'
 
