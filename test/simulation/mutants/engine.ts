@@ -33,7 +33,7 @@ export const engineMutants: Mutants = {
     edits: [
       [
         'if (refusal) return refusal\n      // Create',
-        'if (refusal) for (const each of added) channels.open(tenant, each.channel)\n      if (refusal) return refusal\n      // Create',
+        'if (refusal) for (const each of added) channels.getOrCreate(tenant, each.channel)\n      if (refusal) return refusal\n      // Create',
       ],
     ],
     caughtBy: 'markersHaveQuota',
