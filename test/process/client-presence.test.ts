@@ -4,7 +4,7 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
-import { feedLimits } from '../../src/sdk/client/core/feed-liveness.js'
+import { multiplexerLimits } from '../../src/sdk/client/core/feed-liveness.js'
 import { type Client, connect, type PresenceOptions, type SubscriptionStatus } from '../../src/sdk/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
@@ -20,7 +20,7 @@ import { until } from '../support/until.js'
 
 // A busy client may read the first frame of a push connection just before its routine end, which must not count as a
 // failure.
-feedLimits.steadyMs = 0
+multiplexerLimits.steadyMs = 0
 
 /** Sets a state without the library, and returns its version. */
 const sendState = async (url: string, member: string, more: object): Promise<number> => {

@@ -5,7 +5,7 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
 import { getErrorMessage } from './core/failure.js'
-import type { FeedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/feed-entry.js'
+import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
 
 /**
@@ -95,7 +95,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   readonly #ready = createDeferred()
   readonly #done = createDeferred()
   #backlog: Backlog
-  #subscriber: FeedSubscriber | undefined
+  #subscriber: MultiplexedSubscriber | undefined
   /**
    * The subscription's lifecycle state. After it has `failed`, no new events arrive, but events that were already
    * received are still delivered to the application.

@@ -673,7 +673,7 @@ class Loops(unittest.TestCase):
         self.assertTrue(loop_state.http.closed)
 
     # Without a shared poll, no node sees a connection close, so only a leave can remove the member in time.
-    without_polls = mock.patch('carillon.aio._Feed._run', lambda feed: asyncio.Event().wait())
+    without_polls = mock.patch('carillon.aio._Multiplexer._run', lambda multiplexer: asyncio.Event().wait())
 
     @without_polls
     def test_a_member_leaves_with_its_loop_and_joins_again_in_the_next(self):

@@ -3,7 +3,7 @@
 
 import { parseJson } from '../../../shared/parse-json.js'
 import type { Failure } from './failure.js'
-import type { Feed } from './feed.js'
+import type { Multiplexer } from './feed.js'
 import { responseTimeoutMs } from './feed-connection.js'
 import { type Attempt, type Exchange, type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
@@ -28,12 +28,12 @@ export class Discovery {
   constructor(
     private readonly network: Network,
     private readonly tokens: Tokens,
-    private readonly feed: Feed,
+    private readonly multiplexer: Multiplexer,
   ) {}
 
   /** Probes newly discovered nodes, and requests the list of nodes if a refresh is due. */
   evaluate(isPublishing: boolean): void {
-    const { network, feed } = this
+    const { network, multiplexer } = this
     const { options, pool } = network
 
     // Probe each discovered node before using it, because its address may be unreachable from this client.
@@ -44,25 +44,25 @@ export class Discovery {
     }
     pool.toProbe.clear()
 
-    const isIdle = feed.isEmpty && !isPublishing
+    const isIdle = multiplexer.isEmpty && !isPublishing
     const limitMs = isIdle ? idleTimeoutMs : responseTimeoutMs * network.timeoutMultiplier
     for (const exchange of this.#open.values()) exchange.limitMs = limitMs
 
-    const onlyPublishes = isPublishing && feed.server === undefined
-    const needsList = options.discover && (feed.lacksList || onlyPublishes)
+    const onlyPublishes = isPublishing && multiplexer.server === undefined
+    const needsList = options.discover && (multiplexer.lacksList || onlyPublishes)
     if (needsList && network.isDue(this.#nextMs)) this.#requestList()
   }
 
   /** Requests `/cluster` from the current node, updates the pool from the response, and schedules the next request. */
   #requestList(): void {
-    const { network, feed } = this
+    const { network, multiplexer } = this
     const { options, pool, now } = network
     const token = this.tokens.get()
     if (token === undefined) return
 
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
-    const server = feed.server ?? pool.pick(now.ms)
+    const server = multiplexer.server ?? pool.pick(now.ms)
     // Tell the node which URL the client uses to reach it, so that it can detect a proxy. If access control is on, a
     // node does not reveal the list of nodes to clients that come through a proxy.
     this.#sendRequest({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {
@@ -71,7 +71,7 @@ export class Discovery {
       // behind a proxy, and so cannot choose another node.
       const isBehindProxy = pool.handleNodeList(parseJson(text) ?? {})
       if (isBehindProxy && pool.size === 1) this.#nextMs = Number.POSITIVE_INFINITY
-      if (pool.hasObserverFor(server, network.now.ms)) feed.leave(server)
+      if (pool.hasObserverFor(server, network.now.ms)) multiplexer.leave(server)
     })
   }
 
@@ -107,6 +107,6 @@ export class Discovery {
     // such a node still serves its existing clients.
     const isRefused = failure.status !== undefined && failure.status < 500
     if (isRefused || failure.code === 'overloaded') return
-    if (this.network.pool.urls.length > 1) this.feed.leave(server, failure)
+    if (this.network.pool.urls.length > 1) this.multiplexer.leave(server, failure)
   }
 }

@@ -1,7 +1,7 @@
-// One WebSocket, SSE connection or long poll of the client. A `FeedConnection` knows how to request subscriptions on
-// its transport, and when the connection times out. `Feed` decides which subscriptions the connection carries, and what
+// One WebSocket, SSE connection or long poll of the client. A `MultiplexedConnection` knows how to request subscriptions on
+// its transport, and when the connection times out. `Multiplexer` decides which subscriptions the connection carries, and what
 // to do when it ends.
-import { type FeedEntry, isMember } from './feed-entry.js'
+import { isMember, type MultiplexerEntry } from './feed-entry.js'
 import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
 import type { TransportName } from './options.js'
 
@@ -11,12 +11,12 @@ const maxPollMessages = 500
 /** How late a ping, or the response of `/cluster`, may be before the client fails over to another node. */
 export const responseTimeoutMs = 3000
 
-export class FeedConnection implements Attempt {
+export class MultiplexedConnection implements Attempt {
   readonly server: string
   token: string
   readonly exchange: Exchange
   /** The subscriptions whose frames this connection accepts, by subscription number. */
-  readonly entries = new Map<number, FeedEntry>()
+  readonly entries = new Map<number, MultiplexerEntry>()
   /** True once the WebSocket has opened and can send frames. */
   isOpen = false
   /** True once a node has sent a frame on this connection, which proves that the transport works. */
@@ -34,7 +34,7 @@ export class FeedConnection implements Attempt {
     private readonly network: Network,
     readonly transport: TransportName,
     { server, token, isReturn }: Attempt & { readonly isReturn: boolean },
-    wanted: readonly FeedEntry[],
+    wanted: readonly MultiplexerEntry[],
     { onOpen, onFrames, onResponse, onProgress, onFailure }: Required<ExchangeListener>,
   ) {
     const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
@@ -55,7 +55,7 @@ export class FeedConnection implements Attempt {
   }
 
   /** Sends one long poll for all `wanted` subscriptions. */
-  #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
+  #poll(wanted: readonly MultiplexerEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
     const subscriptions = wanted.map((entry) => this.#createRequest(entry, isReturn && entry.server === this.server))
     // Check whether this server has already accepted every subscription. If not, the long poll must return without
@@ -78,7 +78,7 @@ export class FeedConnection implements Attempt {
    * Builds the request for one subscription, and gives the subscription a new number, so that frames sent under its
    * previous number are ignored.
    */
-  #createRequest(entry: FeedEntry, isNextPoll = false): object {
+  #createRequest(entry: MultiplexerEntry, isNextPoll = false): object {
     this.drop(entry)
     const number = this.#nextNumber++
     this.entries.set(number, entry)
@@ -94,7 +94,7 @@ export class FeedConnection implements Attempt {
   }
 
   /** Ignores all further frames of a subscription, until it is requested again. */
-  drop(entry: FeedEntry): void {
+  drop(entry: MultiplexerEntry): void {
     if (entry.number !== undefined) this.entries.delete(entry.number)
     entry.state = 'off'
     entry.number = undefined
@@ -106,7 +106,7 @@ export class FeedConnection implements Attempt {
   }
 
   /** Sends the frames that switch an open WebSocket to the given token and to exactly the `wanted` subscriptions. */
-  updateSocket(wanted: ReadonlySet<FeedEntry>, token: string | undefined): void {
+  updateSocket(wanted: ReadonlySet<MultiplexerEntry>, token: string | undefined): void {
     const { network, exchange, entries } = this
     if (!this.isOpen) return
     if (token !== undefined && token !== this.token) {
@@ -140,7 +140,7 @@ export class FeedConnection implements Attempt {
    * Reopening is postponed (the result is false) until the node has responded to all subscriptions that are already
    * requested.
    */
-  isOutdated(wanted: ReadonlySet<FeedEntry>, token: string): boolean {
+  isOutdated(wanted: ReadonlySet<MultiplexerEntry>, token: string): boolean {
     const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
     const awaitsResponse = requested.some((entry) => entry.state === 'pending' && wanted.has(entry))
     if (awaitsResponse) return false

@@ -1,4 +1,4 @@
-// One subscription inside the client's state machine. A `FeedEntry` builds the subscription's requests, turns the
+// One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns the
 // node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
 import type { CarillonError } from './errors.js'
@@ -44,7 +44,7 @@ export interface SubscriptionTarget {
  * A subscription as `Client` passes it to the state machine: the requested channels, and the backlog that receives its
  * events.
  */
-export interface FeedSubscriber extends SubscriptionTarget {
+export interface MultiplexedSubscriber extends SubscriptionTarget {
   readonly backlog: Backlog
   /** True if each message should also carry its raw JSON text. */
   readonly withText: boolean
@@ -57,7 +57,7 @@ export interface FeedSubscriber extends SubscriptionTarget {
   onStatus(status: SubscriptionStatus): void
 }
 
-export class FeedEntry {
+export class MultiplexerEntry {
   /** The deadline for the subscription's first connection. It becomes Infinity once the subscription has connected. */
   connectByMs: number
   /** The server that was last reported to the application in a `connected` status. Undefined after a failure. */
@@ -109,7 +109,7 @@ export class FeedEntry {
 
   constructor(
     private readonly network: Network,
-    readonly subscriber: FeedSubscriber,
+    readonly subscriber: MultiplexedSubscriber,
     /**
      * How many times the client had called the application's token function when this subscription was created. Tokens
      * from later calls are newer than the subscription.
@@ -198,7 +198,7 @@ export class FeedEntry {
 
 const emptyChannelGap: Gap = { type: 'gap', reason: 'empty' }
 
-export const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.member !== undefined
+export const isMember = ({ subscriber }: MultiplexerEntry): boolean => subscriber.member !== undefined
 
 /**
  * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's

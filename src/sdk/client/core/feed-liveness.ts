@@ -1,9 +1,9 @@
 // Judges whether the subscriptions' connection is alive. It tests the connection when the device may have slept, and
-// adapts the timeouts to a slow link. `Feed` reports what arrives, and replaces a connection that fails a test.
-import type { FeedConnection } from './feed-connection.js'
+// adapts the timeouts to a slow link. `Multiplexer` reports what arrives, and replaces a connection that fails a test.
+import type { MultiplexedConnection } from './feed-connection.js'
 import type { Network } from './network.js'
 
-export const feedLimits = {
+export const multiplexerLimits = {
   /**
    * Once a connection has worked for this long, the back-off is reset, so that the client reconnects promptly if the
    * connection fails later.
@@ -25,7 +25,7 @@ export const feedLimits = {
   freshMs: 700,
 }
 
-export class FeedLiveness {
+export class ConnectionLiveness {
   /** When bytes last arrived on the connection, for any subscription. */
   receivedMs = Number.NEGATIVE_INFINITY
   /**
@@ -46,14 +46,14 @@ export class FeedLiveness {
    * Starts to test whether the connection is alive. Only a WebSocket can be probed. An SSE connection or a long poll
    * fails the check unless it happens to receive something.
    */
-  beginCheck(connection: FeedConnection): void {
+  beginCheck(connection: MultiplexedConnection): void {
     const nowMs = this.network.now.ms
     // Do not restart a running check that has received nothing yet, because that would only postpone its deadline.
     const isAwaitingFrame = this.#checksMs.length > 0 && this.receivedMs <= this.#checkedMs
     if (isAwaitingFrame) return
 
     this.#checkedMs = nowMs
-    const delays = connection.transport === 'ws' ? feedLimits.socketChecksMs : feedLimits.requestChecksMs
+    const delays = connection.transport === 'ws' ? multiplexerLimits.socketChecksMs : multiplexerLimits.requestChecksMs
     this.#checksMs = delays.map((ms) => nowMs + ms)
     connection.probe()
   }
@@ -66,7 +66,7 @@ export class FeedLiveness {
   failsCheck(): boolean {
     let hasFailed = false
     while (this.#checksMs[0] && this.network.isDue(this.#checksMs[0])) {
-      const hasFreshFrame = this.receivedMs > this.#checksMs[0] - feedLimits.freshMs
+      const hasFreshFrame = this.receivedMs > this.#checksMs[0] - multiplexerLimits.freshMs
       if (hasFreshFrame) this.passCheck()
       else hasFailed = true
       this.#checksMs.shift()
@@ -79,7 +79,7 @@ export class FeedLiveness {
    * have arrived promptly for the length of one full timeout. Promptly means that no pause was longer than half of the
    * timeout.
    */
-  onFrames(connection: FeedConnection): void {
+  onFrames(connection: MultiplexedConnection): void {
     const { limitMs } = connection.exchange
     const nowMs = this.network.now.ms
     const pauseMs = nowMs - this.receivedMs
@@ -89,16 +89,19 @@ export class FeedLiveness {
   }
 
   /** Updates `isBehindProxy` from a connection that has ended. */
-  onClosed({ transport, isLive, isPinged }: FeedConnection): void {
+  onClosed({ transport, isLive, isPinged }: MultiplexedConnection): void {
     if (isLive && transport !== 'poll') this.isBehindProxy = !isPinged
   }
 
   extendTimeouts(): void {
-    this.network.timeoutMultiplier = Math.min(feedLimits.maxTimeoutMultiplier, 2 * this.network.timeoutMultiplier)
+    this.network.timeoutMultiplier = Math.min(
+      multiplexerLimits.maxTimeoutMultiplier,
+      2 * this.network.timeoutMultiplier,
+    )
   }
 
   /** Halves the timeouts, if they were extended for a slow link. */
-  shortenTimeouts(connection: FeedConnection): void {
+  shortenTimeouts(connection: MultiplexedConnection): void {
     if (this.network.timeoutMultiplier === 1) return
     this.#promptSinceMs = this.receivedMs
     this.network.timeoutMultiplier /= 2

@@ -1,15 +1,15 @@
-// The receiving side of the client's state machine. `Feed` maintains one connection for all active subscriptions,
+// The receiving side of the client's state machine. `Multiplexer` maintains one connection for all active subscriptions,
 // passes each frame to its subscription, and decides what to do when a node refuses a request or the connection ends.
-// `ClientMachine` calls `Feed` on each step.
+// `ClientMachine` calls `Multiplexer` on each step.
 
 import { parseJson } from '../../../shared/parse-json.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
 import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLimitCode } from './failure.js'
-import { FeedConnection } from './feed-connection.js'
-import { FeedEntry, type FeedSubscriber, isMember } from './feed-entry.js'
-import { FeedLiveness, feedLimits } from './feed-liveness.js'
+import { MultiplexedConnection } from './feed-connection.js'
+import { isMember, type MultiplexedSubscriber, MultiplexerEntry } from './feed-entry.js'
+import { ConnectionLiveness, multiplexerLimits } from './feed-liveness.js'
 import { type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
 import { TransportChoice } from './transport-choice.js'
@@ -29,12 +29,12 @@ export type PageState = 'active' | 'frozen' | 'left'
  * 3. If a transport fails to open without any response from a node, the next transport is tried at the same server. If
  *    the failure was a timeout, the client first backs off, as before a retry.
  */
-export class Feed {
-  readonly #entries = new Map<FeedSubscriber, FeedEntry>()
+export class Multiplexer {
+  readonly #entries = new Map<MultiplexedSubscriber, MultiplexerEntry>()
   readonly #failover: Failover
   readonly #transport: TransportChoice
-  readonly #liveness: FeedLiveness
-  #connection: FeedConnection | undefined
+  readonly #liveness: ConnectionLiveness
+  #connection: MultiplexedConnection | undefined
   /**
    * The server to reconnect to, if the previous connection ended without a failure. Undefined if the client must choose
    * a server afresh.
@@ -60,7 +60,7 @@ export class Feed {
   ) {
     this.#failover = new Failover(network, tokens)
     this.#transport = new TransportChoice(network)
-    this.#liveness = new FeedLiveness(network)
+    this.#liveness = new ConnectionLiveness(network)
   }
 
   get isEmpty(): boolean {
@@ -84,12 +84,12 @@ export class Feed {
     return haveAllFailed && !this.#server
   }
 
-  add(subscriber: FeedSubscriber): void {
-    this.#entries.set(subscriber, new FeedEntry(this.network, subscriber, this.tokens.calls))
+  add(subscriber: MultiplexedSubscriber): void {
+    this.#entries.set(subscriber, new MultiplexerEntry(this.network, subscriber, this.tokens.calls))
     this.scheduleReview()
   }
 
-  remove(subscriber: FeedSubscriber): void {
+  remove(subscriber: MultiplexedSubscriber): void {
     const entry = this.#entries.get(subscriber)
     if (entry) entry.isRemoved = true
     this.#entries.delete(subscriber)
@@ -140,7 +140,7 @@ export class Feed {
     if (this.#connection?.server !== server) return
     // Keep the subscriptions' connection open if a separate HTTP request to the node timed out while messages are still
     // arriving. The node is evidently alive; on a slow link, the request was merely delayed by the message traffic.
-    const isReceiving = this.#liveness.receivedMs > this.network.now.ms - feedLimits.steadyMs
+    const isReceiving = this.#liveness.receivedMs > this.network.now.ms - multiplexerLimits.steadyMs
     if (failure?.isTimeout && isReceiving) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
@@ -201,7 +201,7 @@ export class Feed {
   }
 
   /** Tells each disconnected subscription once that it waits for the token function. */
-  #reportTokenFailure(entries: Iterable<FeedEntry>): void {
+  #reportTokenFailure(entries: Iterable<MultiplexerEntry>): void {
     const { reason } = this.tokens
     for (const entry of entries) {
       if (entry.state === 'off' && entry.reason !== reason) entry.notifyWaiting('', reason, 0)
@@ -212,9 +212,9 @@ export class Feed {
    * Returns the subscriptions that are ready to receive events, and ends the subscriptions whose connect timeout has
    * expired.
    */
-  #collectWanted(): ReadonlySet<FeedEntry> {
+  #collectWanted(): ReadonlySet<MultiplexerEntry> {
     const nowMs = this.network.now.ms
-    const wanted = new Set<FeedEntry>()
+    const wanted = new Set<MultiplexerEntry>()
     this.#reviewMs = Number.POSITIVE_INFINITY
     let unproven = 0
     for (const entry of this.#entries.values()) {
@@ -241,31 +241,37 @@ export class Feed {
   }
 
   /** Opens a connection for the `wanted` subscriptions, unless the client must still wait for a back-off or a token. */
-  #connect(wanted: ReadonlySet<FeedEntry>): void {
+  #connect(wanted: ReadonlySet<MultiplexerEntry>): void {
     const { network } = this
     const next = this.#failover.nextAttempt()
     if (!next) return
     const attempt = { server: this.#server ?? next.server, token: next.token, isReturn: this.#server !== undefined }
-    const connection: FeedConnection = new FeedConnection(network, this.#transport.current, attempt, [...wanted], {
-      onOpen: () => {
-        connection.isOpen = true
-        this.scheduleReview()
+    const connection: MultiplexedConnection = new MultiplexedConnection(
+      network,
+      this.#transport.current,
+      attempt,
+      [...wanted],
+      {
+        onOpen: () => {
+          connection.isOpen = true
+          this.scheduleReview()
+        },
+        onProgress: () => {
+          this.#liveness.receivedMs = network.now.ms
+          // A large response is still arriving, so do not let the subscriptions' connect timeouts expire meanwhile.
+          const earliestTimeoutMs = network.now.ms + network.options.attemptTimeoutMs
+          for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, earliestTimeoutMs)
+        },
+        onFrames: (texts) => this.#receive(connection, texts),
+        onResponse: (reply) => this.#onPollResponse(connection, reply),
+        onFailure: (failure) => this.#onFailure(connection, failure),
       },
-      onProgress: () => {
-        this.#liveness.receivedMs = network.now.ms
-        // A large response is still arriving, so do not let the subscriptions' connect timeouts expire meanwhile.
-        const earliestTimeoutMs = network.now.ms + network.options.attemptTimeoutMs
-        for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, earliestTimeoutMs)
-      },
-      onFrames: (texts) => this.#receive(connection, texts),
-      onResponse: (reply) => this.#onPollResponse(connection, reply),
-      onFailure: (failure) => this.#onFailure(connection, failure),
-    })
+    )
     this.#connection = connection
   }
 
   /** Handles the response to a long poll, and ends that poll so that the next one is sent. */
-  #onPollResponse(connection: FeedConnection, reply: HttpReply): void {
+  #onPollResponse(connection: MultiplexedConnection, reply: HttpReply): void {
     const { frames, moved } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown; readonly moved?: true }
     if (!Array.isArray(frames) || frames.length === 0) {
       this.#onFailure(connection, parseErrorReply(connection.exchange.path, reply))
@@ -296,8 +302,8 @@ export class Feed {
    * Handles the frames that have arrived on a connection. Returns true if all of them were ordinary messages that have
    * changed no timeout and no subscription's state, so that the state machine can skip its evaluation.
    */
-  #receive(connection: FeedConnection, texts: readonly string[]): boolean {
-    const updated = new Set<FeedEntry>()
+  #receive(connection: MultiplexedConnection, texts: readonly string[]): boolean {
+    const updated = new Set<MultiplexerEntry>()
     const { limitMs } = connection.exchange
     let messages = 0
     this.#liveness.onFrames(connection)
@@ -327,7 +333,7 @@ export class Feed {
   }
 
   /** Handles a ping, or a list of nodes, which a node sends in place of a ping. */
-  #onPing(connection: FeedConnection, frame: Frame): void {
+  #onPing(connection: MultiplexedConnection, frame: Frame): void {
     const { pool, now } = this.network
     if (frame.type === 'nodes') pool.handleNodeList(frame as object)
     connection.isPinged = true
@@ -340,7 +346,7 @@ export class Feed {
    * Adds a frame's event or cursor to a subscription's backlog. Returns false if the frame was dropped because the
    * backlog is overfull.
    */
-  #addToBacklog(connection: FeedConnection, entry: FeedEntry, frame: Frame, text: string): boolean {
+  #addToBacklog(connection: MultiplexedConnection, entry: MultiplexerEntry, frame: Frame, text: string): boolean {
     const { network } = this
     const { server, transport, exchange } = connection
     const { backlog } = entry.subscriber
@@ -367,10 +373,10 @@ export class Feed {
   }
 
   /** Records that the first frame of a subscription has arrived, which proves that the node and the transport work. */
-  #recordSuccess(connection: FeedConnection): void {
+  #recordSuccess(connection: MultiplexedConnection): void {
     connection.isLive = true
     if (connection.transport !== 'poll') this.#liveness.passCheck()
-    this.#failover.recordConnect(connection.server, feedLimits.steadyMs)
+    this.#failover.recordConnect(connection.server, multiplexerLimits.steadyMs)
     this.#transport.recordSuccess()
   }
 
@@ -378,7 +384,7 @@ export class Feed {
    * Handles a node's refusal of one subscription. The subscription is retried later, with newer credentials or at
    * another node, or else ends with an error.
    */
-  #onRefused(connection: FeedConnection, entry: FeedEntry, failure: Failure): void {
+  #onRefused(connection: MultiplexedConnection, entry: MultiplexerEntry, failure: Failure): void {
     const { network, tokens } = this
     const { reason, code = '', retryAfterMs = 0 } = failure
     const { server } = connection
@@ -418,7 +424,7 @@ export class Feed {
   }
 
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
-  #onErrorFrame(connection: FeedConnection, frame: Frame): void {
+  #onErrorFrame(connection: MultiplexedConnection, frame: Frame): void {
     const failure = parseErrorFrame(frame)
     // The client's only request with an `id` is `authenticate`.
     const refusesNewToken = frame.id !== undefined
@@ -437,7 +443,7 @@ export class Feed {
   }
 
   /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
-  #onFailure(connection: FeedConnection, failure: Failure): void {
+  #onFailure(connection: MultiplexedConnection, failure: Failure): void {
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
       // Back off before trying the next transport after a timeout, because the cause may be an overloaded node rather
@@ -447,7 +453,7 @@ export class Feed {
   }
 
   /** Abandons a connection. Schedules the next attempt, or ends the subscriptions if the refusal is final. */
-  #failOver(connection: FeedConnection, failure: Failure): void {
+  #failOver(connection: MultiplexedConnection, failure: Failure): void {
     const { network, tokens } = this
     const failover = this.#failover
     const { server, token } = connection
@@ -490,7 +496,7 @@ export class Feed {
    * malformed, one of the new (never accepted) subscriptions is at fault. To find it, the client halves the number of
    * new subscriptions per request until only one is left.
    */
-  #endRefused(carried: readonly FeedEntry[], refusal: RefusedError): void {
+  #endRefused(carried: readonly MultiplexerEntry[], refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)
     const suspects = isAboutRequest ? carried.filter(({ server }) => server === undefined) : []
     if (suspects.length > 1) {
@@ -515,7 +521,7 @@ export class Feed {
     this.#server = server
   }
 
-  #end(entry: FeedEntry, error: CarillonError): void {
+  #end(entry: MultiplexerEntry, error: CarillonError): void {
     this.remove(entry.subscriber)
     entry.notify({ type: 'ended', error })
   }

@@ -4,8 +4,8 @@
 import { ApiCall, type ApiRequest } from './api-call.js'
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
-import { Feed, type PageState } from './feed.js'
-import type { FeedSubscriber } from './feed-entry.js'
+import { Multiplexer, type PageState } from './feed.js'
+import type { MultiplexedSubscriber } from './feed-entry.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type PublishCall } from './outbox.js'
@@ -16,7 +16,7 @@ import { Tokens } from './tokens.js'
  * `tick` input, so that calls made together can share one request.
  */
 type UserInput =
-  | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
+  | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: MultiplexedSubscriber }
   /**
    * Tells the state machine that a subscription's full backlog has free space again, so that the subscription can
    * resume.
@@ -48,7 +48,7 @@ export type ClientInput =
 export class ClientMachine {
   readonly #network: Network
   readonly #tokens: Tokens
-  readonly #feed: Feed
+  readonly #multiplexer: Multiplexer
   readonly #outbox: Outbox
   /**
    * A separate publish queue for presence requests (state updates and leaves). Nodes do not accept presence requests in
@@ -71,10 +71,10 @@ export class ClientMachine {
     const network = new Network(options, random)
     this.#network = network
     this.#tokens = new Tokens(network)
-    this.#feed = new Feed(network, this.#tokens)
+    this.#multiplexer = new Multiplexer(network, this.#tokens)
     this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
-    this.#discovery = new Discovery(network, this.#tokens, this.#feed)
+    this.#discovery = new Discovery(network, this.#tokens, this.#multiplexer)
   }
 
   /** When the next `tick` is due. Infinity if the client has nothing to do. */
@@ -124,20 +124,20 @@ export class ClientMachine {
         this.#outbox.cancel(input.reason, input.publish)
         break
       case 'subscribe':
-        this.#feed.add(input.subscriber)
+        this.#multiplexer.add(input.subscriber)
         break
       case 'unsubscribe':
-        this.#feed.remove(input.subscriber)
+        this.#multiplexer.remove(input.subscriber)
         break
       case 'resume':
-        this.#feed.scheduleReview()
+        this.#multiplexer.scheduleReview()
         break
       case 'check':
-        this.#feed.check()
+        this.#multiplexer.check()
         this.#tokens.retryMs = 0
         break
       case 'page':
-        this.#feed.setPage(input.state)
+        this.#multiplexer.setPage(input.state)
         break
       case 'call':
         this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
@@ -161,7 +161,7 @@ export class ClientMachine {
     network.wakeAt = Number.POSITIVE_INFINITY
     network.expire()
 
-    this.#feed.evaluate()
+    this.#multiplexer.evaluate()
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
     const earlierBans = new Map<string, unknown>()
@@ -172,7 +172,7 @@ export class ClientMachine {
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
     // that has just ended may have left a deadline behind.
     const isIdle =
-      this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0
+      this.#multiplexer.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0
     if (isIdle) network.wakeAt = Number.POSITIVE_INFINITY
     network.scheduleTimeouts()
   }

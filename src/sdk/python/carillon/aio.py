@@ -50,7 +50,7 @@ _Result = TypeVar('_Result')
 _MAX_CONCURRENT_REQUESTS = 16
 # Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further
 # subscriptions start another poll.
-_MAX_FEED_CHANNELS = 1000
+_MAX_POLL_CHANNELS = 1000
 # A subscription with this many unprocessed poll responses stops being polled until the application has processed them.
 _MAX_PAGES_AHEAD = 32
 # A new subscription restarts the shared long poll after this delay, so that several new subscriptions cause only one
@@ -424,7 +424,7 @@ class _StreamClient(Client):
 
 
 class _Iterator(Reader[Item]):
-    """Base class of the asyncio iterators, which normally get their messages from a poll that they share (`_Feed`).
+    """Base class of the asyncio iterators, which normally get their messages from a shared poll (`_Multiplexer`).
 
     An iterator sends a poll of its own only when it is opened, and after an error in the shared poll. If its event loop
     ends, the iterator is detached but keeps its cursor, and the next get() opens it again in the loop of that call.
@@ -436,9 +436,9 @@ class _Iterator(Reader[Item]):
         self._timeout = timeout
         self._loop_state: _LoopState | None = None
         self._is_open = False
-        # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone,
+        # What supplies this reader's next response: a `_Multiplexer`, a task that polls for this reader alone,
         # or None.
-        self._source: _Feed | asyncio.Task[None] | None = None
+        self._source: _Multiplexer | asyncio.Task[None] | None = None
         self._error: Exception | None = None
         return self
 
@@ -517,7 +517,7 @@ class _Iterator(Reader[Item]):
 
         self._arrived.set()
         loop_state.readers.discard(self)
-        if isinstance(source, _Feed):
+        if isinstance(source, _Multiplexer):
             source.remove(self)
         elif source:
             source.cancel()
@@ -660,7 +660,7 @@ class _LoopState:
         # The presence rooms that this client still has to leave, by presence session id.
         self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
-        self.feeds: list[_Feed] = []
+        self.multiplexers: list[_Multiplexer] = []
         self.tasks: set[asyncio.Task[Any]] = set()
 
         # The application's token function may be a coroutine function, so it runs in this loop even for other threads.
@@ -796,16 +796,16 @@ class _LoopState:
             reader._poll_alone(self)
             return
         size = len(reader._target['channels']) + len(reader._target.get('patterns', ()))
-        feed = self._find_feed(size)
-        reader._source = feed
-        feed.add(reader, size)
+        multiplexer = self._find_multiplexer(size)
+        reader._source = multiplexer
+        multiplexer.add(reader, size)
 
-    def _find_feed(self, size: int) -> _Feed:
+    def _find_multiplexer(self, size: int) -> _Multiplexer:
         """Return the first shared poll with capacity for `size` more channels and patterns, or start a new one."""
-        for feed in self.feeds:
-            if sum(feed.sizes.values()) + size <= _MAX_FEED_CHANNELS:
-                return feed
-        return _Feed(self)
+        for multiplexer in self.multiplexers:
+            if sum(multiplexer.sizes.values()) + size <= _MAX_POLL_CHANNELS:
+                return multiplexer
+        return _Multiplexer(self)
 
     def spawn(self, work: Coroutine[Any, Any, _Result]) -> asyncio.Task[_Result]:
         """Start a task that is cancelled when the client or its loop closes. An unretrieved exception is not logged."""
@@ -833,7 +833,7 @@ def _retrieve_exception(task: asyncio.Task[Any]) -> None:
         task.exception()
 
 
-class _Feed:
+class _Multiplexer:
     """Serves many subscriptions (readers) with one shared long poll.
 
     Each reader is polled from its own cursor, so a poll can be aborted at any time without losing messages. Adding a
@@ -851,7 +851,7 @@ class _Feed:
         # True if the running poll is out of date, because a reader has been added or a member has left its room.
         self._has_changed = False
 
-        loop_state.feeds.append(self)
+        loop_state.multiplexers.append(self)
         task = loop_state.spawn(self._run())
         task.add_done_callback(self._end)
 
@@ -861,7 +861,7 @@ class _Feed:
         self._replace_poll(_JOIN_SECONDS)
 
     def remove(self, reader: _Iterator[Any]) -> None:
-        """Stop polling for a reader. The feed ends with its last reader."""
+        """Stop polling for a reader. The multiplexer ends with its last reader."""
         del self.sizes[reader]
         if self._poll and not self.sizes:
             self._poll.cancel()
@@ -904,7 +904,7 @@ class _Feed:
 
         Unlike a `finally` block, this callback also runs if the task is cancelled before it starts.
         """
-        self._loop_state.feeds.remove(self)
+        self._loop_state.multiplexers.remove(self)
         for reader in self.sizes:
             if task.cancelled():
                 # The loop may be shutting down, so start nothing until the application asks.
@@ -926,7 +926,7 @@ class _Feed:
         for frame in response['frames']:
             reader = readers[frame['subscription']]
             if reader._source is not self:
-                continue  # The reader has left this feed while the poll was running.
+                continue  # The reader has left this multiplexer while the poll was running.
             if frame['type'] == 'message':
                 page['messages'].append(frame)
             elif frame['type'] == 'gap':

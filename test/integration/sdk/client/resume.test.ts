@@ -1,7 +1,7 @@
 // `checkConnection()` with a real node, as an app on a phone calls it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
-import { feedLimits } from '../../../../src/sdk/client/core/feed-liveness.js'
+import { multiplexerLimits } from '../../../../src/sdk/client/core/feed-liveness.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { TcpProxy } from '../../../support/tcp-proxy.js'
 import { publish, startNode } from '../../../support/test-nodes.js'
@@ -28,7 +28,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     await until('the phone has joined', () => room.count === 1)
 
     phone.checkConnection()
-    await sleep(Math.max(...feedLimits.socketChecksMs, ...feedLimits.requestChecksMs) + 500)
+    await sleep(Math.max(...multiplexerLimits.socketChecksMs, ...multiplexerLimits.requestChecksMs) + 500)
     proxy.silence()
     await publish(node, 'news', {})
     phone.checkConnection()

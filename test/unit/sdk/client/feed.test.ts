@@ -1,7 +1,7 @@
 // Which subscriptions a client requests, what it makes of their frames, and what it does when a node refuses one.
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.js'
-import { Feed } from '../../../../src/sdk/client/core/feed.js'
+import { Multiplexer } from '../../../../src/sdk/client/core/feed.js'
 import { a, b, errorFrame, messageFrame, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 
@@ -263,7 +263,7 @@ test('ordinary messages cause no evaluation, but one that fills the backlog does
   const script = new Script()
   script.subscribe('news', { backlog: new Backlog('now', 3) })
   const socket = script.last.accept()
-  const evaluations = t.capture(Feed.prototype, 'evaluate', Feed.prototype.evaluate)
+  const evaluations = t.capture(Multiplexer.prototype, 'evaluate', Multiplexer.prototype.evaluate)
   const countFor = (...frames: readonly object[]): number => socket.send(...frames) && evaluations().length
   t.equal(countFor(messageFrame(0, 'c1')), 0)
   t.equal(countFor(messageFrame(0, 'c2'), { type: 'ping' }), 1)

@@ -4,7 +4,7 @@ import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
 import type { CarillonError } from '../../../../src/sdk/client/core/errors.js'
 import type { BusEvent } from '../../../../src/sdk/client/core/event.js'
 import type { Failure, HttpReply } from '../../../../src/sdk/client/core/failure.js'
-import type { FeedSubscriber, SubscriptionStatus } from '../../../../src/sdk/client/core/feed-entry.js'
+import type { MultiplexedSubscriber, SubscriptionStatus } from '../../../../src/sdk/client/core/feed-entry.js'
 import { type ClientInput, ClientMachine } from '../../../../src/sdk/client/core/machine.js'
 import { type ConnectOptions, withDefaults } from '../../../../src/sdk/client/core/options.js'
 import type { PublishCall, PublishOptions } from '../../../../src/sdk/client/core/outbox.js'
@@ -212,10 +212,10 @@ export class Script {
     this.step({ type: 'tokenFailed', call, error: new Error('no issuer') })
   }
 
-  subscribe(channel = 'news', more: Partial<FeedSubscriber> = {}) {
+  subscribe(channel = 'news', more: Partial<MultiplexedSubscriber> = {}) {
     const statuses: SubscriptionStatus[] = []
     const { backlog = new Backlog('now', 1000) } = more
-    const subscriber: FeedSubscriber = {
+    const subscriber: MultiplexedSubscriber = {
       channels: [channel],
       backlog,
       withText: false,

@@ -2,7 +2,7 @@ import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
 import type { CarillonError } from '../../../../src/sdk/client/core/errors.js'
 import type { BusEvent } from '../../../../src/sdk/client/core/event.js'
 import type { HttpReply } from '../../../../src/sdk/client/core/failure.js'
-import type { FeedSubscriber, SubscriptionStatus } from '../../../../src/sdk/client/core/feed-entry.js'
+import type { MultiplexedSubscriber, SubscriptionStatus } from '../../../../src/sdk/client/core/feed-entry.js'
 import { type ClientInput, ClientMachine } from '../../../../src/sdk/client/core/machine.js'
 import type { ClientEffect } from '../../../../src/sdk/client/core/network.js'
 import { type ConnectOptions, type TransportName, withDefaults } from '../../../../src/sdk/client/core/options.js'
@@ -57,7 +57,7 @@ const kinds: { readonly [name: string]: Wire['kind'] } = {
 }
 
 /** A subscription of the application. It processes one event in `eventMs`. */
-export class Consumer implements FeedSubscriber {
+export class Consumer implements MultiplexedSubscriber {
   readonly backlog: Backlog
   readonly withText = false
   readonly events: BusEvent[] = []
