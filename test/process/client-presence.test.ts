@@ -4,7 +4,7 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
-import { multiplexerLimits } from '../../src/sdk/client/core/feed-liveness.js'
+import { multiplexerLimits } from '../../src/sdk/client/core/connection-liveness.js'
 import { type Client, connect, type PresenceOptions, type SubscriptionStatus } from '../../src/sdk/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'

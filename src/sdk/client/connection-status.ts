@@ -1,7 +1,7 @@
 // The status of a client's connection, as `Client.status` reports it. All subscriptions share that connection, so its
 // status follows from theirs.
 import type { CarillonError } from './core/errors.js'
-import type { SubscriptionStatus } from './core/feed-entry.js'
+import type { SubscriptionStatus } from './core/multiplexer-entry.js'
 
 /** The status of the connection on which a client receives messages. Publishes do not depend on it. */
 export type ConnectionStatus =

@@ -16,7 +16,7 @@ export {
 export type { ConnectionStatus } from './connection-status.js'
 export * from './core/errors.js'
 export type { BusEvent, Content, Gap, Message } from './core/event.js'
-export type { SubscriptionStatus } from './core/feed-entry.js'
+export type { SubscriptionStatus } from './core/multiplexer-entry.js'
 export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'
 export type { ChannelEvent, Occupancy, OccupancyQuery, UserEvent, Watcher, WatchOptions } from './occupancy.js'

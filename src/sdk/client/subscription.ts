@@ -5,8 +5,8 @@ import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
 import { getErrorMessage } from './core/failure.js'
-import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/feed-entry.js'
 import type { ClientInput } from './core/machine.js'
+import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/multiplexer-entry.js'
 
 /**
  * Persistent storage for a subscription's cursor, so that the subscription resumes where it stopped when the

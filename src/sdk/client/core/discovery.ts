@@ -3,8 +3,8 @@
 
 import { parseJson } from '../../../shared/parse-json.js'
 import type { Failure } from './failure.js'
-import type { Multiplexer } from './feed.js'
-import { responseTimeoutMs } from './feed-connection.js'
+import { responseTimeoutMs } from './multiplexed-connection.js'
+import type { Multiplexer } from './multiplexer.js'
 import { type Attempt, type Exchange, type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
 

@@ -1,7 +1,7 @@
 // `checkConnection()` with a real node, as an app on a phone calls it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
-import { multiplexerLimits } from '../../../../src/sdk/client/core/feed-liveness.js'
+import { multiplexerLimits } from '../../../../src/sdk/client/core/connection-liveness.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { TcpProxy } from '../../../support/tcp-proxy.js'
 import { publish, startNode } from '../../../support/test-nodes.js'

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.js'
 import { extractElements, extractProperty } from '../../../../src/sdk/client/core/event.js'
-import { responseTimeoutMs } from '../../../../src/sdk/client/core/feed-connection.js'
+import { responseTimeoutMs } from '../../../../src/sdk/client/core/multiplexed-connection.js'
 import { upgradeDelay } from '../../../../src/sdk/client/core/transport-choice.js'
 import { type Consumer, errorReply, servers, World } from './world.js'
 

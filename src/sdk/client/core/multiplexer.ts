@@ -3,13 +3,13 @@
 // `ClientMachine` calls `Multiplexer` on each step.
 
 import { parseJson } from '../../../shared/parse-json.js'
+import { ConnectionLiveness, multiplexerLimits } from './connection-liveness.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
 import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLimitCode } from './failure.js'
-import { MultiplexedConnection } from './feed-connection.js'
-import { isMember, type MultiplexedSubscriber, MultiplexerEntry } from './feed-entry.js'
-import { ConnectionLiveness, multiplexerLimits } from './feed-liveness.js'
+import { MultiplexedConnection } from './multiplexed-connection.js'
+import { isMember, type MultiplexedSubscriber, MultiplexerEntry } from './multiplexer-entry.js'
 import { type Network, noToken } from './network.js'
 import type { Tokens } from './tokens.js'
 import { TransportChoice } from './transport-choice.js'

@@ -1,7 +1,7 @@
 // Which subscriptions a client requests, what it makes of their frames, and what it does when a node refuses one.
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.js'
-import { Multiplexer } from '../../../../src/sdk/client/core/feed.js'
+import { Multiplexer } from '../../../../src/sdk/client/core/multiplexer.js'
 import { a, b, errorFrame, messageFrame, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 

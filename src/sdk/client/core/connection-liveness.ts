@@ -1,6 +1,6 @@
 // Judges whether the subscriptions' connection is alive. It tests the connection when the device may have slept, and
 // adapts the timeouts to a slow link. `Multiplexer` reports what arrives, and replaces a connection that fails a test.
-import type { MultiplexedConnection } from './feed-connection.js'
+import type { MultiplexedConnection } from './multiplexed-connection.js'
 import type { Network } from './network.js'
 
 export const multiplexerLimits = {
