@@ -27,7 +27,7 @@ const pages = join('src', 'server', 'admin', 'page')
 /** Returns the paths of all files below a folder, without the programs that are installed for tests. */
 export const filesIn = (folder) =>
   (existsSync(folder) ? readdirSync(folder, { withFileTypes: true }) : [])
-    .filter(({ name }) => name !== 'node_modules' && name !== 'conda')
+    .filter(({ name }) => !['node_modules', 'conda', 'installed'].includes(name))
     .flatMap((entry) => (entry.isDirectory() ? filesIn(join(folder, entry.name)) : join(folder, entry.name)))
 
 /** Replaces a file in one step, and only if it differs. Running nodes and tests load their files from dist/. */

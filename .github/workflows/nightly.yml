@@ -1,5 +1,5 @@
-# What is too long or too variable for each change: all random tests with a fresh seed, the coverage, the soak, and the
-# guides on real platforms. A failure prints the command that repeats it with its seed.
+# What is too long or too variable for each change: all random tests with a fresh seed, the coverage, the soak, the real
+# releases, and the guides on real platforms. A failure prints the command that repeats it with its seed.
 name: Nightly
 
 on:
@@ -25,6 +25,11 @@ jobs:
             run: npm ci && test/interop/install.sh && npm run coverage
           - name: soak
             run: npm ci && test/interop/install.sh && CARILLON_TEST_SEED=random npm test -- soak
+          - name: releases
+            run: >-
+              npm ci && test/interop/install.sh &&
+              for script in test/releases/*/install.sh; do "$script" || exit; done &&
+              npm test -- releases
     container:
       image: node:24-bookworm
       # An init process reaps the nodes that tests kill. The soak creates network namespaces and many connections.

@@ -48,7 +48,7 @@ const browserTests = 'test/interop/browser'
 
 /** Of the tests with other people's programs, only these folders run code that no other test does. */
 const isDefaultTest = (file: string): boolean =>
-  !isIn(['test/soak', 'test/measure', 'test/platforms', 'test/interop'], file) ||
+  !isIn(['test/soak', 'test/measure', 'test/platforms', 'test/releases', 'test/interop'], file) ||
   isIn([browserTests, 'test/interop/conformance', 'test/interop/jetstream', 'test/interop/tryton'], file)
 
 const sources = sandbox.files.filter(
