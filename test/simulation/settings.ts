@@ -61,8 +61,6 @@ export interface Load {
   readonly hasStateFiles?: true
   /** Further clients resume by the positions of Centrifugo's protocol. See `CentrifugoClient`. */
   readonly hasCentrifugo?: true
-  /** Those clients sometimes time out, discard a subscribe reply, and subscribe again. */
-  readonly hasTimeouts?: true
   /** Further clients use channels with this age. See `LongLived`. */
   readonly ageSeconds?: number
 }
@@ -468,10 +466,6 @@ export const profiles: { readonly [name: string]: Profile } = {
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
-  centrifugolate: {
-    ...withCentrifugo,
-    load: (prng) => ({ ...withCentrifugo.load?.(prng), hasTimeouts: true }),
-  },
   centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },

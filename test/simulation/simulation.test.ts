@@ -42,7 +42,6 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['centrifugo', 10],
   ['centrifugocalm', 4],
   ['centrifugosplits', 10],
-  ['centrifugolate', 4],
   ['centrifugomajority', 4],
   ['occupancy', 6],
   ['occupancymajority', 3],

@@ -4,7 +4,8 @@ import { verifySdk } from '../interop/centrifugo/verify-sdk.js'
 import { chooseCases, chooseMinutes } from './form.js'
 
 const minutes = chooseMinutes(1)
-const plan = { ages: { retentionSeconds: 60 }, tokenSeconds: 20 }
+// The position on the silent channel grows old. As the guide advises, a retention rule keeps it valid.
+const plan = { ages: { retentionSeconds: 60, channelRetention: ['verify-*-silent=100:24h'] }, tokenSeconds: 20 }
 
 for (const { quorum, seconds } of chooseCases([
   { quorum: 1, seconds: 60 * minutes },

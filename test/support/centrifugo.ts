@@ -1,5 +1,5 @@
 // Clients of Centrifugo's protocol for tests: the unmodified SDK, and a plain WebSocket that sends any command.
-import { type EventEmitter, once } from 'node:events'
+import { once } from 'node:events'
 import {
   Centrifuge,
   type Options,
@@ -36,28 +36,13 @@ export class SdkSubscription {
   /** The other events, such as `subscribing` and `join`, by the field `type`. */
   readonly events = new Inbox<Json>()
 
-  /** True while the SDK subscribes again to confirm a recovery. The inboxes omit that, unless it fails. */
-  #isConfirming = false
-
-  constructor(
-    readonly subscription: Subscription,
-    client: Centrifuge,
-  ) {
-    ;(client as unknown as EventEmitter).setMaxListeners(0).on('connecting', () => {
-      this.#isConfirming = false
-    })
-    subscription.on('subscribed', (context) => {
-      if (!this.#isConfirming || !context.recovered) this.confirmations.put(context)
-      this.#isConfirming = false
-    })
+  constructor(readonly subscription: Subscription) {
+    subscription.on('subscribed', (context) => this.confirmations.put(context))
     subscription.on('publication', (context) =>
       this.publications.put({ ...context, data: JSON.parse(textOf(context.data)) }),
     )
     for (const type of ['subscribing', 'unsubscribed', 'join', 'leave', 'error'] as const)
-      subscription.on(type, (context: Json) => {
-        if (context.reason === 'position confirmation') this.#isConfirming = true
-        else this.events.put({ ...context, type })
-      })
+      subscription.on(type, (context: Json) => this.events.put({ ...context, type }))
     subscription.subscribe()
   }
 
@@ -100,7 +85,7 @@ export class Sdk {
 
   /** Starts a subscription without waiting for its reply. */
   open(channel: string, options: Partial<SubscriptionOptions> = {}): SdkSubscription {
-    return new SdkSubscription(this.client.newSubscription(channel, options), this.client)
+    return new SdkSubscription(this.client.newSubscription(channel, options))
   }
 
   async subscribe(channel: string, options: Partial<SubscriptionOptions> = {}): Promise<SdkSubscription> {

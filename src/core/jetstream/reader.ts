@@ -36,8 +36,7 @@ export const outageMs = 15_000
  * How much history a node reads when it loads a JetStream stream. It is longer than the retention period for two
  * reasons:
  * - To recognize a retained message as a duplicate, the node must also read the slightly older original.
- * - The position of a Centrifugo client can be half a retention period and a heartbeat old when the client disconnects,
- *   and the client may then stay away for a whole retention period.
+ * - A Centrifugo client resumes from its last message, which may have expired while the client was away.
  */
 const loadMs = (retentionMs: number): number => 1.5 * retentionMs + 60_000
 /**

@@ -25,7 +25,7 @@ import { Site } from '../tryton/site.js'
 
 interface Plan {
   readonly seconds: number
-  /** The node options that decide when messages expire and positions are renewed. */
+  /** The node options that decide when messages expire. */
   readonly ages: Partial<Pick<Options, 'retentionSeconds' | 'channelRetention' | 'presenceTimeout'>>
   readonly tokenSeconds: number
   readonly quorum: number
@@ -49,7 +49,7 @@ interface Failure {
 class Guest {
   readonly lines: HistoryRecord[] = []
   readonly failures: Failure[] = []
-  readonly counts = { tokens: 0, subscriptionTokens: 0, connections: 0, recoveries: 0, renewals: 0 }
+  readonly counts = { tokens: 0, subscriptionTokens: 0, connections: 0, recoveries: 0 }
   readonly ready: Promise<unknown>
   /** True once it has the last message, or has been told of a loss after that message was published. */
   isDone = false
@@ -110,7 +110,6 @@ class Guest {
     const subscription = sdk.client.newSubscription(channel, options)
     let sinceMs = 0
     for (const type of ['subscribing', 'error'] as const) subscription.on(type, this.#log(type))
-    subscription.on('subscribing', ({ reason }) => reason === 'position renewal' && this.counts.renewals++)
     subscription.on('subscribed', ({ wasRecovering, recovered, streamPosition }) => {
       const { at, subscriber } = this.#at
       const events = this.#events.filter((each) => each.at >= sinceMs).map(({ text }) => text)
@@ -177,8 +176,6 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }
   const sum = (name: keyof Guest['counts']): number => guests.reduce((total, { counts }) => total + counts[name], 0)
   const end = async (): Promise<void> => {
     await until('each SDK is done', () => guests.every(({ isDone }) => isDone))
-    // A reconnect postpones the renewal, so the faults of a short run may have prevented all of them so far.
-    await until('a position is renewed', () => sum('renewals') > 0)
   }
   const load = { rate: 40, channels: 3, subscribers: 3, publishers: 2, durationMs: 1000 * seconds }
   const run = {
@@ -214,7 +211,6 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }
     deliveries,
     connections: sum('connections'),
     recoveries: sum('recoveries'),
-    renewals: sum('renewals'),
     subscriptionTokens: sum('subscriptionTokens'),
   }
   t.comment(JSON.stringify({ seed, ...figures, notRecovered: failures.length, faults: own.faults }))

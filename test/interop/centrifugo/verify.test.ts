@@ -1,9 +1,9 @@
 import { test } from 'tap'
 import { verifySdk } from './verify-sdk.js'
 
-// A busy machine can stall clients and nodes for longer than a short retention, and the guarantees end there. So only the
-// silent channel has a short age, which makes the nodes renew its position. The soak lets messages expire.
-const ages = { channelRetention: ['verify-*-silent=1:20s'], presenceTimeout: 20 }
+// A busy machine can stall clients and nodes for longer than a short retention, and the guarantees end there. The soak lets
+// messages expire.
+const ages = { presenceTimeout: 20 }
 
 test('centrifuge-js passes a short verify with all faults', (t) =>
   verifySdk(t, { seconds: 25, ages, tokenSeconds: 8, quorum: 1 }))

@@ -4,11 +4,9 @@ import {
   type Backlog,
   type ClientPosition,
   computeOffset,
-  needsConfirmation,
   type Reads,
   type RecoveryLimits,
   recover,
-  resume,
 } from '../../../src/server/protocols/centrifugo/recovery.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { CursorChain, type NodeSnapshot } from '../checkers/cursor-chain.js'
@@ -35,8 +33,6 @@ export class CentrifugoClient {
   readonly #snapshots = new WeakMap<Delivery, NodeSnapshot>()
   #position: ClientPosition | undefined
   #draining = false
-  /** True if the current subscribe command replaces a subscription on the same connection. */
-  #isReplacing = false
   #subscription: Subscription | undefined
 
   constructor(
@@ -71,7 +67,6 @@ export class CentrifugoClient {
 
   #connect(): void {
     const host = this.#prng.pick(this.#run.world.hosts)
-    this.#isReplacing = false
     if (this.#position) this.#read(host, recover(this.#position, this.#limits), [])
     else this.#subscribe(host, undefined)
   }
@@ -80,8 +75,7 @@ export class CentrifugoClient {
   #read(host: Host, reads: Reads<Backlog | undefined>, pages: readonly Delivery[]): void {
     const step = reads.next(pages.at(-1))
     if (step.done) {
-      if (this.#timesOut()) this.#discard(host, step.value)
-      else if (step.value) this.#onRecovered(host, step.value, pages)
+      if (step.value) this.#onRecovered(host, step.value, pages)
       else this.#onNotRecovered(host)
       return
     }
@@ -113,35 +107,6 @@ export class CentrifugoClient {
     })
   }
 
-  #timesOut(): boolean {
-    return this.#run.settings.load.hasTimeouts === true && !this.#draining && this.#prng.chance(0.3)
-  }
-
-  /**
-   * Discards a late reply, as centrifuge-python does, but processes the pushes that follow it. Unless its connection
-   * breaks first, the client subscribes again on it, from the position that it had before those pushes.
-   */
-  #discard(host: Host, backlog: Backlog | undefined): void {
-    const position = this.#position as ClientPosition
-    const { incarnation } = host
-    const isSilent = needsConfirmation(backlog)
-    if (isSilent) this.#subscription = undefined
-    else this.#subscribe(host, backlog?.cursor)
-    const subscription = this.#subscription
-    this.#run.world.schedule.after(this.#prng.logUniform(20, 2000), () => {
-      if (this.#subscription !== subscription) return
-      if (host.incarnation !== incarnation || this.#prng.chance(0.3)) return this.#reconnect()
-      subscription?.disconnect()
-      this.#subscription = undefined
-      const last = backlog?.messages.at(-1)
-      let offset = this.#position?.offset ?? 0
-      if (this.#position === position) offset = last ? computeOffset(last.id) : 0
-      const epoch = this.#position?.epoch === position.epoch ? (backlog?.epoch ?? 'now') : 'renewed'
-      this.#isReplacing = true
-      this.#read(host, resume(position, { epoch, offset }, this.#limits), [])
-    })
-  }
-
   #onRecovered(host: Host, { epoch, messages, cursor }: Backlog, pages: readonly Delivery[]): void {
     const last = pages.at(-1) as Delivery
     if (last.gap) throw new Violation('false recovery', `${this.chain.name} receives recovered: true despite a gap`)
@@ -166,7 +131,6 @@ export class CentrifugoClient {
       .positionedAttempts()
       .filter((each) => each.payload.channel === this.#channel && !this.chain.seen.has(each))
     if (
-      !this.#isReplacing &&
       settings.faults.length === 0 &&
       !facts.mayHaveLostSince(0) &&
       !facts.mayEvict() &&
@@ -213,19 +177,18 @@ export class CentrifugoClient {
     const snapshot = this.#snapshots.get(delivery) as NodeSnapshot
     const { messages, gap } = delivery
     if (gap) {
-      // The node tells the client to subscribe again. If that push is lost, the client returns with its position.
-      if (this.#prng.chance(0.5)) this.#startOver()
+      // The node ends the subscription, and the client returns with its position.
       this.#reconnect()
     } else if (messages.length > 0) {
       const processedCount =
         !this.#draining && this.#prng.chance(0.05) ? this.#prng.integer(1, messages.length) : messages.length
       this.#process(delivery, processedCount, snapshot)
       if (processedCount < messages.length) this.#reconnect()
-    } else if (this.#draining || this.#prng.chance(0.2)) this.#process(delivery, 0, snapshot)
+    } else if (this.#draining) this.chain.accept(delivery, { processedCount: 0, cursor: delivery.cursor, ...snapshot })
   }
 
   /**
-   * Advances the position past the first `processedCount` messages. A delivery without messages renews the epoch
+   * Advances the position past the first `processedCount` messages. A reply without messages has a new epoch
    * instead.
    */
   #process(delivery: Delivery, processedCount: number, snapshot: NodeSnapshot): void {

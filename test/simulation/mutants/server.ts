@@ -54,18 +54,6 @@ export const serverMutants: Mutants = {
     edits: [['computeOffset(id) === offset', 'id !== ""']],
     caughtBy: ['centrifugosplits', 1, 'duplicated'],
   },
-  /** No push follows a reply with messages until the client has confirmed it. */
-  recoveryConfirmation: {
-    file: 'server/protocols/centrifugo/recovery.ts',
-    edits: [['!missed || missed.messages.length > 0', '!missed']],
-    caughtBy: ['centrifugolate', 4, 'causality'],
-  },
-  /** A subscribe that replaces a subscription recovers only from the position that was sent last. */
-  recoveryReplacement: {
-    file: 'server/protocols/centrifugo/recovery.ts',
-    edits: [['position.epoch !== epoch || position.offset !== offset', 'false']],
-    caughtBy: ['centrifugolate', 4, 'duplicated'],
-  },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     file: 'server/protocols/centrifugo/recovery.ts',

@@ -178,8 +178,8 @@ const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
   const retentionMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
   if (kindOf(tenant) === 'revocations') return retentionMs
-  // Add one retention period as a margin, because a Centrifugo client's position can already be half a period old when
-  // the client disconnects. Nodes deliver nothing from the margin, but read it to see that the client missed nothing.
+  // Add one retention period as a margin, because a Centrifugo client resumes from its last message, which may have
+  // expired. Nodes deliver nothing from the margin, but read it to see that the client missed nothing.
   return Math.max(retentionMs, longestAgeMs(channelRetention)) + Math.ceil(retentionSeconds * 1000)
 }
 

@@ -185,8 +185,7 @@ export class PushSubscription implements ResultHandler {
   follow({ channels, memberships }: Authorized, from: From = 'now'): void {
     this.channels = channels
     try {
-      // A Centrifugo client that recovers missed messages already counts in the occupancy, since its recovery began.
-      this.occupied ??= this.request.occupy(channels, false)
+      this.occupied = this.request.occupy(channels, false)
     } catch (error) {
       this.end(this.request.toRefusal(error))
       return

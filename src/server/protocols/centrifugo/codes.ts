@@ -7,6 +7,7 @@ import type { ErrorResponse } from '../../http/errors.js'
 export const errorCodes = {
   internal: 100,
   permissionDenied: 103,
+  alreadySubscribed: 105,
   limitExceeded: 106,
   badRequest: 107,
   notAvailable: 108,

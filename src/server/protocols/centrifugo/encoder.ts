@@ -56,10 +56,10 @@ export const toMemberEntry = ({ id, info, state }: { id: string; info: unknown; 
 ]
 
 export class Encoder {
-  /** The pushes for the messages of a delivery, and the offset of the last one. */
+  /** The pushes for the messages of a delivery. */
   readonly publications = new LastResult(({ messages }: Delivery) => {
     const pushes = messages.map((message) => ({ push: { channel: message.channel, pub: toPublication(message) } }))
-    return { frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
+    return this.encode(pushes)
   })
   /**
    * The latest result of `encodeChanges`, with its arguments as `key`. It is cached, because the subscribers of a room

@@ -8,7 +8,7 @@ import type { HttpOptions } from '../../http/limits.js'
 import { parseFrom } from '../../http/start-position.js'
 
 /** The offset of a client that has received no message since its epoch. No message has this offset. */
-export const atEpoch = 0
+const atEpoch = 0
 
 /**
  * What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication.
@@ -117,36 +117,3 @@ export function* recover(position: ClientPosition, limits: RecoveryLimits): Read
   const start = yield* resolve(position, limits)
   return start === undefined ? undefined : yield* readBacklog(start, limits)
 }
-
-/** The position that a subscription has sent to its client: the epoch of its reply, and its latest offset. */
-export interface SentPosition extends ClientPosition {
-  /** The cursor that this position stands for, once the client has been told to subscribe again. */
-  readonly cursor?: string | undefined
-}
-
-/**
- * Like `recover`, for a subscribe command that replaces a subscription on the same connection. The recovery fails
- * unless the client is at the position that the earlier subscription has `sent` last. A client at any other position
- * has discarded a reply, or has yet to process messages that a recovery would repeat.
- */
-export function* resume(
-  position: ClientPosition,
-  sent: SentPosition,
-  limits: RecoveryLimits,
-): Reads<Backlog | undefined> {
-  const { epoch, offset, cursor } = sent
-  if (position.epoch !== epoch || position.offset !== offset) return undefined
-  if (cursor === undefined) return yield* recover(position, limits)
-
-  // Only check that the cursor is still valid, and let the messages after it follow as pushes. A reply with messages
-  // would make the client subscribe yet again (see `needsConfirmation`), which would never end on a busy channel.
-  const page = yield { from: { cursor } }
-  return page && !page.gap ? { epoch: cursor, messages: [], cursor } : undefined
-}
-
-/**
- * True if the client must confirm the reply to this recovery, by subscribing again from the reply's position, before it
- * gets any push. That is the case if the reply has messages or reports a loss. An SDK may discard a reply that arrives
- * late, and still remember the offset of a later push. It would then never learn of those messages or of that loss.
- */
-export const needsConfirmation = (missed: Backlog | undefined): boolean => !missed || missed.messages.length > 0

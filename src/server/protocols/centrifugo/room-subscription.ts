@@ -56,10 +56,6 @@ export class RoomSubscription extends Subscription {
     const hasReplied = this.confirm === undefined
     return this.#wantsChanges && hasReplied ? encoder.encodeChanges(this.channel, before, this.#lastMembers) : ''
   }
-
-  encodeHeartbeat(): Output {
-    return ''
-  }
 }
 
 /**

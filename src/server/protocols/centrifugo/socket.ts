@@ -22,9 +22,10 @@ import { createPublishContext, type PublishContext, readMessage, toNewMessage } 
 import { SubscriptionSet } from '../subscription-set.js'
 import { ChannelSubscription } from './channel-subscription.js'
 import { type Command, type Method, methods, type Params } from './codec.js'
-import { closeCodeOf, closeCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
+import { closeCodeOf, closeCodes, errorCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
 import { readHistory } from './reads.js'
+import { RejectedPositions } from './rejected-positions.js'
 import { chooseMembership, RoomSubscription } from './room-subscription.js'
 import type { SubscriptionOwner } from './subscription.js'
 
@@ -52,7 +53,7 @@ const describeExpiry = (identity: Identity | undefined): object => {
 
 const onlyOwnChannel = "with a Tryton session, only the user's own channel"
 
-const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
+const notResubscribed = createErrorResponse('moved', 'reconnect to subscribe again')
 
 /**
  * The result of a command's handler. The handler writes the reply itself, or throws NodeError for an error reply. If it
@@ -62,6 +63,7 @@ type Handled = Promise<void> | void
 
 export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> implements SubscriptionOwner {
   protected override readonly subscriptions = new SubscriptionSet<string>(this.pushConnection)
+  readonly rejectedPositions = new RejectedPositions(this.request.context.options.maxSubscriptionsPerConnection)
   /** Set before the first command is parsed. */
   declare encoder: Encoder
   /** The deadline by which the client's connect command must have succeeded. Undefined once it has succeeded. */
@@ -74,7 +76,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /** The random id of this connection, which the protocol calls `client`. */
   #client = ''
   /** The channels to which the client has been told to subscribe again, and has not done so yet. */
-  readonly #renewing = new Set<string>()
+  readonly #resubscribing = new Set<string>()
   /** The timer that disconnects the client if it does not subscribe to those channels in time. See `#onPongReply`. */
   #timer: NodeJS.Timeout | undefined
   /** The number of pings without a pong. */
@@ -251,7 +253,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /** Replies with the members of a room, or with their number. The client must be subscribed to the room. */
   #presence(method: 'presence' | 'presence_stats', id: number, channel: string): Handled {
     const room = this.subscriptions.get(channel)?.transport
-    if (!(room instanceof RoomSubscription) || room.pushSubscription.isClosed)
+    if (!(room instanceof RoomSubscription))
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
 
@@ -351,28 +353,24 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
   /**
    * Handles a subscribe command: checks its token, opens a subscription to the channel or room, and resolves when the
-   * reply is written. An earlier subscription to the same channel is replaced.
+   * reply is written.
    */
   async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
 
-    let grant: Identity | undefined
-    try {
-      if (params.token) grant = await this.#admitSubscription(params.token)
-    } catch (error) {
-      // Close an earlier subscription to this channel, but do not remove it. It remembers the client's position, which
-      // is needed if the client tries again with another token.
-      subscriptions.get(channel)?.close()
-      throw error
-    } finally {
-      this.#renewing.delete(channel)
-    }
+    // A second subscription would repeat the pushes that the client has yet to process.
+    if (subscriptions.get(channel))
+      return this.#write({ id, error: { code: errorCodes.alreadySubscribed, message: 'already subscribed' } })
+
+    this.#resubscribing.delete(channel)
+    const grant = params.token ? await this.#admitSubscription(params.token) : undefined
     if (this.pushConnection.isClosed) return
 
-    const earlier = subscriptions.get(channel)?.transport
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
-    const subscription = isRoom ? new RoomSubscription(this, channel) : this.#createChannelSubscription(channel)
+    const subscription = isRoom
+      ? new RoomSubscription(this, channel)
+      : new ChannelSubscription(this, channel, this.context.retention.of(request.tenant, channel))
     const subscribeRequest = {
       ...(isRoom && chooseMembership(grant ?? request.identity, channel, this.#client)),
       channels: [channel],
@@ -394,19 +392,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         subscriptions.remove(channel)
         this.#refuse(id, outcome)
       }
-      subscription.start(authorized, params, earlier).catch((error) => pushSubscription.end(request.toRefusal(error)))
+      subscription.start(authorized, params).catch((error) => pushSubscription.end(request.toRefusal(error)))
     })
-  }
-
-  /**
-   * Creates a subscription to a channel's messages. The client's position is renewed after half of the retention time
-   * of this channel, or of the default retention time if that is shorter.
-   */
-  #createChannelSubscription(channel: string): ChannelSubscription {
-    const rules = this.context.retention
-    const retention = rules.of(this.request.tenant, channel)
-    const positionAgeMs = Math.floor(Math.min(retention.ageMs, rules.byDefault.ageMs) / 2)
-    return new ChannelSubscription(this, channel, retention, positionAgeMs)
   }
 
   /**
@@ -415,8 +402,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    */
   async #history(id: number, channel: string, params: Params): Promise<void> {
     const { request } = this
-    const subscription = this.subscriptions.get(channel)
-    const grant = subscription?.isClosed ? undefined : subscription?.grant
+    const grant = this.subscriptions.get(channel)?.grant
     const channels = request.authorizeChannels([checkChannel(channel, request.context.options)], undefined, grant)
     if (String(channels) !== channel) refuseUnavailable(onlyOwnChannel)
     this.#write({ id, history: await readHistory(this, channel, params) })
@@ -426,7 +412,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #unsubscribe(id: number, channel: string): void {
     const subscription = this.subscriptions.get(channel)
     const membership = subscription?.memberships?.[0]
-    this.#remove(channel)
+    this.#resubscribing.delete(channel)
+    this.subscriptions.remove(channel)
     if (membership) {
       const leave = {
         channel,
@@ -442,17 +429,20 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   /**
-   * Tells the client that a subscription has ended. With the code `insufficient`, the client is expected to subscribe
-   * again, so the subscription is not removed: it has the cursor from which the client will resume. Some SDKs, such as
-   * centrifuge-dart 0.16, subscribe again only on a new connection. `#onPongReply` therefore disconnects a client that
-   * does not subscribe again in time.
+   * Closes a subscription, and tells the client. With the code `insufficient`, the client is expected to subscribe
+   * again. Some SDKs, such as centrifuge-dart 0.16, do so only on a new connection. `#onPongReply` therefore
+   * disconnects a client that does not subscribe again in time.
    */
   pushUnsubscribe(channel: string, code: number, reason: string): void {
+    this.subscriptions.remove(channel)
     this.#write({ push: { channel, unsubscribe: { code, reason } } })
-    if (code === unsubscribeCodes.insufficient) {
-      this.#renewing.add(channel)
-      this.ping()
-    } else this.#remove(channel)
+    if (code !== unsubscribeCodes.insufficient) return
+    this.#resubscribing.add(channel)
+    this.ping()
+
+    // Ended subscriptions count against no other limit, and a client may never answer the ping.
+    if (this.#resubscribing.size > this.request.context.options.maxSubscriptionsPerConnection)
+      this.pushConnection.end(notResubscribed)
   }
 
   /**
@@ -463,25 +453,20 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #onPongReply(): void {
     this.#pings = Math.max(0, this.#pings - 1)
     clearTimeout(this.#timer)
-    if (this.#renewing.size > 0) this.#awaitRenewals()
+    if (this.#resubscribing.size > 0) this.#awaitResubscribes()
   }
 
-  /** Disconnects the client unless it subscribes again in time to all channels in `#renewing`. */
-  #awaitRenewals(): void {
+  /** Disconnects the client unless it subscribes again in time to all channels in `#resubscribing`. */
+  #awaitResubscribes(): void {
     const check = (): void => {
       // If a later ping is still unanswered, its pong will start the time limit again.
-      const isOverdue = this.#pings === 0 && this.#renewing.size > 0
+      const isOverdue = this.#pings === 0 && this.#resubscribing.size > 0
       if (!isOverdue || this.pushConnection.isClosed) return
       // The subscribe commands may have arrived, and be waiting for their turn.
-      if (this.request.connection.isWaitingForNode) this.#awaitRenewals()
+      if (this.request.connection.isWaitingForNode) this.#awaitResubscribes()
       else this.pushConnection.end(notResubscribed)
     }
     this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()
-  }
-
-  #remove(channel: string): void {
-    this.#renewing.delete(channel)
-    this.subscriptions.remove(channel)
   }
 
   /** Publishes the command's `data` as one message, and replies when the outcome is known. */

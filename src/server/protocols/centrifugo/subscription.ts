@@ -5,7 +5,6 @@ import type { Delivery } from '../../../core/step.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { PushConnection } from '../../http/push/connection.js'
-import type { PushRegistry } from '../../http/push/registry.js'
 import type { Format, PushSubscription, SubscriptionTransport, TransportCounts } from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { FrameReader } from '../../http/websocket/frames.js'
@@ -13,15 +12,16 @@ import type { Output } from '../../runtime/rope.js'
 import type { Params } from './codec.js'
 import { toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
+import type { RejectedPositions } from './rejected-positions.js'
 
 /** What a subscription needs of its connection. */
 export interface SubscriptionOwner {
   readonly request: HttpRequest
   readonly reader: FrameReader
-  readonly pushRegistry: PushRegistry
   readonly counts: TransportCounts
   readonly encoder: Encoder
   readonly pushConnection: PushConnection
+  readonly rejectedPositions: RejectedPositions
   /**
    * Runs `work` when the work queue gives the client a turn, and the client has read its earlier replies. The promise
    * never settles if the socket closes first.
@@ -29,7 +29,7 @@ export interface SubscriptionOwner {
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
   /** Throws NodeError if the client's user has left too much unread, on all of its connections together. */
   checkBacklog(): void
-  /** Pushes `unsubscribe` with this code. The subscription must send nothing more. */
+  /** Closes the subscription to this channel, and pushes `unsubscribe` with this code. */
   pushUnsubscribe(channel: string, code: number, reason: string): void
 }
 
@@ -52,30 +52,32 @@ export abstract class Subscription implements SubscriptionTransport, Format {
     return this.owner.counts
   }
 
-  /** Starts the deliveries. `earlier` is the subscription that this one replaces, if any. Rejects with a NodeError. */
-  abstract start(authorized: Authorized, params: Params, earlier: unknown): Promise<void>
+  /** Starts the deliveries. Rejects with a NodeError. */
+  abstract start(authorized: Authorized, params: Params): Promise<void>
   abstract encodeDelivery(delivery: Delivery): Output
-  abstract encodeHeartbeat(cursor: string): Output
   abstract onStarted(cursor: string): void
   abstract onCaughtUp(): void
 
+  /** The protocol has no heartbeat for a subscription. */
+  encodeHeartbeat(): Output {
+    return ''
+  }
+
   /**
    * Ends the subscription because of an error. If the subscribe command has no reply yet, the error is its reply.
-   * Otherwise the client gets an `unsubscribe` push.
+   * Otherwise a temporary error makes the client reconnect, and any other is an `unsubscribe` push.
    */
   end(refusal: ErrorResponse): void {
     // Close the whole connection if the node is stopping or not ready, so that the client can reach another node. If
     // only the subscription ended, an SDK would subscribe again on the same connection.
     if (refusal.code === 'draining' || refusal.code === 'not_ready') this.owner.pushConnection.end(refusal)
     else if (this.confirm) this.reply(refusal)
+    else if (toReplyError(refusal).temporary) this.owner.pushConnection.end(refusal)
     else {
-      // The code `insufficient` makes the SDK subscribe again. That also helps if the subscription's token has expired:
-      // the new subscribe command is refused, and the SDK then fetches another token.
-      const { temporary, message } = toReplyError(refusal)
-      const mayReturn = temporary || refusal.code === 'unauthorized'
-      const code = mayReturn ? unsubscribeCodes.insufficient : unsubscribeCodes.server
-      this.pushSubscription.close()
-      this.owner.pushUnsubscribe(this.channel, code, message)
+      // If the subscription's token has ended, the code `insufficient` makes the SDK subscribe again. That command is
+      // refused, and the SDK then fetches another token.
+      const code = refusal.code === 'unauthorized' ? unsubscribeCodes.insufficient : unsubscribeCodes.server
+      this.owner.pushUnsubscribe(this.channel, code, toReplyError(refusal).message)
     }
   }
 

@@ -312,13 +312,14 @@ test("a subscription outlives a refresh of the connection's token, and ends when
   t.notOk(client.replies.items.some(({ push }) => push?.pub))
 })
 
-test('a client whose subscription token is refused at a renewal keeps its connection', async (t) => {
+test('a client whose subscription token is refused after code 2500 keeps its connection', async (t) => {
   const resubscribeMs = 654_321
   const expireDeadlines = holdTimeouts(t, (ms) => ms === resubscribeMs)
   const server = await start(t, { limits: { http: { resubscribeMs } } })
   const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
   const subscribe = { channel: 'chat', token: await tokenOf(chat), recover: true, epoch: '_' }
   const { epoch } = (await client.call({ subscribe })).subscribe
+  await client.call({ sub_refresh: { channel: 'chat', token: 'nonsense' } })
   await client.replies.find(({ push }) => push?.unsubscribe)
   await client.send('{}')
   t.match(await client.call({ subscribe: { channel: 'chat', token: 'nonsense' } }), { error: { code: 109 } })

@@ -88,10 +88,10 @@ test('map subscriptions and map publishes are not available', async (t) => {
   t.match(await client.call({ publish: { channel: 'a', type: 1, data: {} } }), { error: { code: 108 } })
 })
 
-test('a second subscribe replaces the first, and a connection has a limit of subscriptions', async (t) => {
+test('a connection has a limit of subscriptions', async (t) => {
   const server = new NodeClient(t, await startNode(t, { limits: { http: { maxSubscriptionsPerConnection: 2 } } }))
   const client = await PlainClient.connect(t, server.url)
-  for (const channel of ['a', 'a', 'b']) t.match(await client.call({ subscribe: { channel } }), { subscribe: Object })
+  for (const channel of ['a', 'b']) t.match(await client.call({ subscribe: { channel } }), { subscribe: Object })
   t.match(await client.call({ subscribe: { channel: 'c' } }), { error: { code: 107, message: /at most 2 subscr/ } })
   await client.call({ unsubscribe: { channel: 'b' } })
   t.match(await client.call({ subscribe: { channel: 'c' } }), { subscribe: Object })

@@ -1,5 +1,6 @@
 // A client of Centrifugo's protocol recovers the messages that it has missed, or is told that it cannot.
 import { test } from 'tap'
+import { createErrorResponse } from '../../../../../src/server/http/errors.js'
 import { computeOffset } from '../../../../../src/server/protocols/centrifugo/recovery.js'
 import { encodings, PlainClient, Sdk } from '../../../../support/centrifugo.js'
 import { advanceClocks, holdTimeouts } from '../../../../support/clock.js'
@@ -16,7 +17,6 @@ const publishAll = async (server: NodeClient, numbers: readonly number[], text =
   await (await expectStatus(server.post('publish', JSON.stringify({ messages })))).text()
 }
 
-/** Several of these heartbeats pass before a position with the default retention is due for renewal. */
 const heartbeats = { heartbeatIntervalMs: 10_000, pushCheckMs: 20 }
 
 for (const encoding of encodings)
@@ -154,6 +154,32 @@ test('an SDK with getState reloads its state when it cannot recover', async (t) 
   t.equal(loads, 2)
 })
 
+test('an SDK whose getState returns the same lost position gets recovered: false, and does not loop', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2 }))
+  const epoch = await server.publish('a', {})
+  await publishAll(server, range(0, 5))
+  let loads = 0
+  const getState = () => {
+    loads++
+    return Promise.resolve({ epoch, offset: 0 })
+  }
+  const subscription = await new Sdk(t, server.url).subscribe('a', { getState, minResubscribeDelay: 1 })
+  t.match(subscription.confirmations.items, [{ wasRecovering: true, recovered: false }])
+  t.equal(loads, 2)
+})
+
+test('a connection remembers as many rejected positions as it may have subscriptions', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { maxSubscriptionsPerConnection: 2 } } }))
+  const client = await PlainClient.connect(t, server.url)
+  const codes = []
+  for (const channel of ['a', 'b', 'c', 'a', 'c', 'c']) {
+    const { error } = await client.call({ subscribe: { channel, recover: true, epoch: '_', flag: 2 } })
+    await client.call({ unsubscribe: { channel } })
+    codes.push(error?.code)
+  }
+  t.strictSame(codes, [112, 112, 112, 112, undefined, 112])
+})
+
 test('a gap in a live subscription leads to recovered: false', async (t) => {
   const server = new NodeClient(t, await startNode(t, { retentionCount: 2 }))
   const subscription = await new Sdk(t, server.url).subscribe('a')
@@ -165,52 +191,55 @@ test('a gap in a live subscription leads to recovered: false', async (t) => {
   t.strictSame(await subscription.numbers(1), [9])
 })
 
-test('a quiet subscription is renewed, so it recovers after its last message has been evicted', async (t) => {
-  const server = new NodeClient(
-    t,
-    await startNode(t, { channelRetention: ['a=1000:1s'], limits: { http: heartbeats } }),
-  )
-  const sdk = new Sdk(t, server.url)
-  const subscription = await sdk.subscribe('a')
-  // The message expires immediately, so the renewal cannot depend on finding it.
-  await expectStatus(server.post('publish', JSON.stringify({ channel: 'a', message: { n: 0 }, ttl: 0.3 })))
-  await subscription.numbers(1)
-  await passTime(server, heartbeats.heartbeatIntervalMs)
-  t.match(await subscription.events.nth(1), { type: 'subscribing', code: 2500, reason: 'position renewal' })
-  t.match(await subscription.confirmations.nth(1), { recovered: true, hasRecoveredPublications: false })
-  await until('the message is evicted', async () => (await server.count('evicted')) > 0)
-  sdk.client.disconnect()
-  const { length } = subscription.confirmations.items
-  sdk.client.connect()
-  t.match(await subscription.confirmations.nth(length), { recovered: true })
-})
-
-test('a position is not renewed before it is due, nor if nothing has happened', async (t) => {
-  // This client does not subscribe again, and must not be disconnected for that.
-  const http = { ...heartbeats, resubscribeMs: 3_600_000 }
-  const server = new NodeClient(t, await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http } }))
+test('a connected client gets no event from a recovery, nor while its channel is quiet', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { retentionSeconds: 1, limits: { http: heartbeats } }))
+  const epoch = await server.publish('a', { n: 0 })
+  await server.publish('a', { n: 1 })
   const client = await PlainClient.connect(t, server.url)
   client.replies.each((reply) => Object.keys(reply).length === 0 && client.socket.send('{}'))
-  await client.call({ subscribe: { channel: 'quiet' } })
-  await client.call({ subscribe: { channel: 'young' } })
-  await server.publish('young', {})
-  await client.call({ subscribe: { channel: 'idle' } })
-  const passHeartbeat = async (): Promise<void> => {
+  await client.call({ subscribe: { channel: 'a', recover: true, epoch } })
+  await client.call({ subscribe: { channel: 'b', recover: true, epoch: '_' } })
+  for (let i = 0; i < 3; i++) {
+    await server.publish('other', {})
     await passTime(server, heartbeats.heartbeatIntervalMs)
     // The reply to a command follows whatever the heartbeat has sent.
     await client.call({ rpc: {} })
   }
-  for (let i = 0; i < 5; i++) await passHeartbeat()
-  t.strictSame(
-    client.replies.items.filter(({ push }) => push?.unsubscribe),
-    [],
-  )
-  await server.publish('other', {})
-  await passHeartbeat()
-  t.match(await client.replies.find(({ push }) => push?.unsubscribe), { push: { channel: 'idle' } })
-  await server.publish('idle', {})
-  await passHeartbeat()
-  t.equal(client.replies.items.filter(({ push }) => push?.unsubscribe).length, 1, 'a renewal is requested only once')
+  await server.publish('a', { n: 2 })
+  t.match(await client.replies.find(({ push }) => push), { push: { pub: { data: { n: 2 } } } })
+})
+
+test('a temporary error of a live subscription makes the client reconnect and recover', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const sdk = new Sdk(t, server.url)
+  const subscription = await sdk.subscribe('a')
+  for (const each of server.node.http.server.pushRegistry.addedSubscriptions)
+    each.end(createErrorResponse('overloaded', 'no memory'))
+  t.match(await subscription.confirmations.nth(1), { recovered: true })
+  t.match(sdk.events.items.at(-2), { event: 'connecting', code: 3013 })
+  t.notOk(subscription.events.items.some(({ code }) => code === 2500))
+})
+
+test('a second subscribe to a channel gets error 105, and the first subscription continues', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const client = await PlainClient.connect(t, server.url)
+  await client.call({ subscribe: { channel: 'a' } })
+  t.match(await client.call({ subscribe: { channel: 'a' } }), { error: { code: 105 } })
+  await server.publish('a', { n: 0 })
+  t.match(await client.replies.find(({ push }) => push), { push: { pub: { data: { n: 0 } } } })
+})
+
+test('a client cannot collect more ended subscriptions than it may have open', async (t) => {
+  const limits = { http: { maxSubscriptionsPerConnection: 1 } }
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, limits }))
+  const client = await PlainClient.connect(t, server.url)
+  for (const channel of ['a', 'b']) {
+    await client.call({ subscribe: { channel } })
+    const messages = range(0, 5).map((n) => ({ channel, message: { n } }))
+    await expectStatus(server.post('publish', JSON.stringify({ messages })))
+    await client.replies.find(({ push }) => push?.unsubscribe && push.channel === channel)
+  }
+  t.match(await client.closed, { code: 3011 })
 })
 
 test('a client that ignores the request to subscribe again is made to reconnect, and others are not', async (t) => {
@@ -224,7 +253,9 @@ test('a client that ignores the request to subscribe again is made to reconnect,
   for (const client of [obeying, ignoring, slow]) await client.call({ subscribe })
   // A pong that answers no ping must not count for a later one.
   await slow.send('{}')
-  await slow.call({ subscribe: { channel: 'b', recover: true, epoch: '_' } })
+  await slow.call({ subscribe: { channel: 'b' } })
+  const messages = range(0, 5).map((n) => ({ channel: 'b', message: { n } }))
+  await expectStatus(server.post('publish', JSON.stringify({ messages })))
   await publishAll(server, range(0, 5))
   // The slow client has processed only the first of its two requests.
   for (const client of [obeying, ignoring, slow]) {
@@ -236,7 +267,7 @@ test('a client that ignores the request to subscribe again is made to reconnect,
   expireDeadlines()
   t.match(await slow.call({ subscribe }), { subscribe: Object })
   t.match(await ignoring.closed, { code: 3011 })
-  t.match(await obeying.call({ subscribe }), { subscribe: Object })
+  t.match(await obeying.call({ unsubscribe: subscribe }), { unsubscribe: Object })
 })
 
 test('a client recovers after its last message has reached the maximum age', async (t) => {
@@ -252,15 +283,6 @@ test('a client recovers after its last message has reached the maximum age', asy
   sdk.client.connect()
   t.match(await subscription.confirmations.nth(1), { recovered: true })
   t.strictSame(await subscription.numbers(3), [0, 1, 2])
-})
-
-test('the position on a long-lived channel is renewed as early as on any other', async (t) => {
-  const options = { retentionSeconds: 5, channelRetention: ['a=100:24h'], limits: { http: heartbeats } }
-  const server = new NodeClient(t, await startNode(t, options))
-  const { events } = await new Sdk(t, server.url).subscribe('a')
-  await server.publish('other', {})
-  await passTime(server, heartbeats.heartbeatIntervalMs)
-  t.match(await events.nth(1), { type: 'subscribing', reason: 'position renewal' })
 })
 
 test('a client that has missed a purged message is told recovered: false', async (t) => {

@@ -70,7 +70,7 @@ for (const [age, retention] of Object.entries(ages))
         return outcome?.ok ? outcome.ids[0] : undefined
       }
       const [older, last] = [publish(), publish(), publish('other')]
-      // The client leaves just before its position would be renewed.
+      // The client's last message is already old when it leaves.
       cluster.pass(retention.retentionMs / 2 + 25_000, 500)
       const missed = Array.from({ length: count }, () => publish())
       cluster.pass(297_500, 500)
