@@ -28,18 +28,19 @@ import { toByteString } from '../json/to-byte-string.js'
 import { readChannels } from './subscribing.js'
 import { parseTraceparent } from './traceparent.js'
 
-/**
- * A parsed message. `ownId` is the `message_id` that the publisher put into it, which serves as its idempotency key.
- */
+/** A parsed message. `ownId` is the `message_id` that the publisher put into it, which the node's id replaces. */
 export interface MessagePayload extends Pick<NewMessage, 'head' | 'tail'> {
-  readonly ownId: string | undefined
+  readonly ownId: string | null | undefined
 }
 
-const readOwnId = (reader: JsonReader): string | undefined => {
-  if (isNull(reader)) return undefined
+const refuseOwnId = (): never =>
+  refuse('message_id is reserved for the id that the node adds: rename this field of the message')
+
+const readOwnId = (reader: JsonReader): string | null => {
+  if (isNull(reader)) return null
   if (reader.kind === 'string') return reader.string()
   reader.skip()
-  throw new NodeError('bad_key', 'message_id is reserved: give your own id another name, or make it a string')
+  return refuseOwnId()
 }
 
 /**
@@ -50,7 +51,7 @@ const readOwnId = (reader: JsonReader): string | undefined => {
 export const readMessage = (reader: JsonReader, maxBytes: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
   const { at: start } = reader
-  let ownId: string | undefined
+  let ownId: MessagePayload['ownId']
   /** Where the message's own `message_id` field begins and ends, if it has one. */
   let idRange: readonly [from: number, to: number] | undefined
   let fieldCount = 0
@@ -209,7 +210,7 @@ const readTtl = (reader: JsonReader): number | undefined => {
 
 /**
  * Converts one item of a publish request to a message for the core. Throws NodeError if the channel or the message is
- * missing.
+ * missing, or if the message has a `message_id` of its own.
  */
 export const toNewMessage = (
   item: PublishItem,
@@ -223,19 +224,21 @@ export const toNewMessage = (
   const { tenant, options, sender, publisher } = context
   const { producer } = defaults
   const { head, tail, ownId } = message
+  // Tryton's bus class sends the id of each message as its idempotency key too. Only such an id may be replaced.
+  if (ownId !== undefined && ownId !== key) refuseOwnId()
+
   const newMessage: Mutable<NewMessage> = { tenant, channel, head, tail }
   if (publisher) newMessage.publisher = publisher
 
   // A retry is recognized by the message's idempotency key, or else by its producer's id and sequence number.
-  const givenKey = producer ? key : (key ?? ownId)
-  if (givenKey !== undefined) {
+  if (key !== undefined) {
     // A key that the client library has made stands for a producer id and a sequence number. See `producerKey`.
-    const [, producerId, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
+    const [, producerId, number] = producerKey.exec(checkKey(key, options)) ?? []
     if (producerId) {
       newMessage.dedupKey = createDedupKey(context, producerId)
       newMessage.number = Number(number)
     } else {
-      newMessage.dedupKey = createDedupKey(context, givenKey, computeDigest(channel, message))
+      newMessage.dedupKey = createDedupKey(context, key, computeDigest(channel, message))
     }
   } else if (producer) {
     newMessage.dedupKey = producer.dedupKey
@@ -253,7 +256,7 @@ export const toNewMessage = (
 export const itemReaders = {
   channel: (reader: JsonReader, { options }: PublishContext) => checkChannel(readString(reader, 'channel'), options),
   message: (reader: JsonReader, { options }: PublishContext) => readMessage(reader, options.maxMessageBytes),
-  /** The idempotency key. It takes precedence over a `message_id` inside the message. */
+  /** The idempotency key. */
   key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),

@@ -135,6 +135,12 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await t.rejects(publishTo('a', 'b'), conflict, 'fewer channels')
   },
 
+  'a message with its own message_id is refused': async (t, { bus, at, client }) => {
+    const published = client({ sub: at('backend'), publish: at('*') }).publish(at('a'), { message_id: 'm' })
+    await t.rejects(published, { name: 'RefusedError', code: 'bad_request', message: /rename/ })
+    t.strictSame(numbersIn(await bus.history(at('a'))), [])
+  },
+
   'a key belongs to its user and to one message of a batch': async (t, { bus, at, way, elsewhere }) => {
     const tokenOf = (sub: string) => signToken({ sub, publish: at('*') }, jwtSecret)
     const [ann, bo] = [await tokenOf(at('ann')), await tokenOf(at('bo'))]

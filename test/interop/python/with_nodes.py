@@ -162,6 +162,7 @@ class Publish(unittest.TestCase):
         forged = Client(SERVERS, token=carillon.sign_token({}, 'another secret'))
         for call, code, status, text in [
             (lambda: client.publish('', {}), 'bad_channel', 400, 'channel'),
+            (lambda: client.publish('refused', {'message_id': 'm'}), 'bad_request', 400, 'rename'),
             (lambda: client.publish('refused', {'n': 2}, key='used'), 'key_conflict', 409, 'key'),
             (lambda: client.publish('refused', {'text': 'x' * 20_000_000}), 'too_large', 413, 'bytes'),
             (lambda: client.subscribe('refused', 'latest'), 'bad_cursor', 400, 'cursor'),
@@ -254,7 +255,7 @@ class CompactFrames(unittest.TestCase):
         chance, compact = random.Random(1), []
         publishers = [client, Client(SERVERS, token=sign(sub='ann', sender=True))]
         targets = ['compact:a'] * 4 + ['compact:"é 1', ['compact:a', 'compact:b']]
-        contents = [{}, {'n': 1}, {'0 .a': {'é': '0 . '}}, {'n': 2, 'message_id': None}, {'message': [1e30]}]
+        contents = [{}, {'n': 1}, {'0 .a': {'é': '0 . '}}, {'message': [1e30]}]
         selections = [{'patterns': ['compact:*']}, {'channels': ['compact:a', 'compact:b']}, {'channels': ['compact:a']}]
         reader = Client(SERVERS, token=sign(patterns=True))
         subscriptions = [reader.subscribe(**selection) for selection in selections]

@@ -83,6 +83,9 @@ const commandFields = new Fields<Command, undefined>({
   ...Object.fromEntries(methods.map((name) => [name, optional((reader) => paramFields.read(reader, name, undefined))])),
 })
 
+/** The fields of a published payload that the node reads. A publish command has no field for an idempotency key. */
+export const payloadFields = new Fields({ idempotency_key: text('idempotency_key') })
+
 const lineFeed = 0x0a
 
 /** Encodes a value like `JSON.stringify`, but inserts each Buffer as the JSON that it holds. */

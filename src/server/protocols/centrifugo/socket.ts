@@ -21,7 +21,7 @@ import { toMemberUpdate } from '../member-updates.js'
 import { createPublishContext, type PublishContext, readMessage, toNewMessage } from '../publishing.js'
 import { SubscriptionSet } from '../subscription-set.js'
 import { ChannelSubscription } from './channel-subscription.js'
-import { type Command, type Method, methods, type Params } from './codec.js'
+import { type Command, type Method, methods, type Params, payloadFields } from './codec.js'
 import { closeCodeOf, closeCodes, errorCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
 import { readHistory } from './reads.js'
@@ -476,7 +476,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       const reader = new JsonReader(data, source.options)
       const message = readMessage(reader, source.options.maxMessageBytes)
       reader.end()
-      return toNewMessage({ channel: checkChannel(channel, source.options), message }, source)
+      const { idempotency_key: key } = payloadFields.readBody(new JsonReader(data, source.options), undefined)
+      return toNewMessage({ channel: checkChannel(channel, source.options), message, key }, source)
     }
     this.#send(data.length, toMessage, (result) => {
       if (typeof result === 'string') this.#write({ id, publish: {} })

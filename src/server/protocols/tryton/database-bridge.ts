@@ -70,7 +70,13 @@ const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).p
 /** Parses a notification's JSON payload, which has the form of a publish with one channel and one message. */
 export const readNewMessage = (body: Buffer, database: string, options: HttpOptions): NewMessage => {
   const context = { options, tenant: database }
-  return toNewMessage(itemFields.readBody(new JsonReader(body, options), context), context)
+  const item = itemFields.readBody(new JsonReader(body, options), context)
+  // trytond gives each message an id, which becomes its idempotency key instead of being refused.
+  if (item.message) {
+    item.key ??= item.message.ownId ?? undefined
+    item.message = { ...item.message, ownId: undefined }
+  }
+  return toNewMessage(item, context)
 }
 
 /**

@@ -27,7 +27,7 @@ const methods: Record<string, readonly [number, Record<string, number>]> = {
 
 const values: Record<string, readonly Value[]> = {
   channel: ['a', 'a', 'a', 'b', 'presence:a', 'presence:', '', '\u0003*', 'a\nb', 'é'.repeat(200)],
-  data: ['{}', '{"n":\n1}', '{"message_id":"k"}', '{"message_id":1}', '[]', '1'].map((text) => Buffer.from(text)),
+  data: ['{}', '{"n":\n1}', '{"idempotency_key":"k"}', '{"message_id":1}', '[]', '1'].map((text) => Buffer.from(text)),
   epoch: ['', 'earliest', 'last', 'last:3', 'last:1s', 'last:x', 'now', '_', '1.A.AAAA'],
   offset: [0, 0, 1, 2 ** 53 - 1, 2 ** 60],
   recover: [true, true, false],

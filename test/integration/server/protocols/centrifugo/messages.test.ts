@@ -17,7 +17,8 @@ for (const encoding of encodings) {
     const id = await server.publish('grüße', '{\n"text":\r\n"ä\\n"}')
     await sdk.publish('grüße', { n: 1 })
     await server.publish('grüße', {})
-    await server.publish('grüße', { a: 1, message_id: 'own', b: 2 })
+    const withOwnId = { channel: 'grüße', message: { a: 1, message_id: 'own', b: 2 }, key: 'own' }
+    await expectStatus(server.post('publish', JSON.stringify(withOwnId)))
     const messages = (await native.frames.first(5)).slice(1).map((frame) => frame['message'])
     t.strictSame(messages[0], { message_id: id, text: 'ä\n' })
     t.strictSame(
@@ -37,8 +38,18 @@ for (const encoding of encodings) {
         await t.rejects(sdk.client.publish('a', Buffer.from(text, 'latin1')), { code: 107 })
     await t.rejects(sdk.publish('a', { text: 'x'.repeat(1024) }), { code: 106, message: /at most 1024 bytes/ })
     await t.rejects(sdk.publish('', {}), { code: 107 })
+    await t.rejects(sdk.publish('a', { message_id: 'm' }), { code: 107, message: /rename/ })
+    await t.rejects(sdk.publish('a', { idempotency_key: 7 }), { code: 107, message: /idempotency_key/ })
     await t.rejects(sdk.publish('presence:a', {}), { code: 107 })
     t.equal(await server.count('published'), 0)
+  })
+
+  test(`${encoding}: a retry with the same idempotency_key is stored once`, async (t) => {
+    const sdk = new Sdk(t, (await startNode(t)).url, encoding)
+    const subscription = await sdk.subscribe('a')
+    for (const n of [0, 0, 1]) await sdk.publish('a', { n, idempotency_key: `k${n}` })
+    t.strictSame(await subscription.numbers(2), [0, 1])
+    await t.rejects(sdk.publish('a', { n: 2, idempotency_key: 'k0' }), { code: 107 })
   })
 
   test(`${encoding}: what Carillon lacks is not available, and the connection stays`, async (t) => {

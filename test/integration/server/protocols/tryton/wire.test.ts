@@ -177,7 +177,7 @@ test('values of trytond are passed on as they are', async (t) => {
     '{"type":"message","message_id":"0d2f","at":{"__class__":"datetime","year":2026},"n":1.10,"s":"\\u00e9"}'
   const connection = await tryton.open()
   const headers = [`Authorization: Bearer ${token}`]
-  const publish = `{"channel":"chat:res.user,1","message":${message}}`
+  const publish = `{"channel":"chat:res.user,1","message":${message},"key":"0d2f"}`
   const { message_id: id } = JSON.parse(
     (await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body,
   )

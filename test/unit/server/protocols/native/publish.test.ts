@@ -47,9 +47,9 @@ test('a message keeps its bytes when its id is inserted', (t) => {
     ['{"a":{"message_id":"inner"}}', '{"message_id":"ID","a":{"message_id":"inner"}}'],
     ['{"message_id":"m"}', '{"message_id":"ID"}'],
     ['{"a":1 , "message_id" : "m" , "b":2}', '{"a":1 , "message_id":"ID" , "b":2}'],
-    ['{"\\u006dessage_id":null,"b":"\\ud800"}', '{"message_id":"ID","b":"\\ud800"}'],
+    ['{"\\u006dessage_id":"m","b":"\\ud800"}', '{"message_id":"ID","b":"\\ud800"}'],
   ]
-  for (const [message, shown] of cases) t.equal(filled(parsed(one(message)), 'ID'), shown)
+  for (const [message, shown] of cases) t.equal(filled(parsed(one(message), 'm'), 'ID'), shown)
   t.end()
 })
 
@@ -60,7 +60,7 @@ test('only the id is added to a message, whatever object it is', (t) => {
     fc.property(objects, ids, fc.nat(2), (object, ownId, indent) => {
       const { message_id: _, ...plain } = object
       const sent = JSON.stringify(ownId === undefined ? plain : { ...plain, message_id: ownId }, null, indent)
-      const accepted = parsed(one(sent))
+      const accepted = parsed(one(sent, ownId === undefined ? '' : `,"key":${JSON.stringify(ownId)}`))
       const shown = filled(accepted, 'the id')
       t.ok(accepted.head === '' || accepted.head.endsWith('"message_id":'))
       t.strictSame(JSON.parse(shown), { ...JSON.parse(sent), message_id: 'the id' })
@@ -71,20 +71,31 @@ test('only the id is added to a message, whatever object it is', (t) => {
   t.end()
 })
 
-test("the idempotency key comes from the header, the field key, or the message's own id", (t) => {
+test('the idempotency key comes from the header or the field key', (t) => {
   t.equal(parsed(one('{}')).dedupKey?.key, undefined)
   t.equal(parsed(one('{}')).dedupKey?.digest, undefined)
   t.equal(parsed(one('{}'), 'h').dedupKey?.key, 'h')
   t.equal(parsed(one('{}', ',"key":"k"')).dedupKey?.key, 'k')
   t.equal(parsed(one('{}', ',"key":"k"'), 'k').dedupKey?.key, 'k')
-  t.equal(parsed(one('{"message_id":"m"}')).dedupKey?.key, 'm')
-  t.equal(parsed(one('{"message_id":"m"}', ',"key":"k"')).dedupKey?.key, 'k')
   t.equal(
     parsed(one('{}'), 'clé').dedupKey?.key,
     parsed(one('{}', ',"key":"clé"')).dedupKey?.key,
     'a header is UTF-8 as a body is',
   )
   t.equal(parsed(one('{}'), '__proto__').dedupKey?.key, '__proto__')
+  t.end()
+})
+
+test("a message's own message_id is refused, unless it is the idempotency key", (t) => {
+  const advice = { code: 'bad_request', message: /message_id is reserved.*rename/ }
+  for (const id of ['"m"', '""', '7', 'null', '{}'])
+    for (const more of ['', ',"key":"k"']) {
+      const item = one(`{"n":1,"message_id":${id}}`, more)
+      t.throws(() => read(item), advice)
+      t.throws(() => read(`{"messages":[${one('{}')},${item}]}`), { errors: [{ index: 1, ...advice }] })
+    }
+  t.throws(() => read(one('{"\\u006dessage_id":"m"}')), advice)
+  t.equal(parsed(one('{"message_id":"m"}', ',"key":"m"')).dedupKey?.key, 'm')
   t.end()
 })
 
@@ -136,7 +147,6 @@ test('invalid publishes are refused', (t) => {
     ['{"channel":"a","channel":"a","message":{}}', 'bad_request'],
     ['{"channel":"a","chann\\u0065l":"b","message":{}}', 'bad_request'],
     [one('{"message_id":"a","message_id":"b"}'), 'bad_request'],
-    [one('{"message_id":7}'), 'bad_key'], [one('{"message_id":""}'), 'bad_key'],
     [one('{}', ',"key":""'), 'bad_key'], [one('{}', ',"key":"\\udfff"'), 'bad_key'], [one('{}', ',"key":1'), 'bad_request'],
     [one('{}', `,"key":"${'k'.repeat(257)}"`), 'bad_key'],
     [one('{}', ',"ack":"none"'), 'bad_request'], [one('{}', ',"ack":true'), 'bad_request'],
