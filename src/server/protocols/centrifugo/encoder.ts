@@ -22,6 +22,8 @@ export interface MemberList {
   readonly members: ReadonlyMap<string, Member> | undefined
 }
 
+export const emptyRoom = { count: 0, members: new Map<string, Member>() } satisfies MemberList
+
 /** The total length of the member lists that are cached, so that all subscribers of a room share one parsed list. */
 export const maxCachedListBytes = 2 ** 23
 

@@ -1,10 +1,10 @@
-// Executes the reads of `recovery.ts` at this node, for a recovery or for the command `history`.
+// Executes the reads of `recovery.ts` at this node, for a recovery or for the commands `history` and `presence`.
 import { isPresenceName } from '../../../core/channels/names.js'
 import type { Delivery, Effect } from '../../../core/step.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Params } from './codec.js'
 import { refuseUnavailable } from './codes.js'
-import { toPublication } from './encoder.js'
+import { emptyRoom, type MemberList, toPublication } from './encoder.js'
 import { type Read, type Reads, readBacklog } from './recovery.js'
 import type { SubscriptionOwner } from './subscription.js'
 
@@ -65,4 +65,11 @@ export const readHistory = async (owner: SubscriptionOwner, channel: string, par
     const publications = backlog.messages.slice(-limit).reverse().map(toPublication)
     return { publications, epoch: backlog.cursor, offset: 0 }
   })
+}
+
+/** Resolves with the current members of a presence room. Rejects with a NodeError. */
+export const readMembers = async (owner: SubscriptionOwner, channel: string): Promise<MemberList> => {
+  const page = await owner.inTurn(() => readPage(owner, channel, { from: { last: 1 }, needsBarrier: true }))
+  const list = page?.messages.at(-1)
+  return await owner.inTurn(() => (list ? owner.encoder.parseList(list) : emptyRoom))
 }

@@ -6,16 +6,13 @@ import { type Authorized, isUnnamed } from '../../http/base-request.js'
 import type { Output } from '../../runtime/rope.js'
 import type { SubscribeRequest } from '../subscribing.js'
 import type { Params } from './codec.js'
-import { type MemberList, toMemberEntry } from './encoder.js'
+import { emptyRoom, type MemberList, toMemberEntry } from './encoder.js'
 import { Subscription } from './subscription.js'
 
-const nobody = new Map<string, never>()
-const emptyRoom: MemberList = { count: 0, members: nobody }
-
 export class RoomSubscription extends Subscription {
-  #list = emptyRoom
+  #list: MemberList = emptyRoom
   /** The members in the latest list that named them. The list of a very large room has only their number. */
-  #lastMembers: NonNullable<MemberList['members']> = nobody
+  #lastMembers: NonNullable<MemberList['members']> = emptyRoom.members
   #wantsChanges = false
 
   start(authorized: Authorized, params: Params): Promise<void> {
@@ -64,10 +61,15 @@ export class RoomSubscription extends Subscription {
  */
 export const chooseMembership = (identity: Identity, channel: string, client: string): SubscribeRequest => {
   const member = isUnnamed(identity) ? client : identity.user
+  const joins = member !== undefined && mayPublish(identity, channel)
+  return joins ? { member, presence_session: randomUUID() } : {}
+}
+
+export const mayPublish = (identity: Identity, channel: string): boolean => {
   try {
     identity.checkPublish?.(channel)
+    return true
   } catch {
-    return {}
+    return false
   }
-  return member === undefined ? {} : { member, presence_session: randomUUID() }
 }

@@ -24,9 +24,9 @@ import { ChannelSubscription } from './channel-subscription.js'
 import { type Command, type Method, methods, type Params, payloadFields } from './codec.js'
 import { closeCodeOf, closeCodes, errorCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
-import { readHistory } from './reads.js'
+import { readHistory, readMembers } from './reads.js'
 import { RejectedPositions } from './rejected-positions.js'
-import { chooseMembership, RoomSubscription } from './room-subscription.js'
+import { chooseMembership, mayPublish, RoomSubscription } from './room-subscription.js'
 import type { SubscriptionOwner } from './subscription.js'
 
 export interface CentrifugoContext extends SocketContext {
@@ -50,6 +50,8 @@ const describeExpiry = (identity: Identity | undefined): object => {
   const seconds = Math.min(Math.floor(refreshInMs / 1000), maxSeconds)
   return { expires: true, ttl: Math.max(1, seconds) }
 }
+
+const commandsWithPermission: readonly Method[] = ['subscribe', 'publish', 'history', 'presence', 'presence_stats']
 
 const onlyOwnChannel = "with a Tryton session, only the user's own channel"
 
@@ -221,11 +223,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
     // If too many publishes are in flight, wait instead of refusing the command, because an SDK neither limits its
     // publishes nor retries them. This includes an unsubscribe, which publishes a leave if the client is in a room.
-    const mayPublish = method === 'publish' || method === 'unsubscribe'
-    const pipeline = mayPublish ? this.awaitPipeline() : undefined
+    const publishes = method === 'publish' || method === 'unsubscribe'
+    const pipeline = publishes ? this.awaitPipeline() : undefined
     if (pipeline) await pipeline
 
-    const needsPermission = method === 'subscribe' || method === 'publish' || method === 'history'
+    const needsPermission = method !== undefined && commandsWithPermission.includes(method)
     if (needsPermission && this.mustCheckSession) await this.checkSession()
 
     try {
@@ -250,14 +252,14 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return this.#presence(method, id, channel)
   }
 
-  /** Replies with the members of a room, or with their number. The client must be subscribed to the room. */
-  #presence(method: 'presence' | 'presence_stats', id: number, channel: string): Handled {
-    const room = this.subscriptions.get(channel)?.transport
-    if (!(room instanceof RoomSubscription))
-      return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
-    this.checkBacklog()
+  /** Replies with the members of a room, or with their number. */
+  async #presence(method: 'presence' | 'presence_stats', id: number, channel: string): Promise<void> {
+    if (!isPresenceName(channel)) refuseUnavailable('presence needs a channel that begins with presence:')
+    this.#checkRead(channel)
 
-    const { count, members } = room.list
+    const room = this.subscriptions.get(channel)?.transport
+    const { count, members } = room instanceof RoomSubscription ? room.list : await readMembers(this, channel)
+    this.checkBacklog()
     if (method === 'presence_stats') this.#write({ id, presence_stats: { num_clients: count, num_users: count } })
     else if (members) this.#write({ id, presence: { presence: Object.fromEntries(members) } })
     else throw new NodeError('too_large', 'the room has more members than --max-presence-members: use presence stats')
@@ -396,16 +398,21 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     })
   }
 
+  /** Replies with the newest messages of a channel. */
+  async #history(id: number, channel: string, params: Params): Promise<void> {
+    this.#checkRead(channel)
+    this.#write({ id, history: await readHistory(this, channel, params) })
+  }
+
   /**
-   * Replies with the newest messages of a channel. If the client is subscribed to that channel with a subscription
+   * Throws NodeError unless the client may read this channel. If it is subscribed to the channel with a subscription
    * token, the permissions of that token apply.
    */
-  async #history(id: number, channel: string, params: Params): Promise<void> {
+  #checkRead(channel: string): void {
     const { request } = this
     const grant = this.subscriptions.get(channel)?.grant
     const channels = request.authorizeChannels([checkChannel(channel, request.context.options)], undefined, grant)
     if (String(channels) !== channel) refuseUnavailable(onlyOwnChannel)
-    this.#write({ id, history: await readHistory(this, channel, params) })
   }
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
@@ -479,10 +486,13 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       const { idempotency_key: key } = payloadFields.readBody(new JsonReader(data, source.options), undefined)
       return toNewMessage({ channel: checkChannel(channel, source.options), message, key }, source)
     }
-    this.#send(data.length, toMessage, (result) => {
+    const done: PublishListener = (result) => {
       if (typeof result === 'string') this.#write({ id, publish: {} })
       else this.#refuse(id, result)
-    })
+    }
+    // A subscription token may permit what the connection's token does not.
+    const grant = mayPublish(this.request.identity, channel) ? undefined : this.subscriptions.get(channel)?.grant
+    this.#send(data.length, toMessage, done, grant)
   }
 
   /**

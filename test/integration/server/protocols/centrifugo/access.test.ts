@@ -278,6 +278,30 @@ for (const encoding of encodings)
     await t.rejects(sdk.publish('chat', {}), { code: 103 })
   })
 
+test('a subscription token permits publishing to its own channel, for as long as it is subscribed', async (t) => {
+  const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
+  const publish = async (channel: string) => (await client.call({ publish: { channel, data: {} } })).error?.code
+  await client.call({ subscribe: { channel: 'chat', token: await tokenOf({ ...chat, publish: ['chat', 'b'] }) } })
+  await client.call({ subscribe: { channel: 'a', token: await tokenOf({ sub: 'ann', subscribe: 'a' }) } })
+  t.strictSame([await publish('chat'), await publish('a'), await publish('b')], [undefined, undefined, 103])
+  await client.call({ unsubscribe: { channel: 'chat' } })
+  t.equal(await publish('chat'), 103)
+})
+
+test('presence needs only the permission to subscribe', async (t) => {
+  const { url } = await start(t)
+  const channel = 'presence:room'
+  const connect = async (claims: TokenClaims) => await PlainClient.connect(t, url, await tokenOf(claims))
+  const reader = await connect({ sub: 'bo', subscribe: channel })
+  const count = async () => (await reader.call({ presence_stats: { channel } })).presence_stats.num_users
+  t.equal(await count(), 0)
+  const member = await connect({ sub: 'ann', subscribe: channel, publish: channel })
+  await member.call({ subscribe: { channel } })
+  await until('the member is counted', async () => (await count()) === 1)
+  t.strictSame(Object.keys((await reader.call({ presence: { channel } })).presence.presence), ['ann'])
+  t.match(await reader.call({ presence: { channel: 'presence:other' } }), { error: { code: 103 } })
+})
+
 test('a subscription token must be valid, and be for the same user, tenant and channel', async (t) => {
   const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
   const cases = [
@@ -340,7 +364,7 @@ test('presence is refused once the token of its subscription has ended', async (
   t.match(await client.call({ presence: { channel } }), { presence: Object })
   await client.call({ sub_refresh: { channel, token: 'nonsense' } })
   for (const method of ['presence', 'presence_stats'])
-    t.match(await client.call({ [method]: { channel } }), { error: { code: 108 } })
+    t.match(await client.call({ [method]: { channel } }), { error: { code: 103 } })
 })
 
 test('a subscription whose token expires during its recovery leaves no subscriber behind', async (t) => {
