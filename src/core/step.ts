@@ -118,7 +118,7 @@ export interface Subscribe {
    * If true, each returned message includes its `provenance`: who published it and when. Only operators may see this
    * information.
    */
-  readonly showsProvenance?: true
+  readonly showsProvenance?: true | undefined
 }
 
 /**

@@ -261,7 +261,9 @@ export const httpDefaults = {
    * How far back in time, in milliseconds, a poll starts if it comes from a client of Tryton (an ERP system) and names
    * no known message id to resume from.
    */
-  firstPollWindowMs: 5000,
+  firstPollWindowMs: 300_000,
+  /** The same for popups, if that poll also names a chat. See `server/protocols/tryton/poll.ts`. */
+  chatPopupWindowMs: 5000,
   /** Whether common requests are parsed without node:http. Only tests turn this off. */
   fastPath: true,
   /** If true, client connections use only documented functions of Node.js, which is slower. */

@@ -17,7 +17,7 @@ import type { HttpRequest } from './request.js'
 import type { PollFormat } from './response.js'
 
 /** The limits and the waiting time that apply to every subscription of a poll. */
-export type PollTerms = Pick<Subscribe, 'limit' | 'waitMs' | 'lenientMs' | 'bytes'>
+export type PollTerms = Pick<Subscribe, 'limit' | 'waitMs' | 'lenientMs' | 'bytes' | 'showsProvenance'>
 
 /**
  * The field that every subscription in a long-poll request must have: the position in the message history at which it
@@ -159,6 +159,7 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
       waitMs,
       lenientMs: terms.lenientMs,
       bytes: terms.bytes,
+      showsProvenance: terms.showsProvenance,
     })
   }
 

@@ -49,7 +49,7 @@ const series = (word: string, count: number): readonly string[] =>
 
 /**
  * Waits until the client shows the last message of a series. Returns all that it showed. New clients also get
- * messages that are a few seconds old.
+ * messages that are a few minutes old.
  */
 const shownOf = async (client: PythonScript, titles: readonly string[]): Promise<readonly string[]> => {
   const shown = (): readonly string[] => titlesOf(client.lines).filter((title) => titles.includes(title))

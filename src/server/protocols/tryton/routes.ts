@@ -1,8 +1,5 @@
-// The routes that make a node a drop-in replacement for the bus of trytond, Tryton's server.
-import type { Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import type { HttpOptions } from '../../http/limits.js'
-import { PollOfOne } from '../../http/long-poll.js'
 import { checkChannel } from '../../http/names.js'
 import type { Route } from '../../http/request.js'
 import {
@@ -15,7 +12,6 @@ import {
   refuse,
 } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
-import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import {
   createPublishContext,
   formatPublishResponse,
@@ -23,8 +19,9 @@ import {
   readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
-import { clampWaitMs, encodeMessageStart, readChannels } from '../subscribing.js'
+import { readChannels } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
+import { beginPoll } from './poll.js'
 
 export const trytonFields = new Fields({
   // Like trytond, accept a single channel name instead of a list.
@@ -33,29 +30,13 @@ export const trytonFields = new Fields({
   last_message: readStringOrNone,
 })
 
-/** Formats a poll's response as Tryton's clients expect it: one message, or nulls if there is none. */
-const formatTrytonBody = ({ messages, gap }: Delivery): Output => {
-  const [message] = messages
-  if (!message) return '{"channel":null,"message":null}'
-  const body = new RopeBuilder()
-  body.add(`{${encodeMessageStart(message)}`)
-  body.add(message.tail)
-  body.add(gap ? ',"gap":true}' : '}')
-  return body.end()
-}
-
 /**
- * Handles the long poll of Tryton's clients at `POST /{tenant}/bus`. An invalid message id is ignored, because these
- * clients cannot show an error. A poll without channels is refused, because an immediate empty response would make the
- * client poll in a tight loop.
+ * Handles the long poll of Tryton's clients at `POST /{tenant}/bus`. A poll without channels is refused, because an
+ * immediate empty response would make the client poll in a tight loop.
  */
 export const pollForTryton: Route['handle'] = (request, body) => {
-  const { context, identity } = request
-  const { longPollTimeoutMs, firstPollWindowMs: recentMs } = context.options
-  const { channels = [], last_message: cursor } = trytonFields.readBody(body, context.options)
-  const from = cursor === undefined ? { recentMs } : { cursor }
-  const terms = { limit: 1, waitMs: clampWaitMs(longPollTimeoutMs, identity), lenientMs: recentMs }
-  new PollOfOne(request, { channels: request.authorizeChannels(channels) }, from, terms, formatTrytonBody).begin()
+  const { channels = [], last_message: lastId } = trytonFields.readBody(body, request.context.options)
+  beginPoll(request, { channels: request.authorizeChannels(channels) }, lastId)
 }
 
 /** Reads a JSON string and returns its source text, including quotes and escapes. */

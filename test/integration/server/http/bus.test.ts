@@ -27,7 +27,7 @@ test('a Tryton client is given one message, byte by byte as it was published', a
   t.equal(reply.status, 200)
   t.equal(reply.headers.get('content-type'), 'application/json')
   t.equal(reply.body, '{"channel":"client:é","message":{"b":"é","message_id":"id-1","a": 1E2}}')
-  t.match(server.node.polls[0], { tenant: 'tryton', channels: ['client:é'], from: { recentMs: 5000 } })
+  t.match(server.node.polls[0], { tenant: 'tryton', channels: ['client:é'], from: { recentMs: 300_000 } })
 })
 
 test('headers that stay in memory while a poll waits count as its own', async (t) => {

@@ -9,7 +9,7 @@ import { type From, type Item, type Reading, type Transport, transports } from '
 
 type Pair = [NodeRuntime, NodeRuntime]
 
-/** Tryton's clients start with the messages of the last few seconds. In these tests, that window never closes. */
+/** Tryton's clients start with the messages of the last few minutes. In these tests, that window never closes. */
 export const wideWindow = { firstPollWindowMs: 600_000 }
 
 const options: TestOptions = { limits: { http: wideWindow } }

@@ -46,9 +46,7 @@ class TrytonNode {
   static async start(t: Test, options: TestOptions = {}): Promise<TrytonNode> {
     const trytond = await FakeTrytond.start(t)
     trytond.sessions.add(`5:${key}`).add(`6:${key}`)
-    // A poll without an id gets all messages of the test, however long the test takes.
-    const limits = { http: { firstPollWindowMs: 300_000 } }
-    const node = await startNode(t, { auth: `trytond=${trytond.url}`, apiKey: token, limits, ...options })
+    const node = await startNode(t, { auth: `trytond=${trytond.url}`, apiKey: token, ...options })
     await until('it is ready', () => node.ready)
     const tryton = new TrytonNode(node)
     t.teardown(() => {

@@ -51,14 +51,14 @@ test('Prefer: wait applies if the body has no timeout', (t) => {
 })
 
 test('a Tryton poll treats an invalid id as none', (t) => {
-  const recent = { recentMs: 5000 }
+  const recent = { recentMs: 300_000 }
   t.hasStrict(read(pollForTryton, '{"channels":["client:1"],"last_message":"x"}'), {
     tenant: 'main',
     channels: ['client:1'],
     from: { cursor: 'x' },
     limit: 1,
     waitMs: 300_000,
-    lenientMs: 5000,
+    lenientMs: 300_000,
   })
   for (const id of ['null', '7', '{}', '[""]', 'true', '1e400']) {
     t.strictSame(read(pollForTryton, `{"channels":["a"],"last_message":${id}}`).from, recent, id)

@@ -1,0 +1,32 @@
+// Polls of Tryton clients without a message id, on the mesh. test/interop/jetstream runs the same on JetStream.
+import { test } from 'tap'
+import { publish, secret, startNode } from '../../../../support/test-nodes.js'
+import { checkFirstPoll, firstPollOptions, pollBus, publishOld } from './first-poll.js'
+
+const options = { ...firstPollOptions, secret }
+
+for (const [kind, option] of Object.entries({ 'a member': 'join', 'an observer': 'observe' })) {
+  test(`a client without an id gets recent messages at ${kind}, and a chat repeats no popup`, async (t) => {
+    const writer = await startNode(t, options)
+    await checkFirstPoll(t, writer, () => startNode(t, { ...options, [option]: [writer.address] }))
+  })
+}
+
+test('a gap before a skipped popup is reported with the next message', async (t) => {
+  const node = await startNode(t, { ...options, retentionCount: 1 })
+  const channels = ['client:a', 'chat:x', 'chat:y']
+  await publishOld(node, ['chat:x 0', 'client:a 1', 'client:a 2', 'chat:y 3'])
+  const { message } = await pollBus(node, channels)
+  t.match(await pollBus(node, channels, message.message_id), { message: { title: 'chat:y 3' }, gap: true })
+})
+
+test('a cutoff from a node whose clock is ahead hides no new popup', async (t) => {
+  const node = await startNode(t, { limits: { http: { chatPopupWindowMs: 600_000 } } })
+  await publish(node, 'chat:x', { title: 'first' })
+  await publish(node, 'client:a', { title: 'popup' })
+  await publish(node, 'chat:x', { title: 'last' })
+  const channels = ['client:a', 'chat:x']
+  const { message } = await pollBus(node, channels)
+  const next = await pollBus(node, channels, `${message.message_id}@${Date.now() + 3_600_000}`)
+  t.equal(next.message.title, 'popup')
+})
