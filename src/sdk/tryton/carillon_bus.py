@@ -12,12 +12,12 @@ The messages that a transaction publishes are buffered until the transaction
 commits, and are discarded if it rolls back. One background thread per process
 then publishes the messages in order, through any node. A transaction never
 waits for the bus or fails because of it: messages that cannot be published
-within two minutes are dropped, and an error is logged.
+within two minutes, or soon after the process begins to exit, are dropped, and
+an error is logged.
 """
 
 from __future__ import annotations
 
-import atexit
 import collections
 import functools
 import json
@@ -28,13 +28,16 @@ import time
 import uuid
 from typing import Any, Iterable, NamedTuple
 
-from trytond.config import config
+from trytond import config as config_module
 from trytond.protocols.jsonrpc import JSONEncoder
 from trytond.transaction import Transaction
 
 import carillon
 
 logger = logging.getLogger(__name__)
+
+# Newer versions of trytond have the settings in the module itself, and deprecate the object.
+config = config_module if hasattr(config_module, 'get') else config_module.config
 
 # The maximum number of messages and characters in one request. The nodes'
 # default limits are higher.
@@ -48,8 +51,12 @@ MAX_QUEUED_SIZE = 64 * 1024 * 1024
 PUBLISH_TIMEOUT_SECONDS = 120
 # The delay in seconds before a retry, after the nodes have refused the token.
 RETRY_DELAY_SECONDS = 2
-# How many seconds an exiting process waits for its queued messages.
-EXIT_TIMEOUT_SECONDS = 5
+# How many seconds an exiting process waits for its queued messages. Process
+# managers commonly kill it after 30 seconds, and then nothing would be logged.
+EXIT_TIMEOUT_SECONDS = 20
+# How often, in seconds, the sender checks whether the process is exiting while
+# it has messages.
+EXIT_CHECK_SECONDS = 0.1
 # How many seconds to wait for the response to a long poll. This is longer than
 # the nodes hold a poll open.
 POLL_TIMEOUT_SECONDS = 325
@@ -94,8 +101,9 @@ class _Sender:
         self._condition = threading.Condition()
         self._waiting: collections.deque[Message] = collections.deque()
         self._waiting_size = 0
-        self._is_publishing = False
+        self._publishing_count = 0
         self._thread: threading.Thread | None = None
+        self._is_guarded = False
 
     def send(self, messages: list[Message]) -> None:
         """Queue messages without blocking. A message that does not fit into the queue is dropped."""
@@ -109,12 +117,29 @@ class _Sender:
             if not self._thread:
                 self._thread = threading.Thread(target=self._run, daemon=True)
                 self._thread.start()
+            if not self._is_guarded:
+                threading.Thread(target=self._guard_exit, daemon=False).start()
+                self._is_guarded = True
             self._condition.notify_all()
 
     def flush(self, timeout: float) -> bool:
         """Wait until all queued messages are sent. Return false if the timeout expires first."""
         with self._condition:
-            return self._condition.wait_for(lambda: not self._waiting and not self._is_publishing, timeout)
+            return self._condition.wait_for(lambda: not self._waiting and not self._publishing_count, timeout)
+
+    def _guard_exit(self) -> None:
+        """Delay the exit of the process while messages are unsent, and log those that it leaves behind.
+
+        Python waits for this thread, because it is not a daemon. An `atexit` handler would not do: the children of
+        trytond's cron and worker run none.
+        """
+        with self._condition:
+            while threading.main_thread().is_alive() and not self.flush(EXIT_CHECK_SECONDS):
+                pass
+            if not self.flush(EXIT_TIMEOUT_SECONDS):
+                count = len(self._waiting) + self._publishing_count
+                logger.error('bus: %s messages may be lost: the process exits, and no node has confirmed them', count)
+            self._is_guarded = False
 
     def _run(self) -> None:
         """Publish one batch after another, for as long as the process lives."""
@@ -122,13 +147,13 @@ class _Sender:
             with self._condition:
                 self._condition.wait_for(lambda: self._waiting)
                 batch = self._dequeue_batch()
-                self._is_publishing = True
+                self._publishing_count = len(batch)
             try:
                 self._deliver(batch)
             except Exception:
                 logger.exception('bus: messages are lost')
             with self._condition:
-                self._is_publishing = False
+                self._publishing_count = 0
                 self._condition.notify_all()
 
     def _dequeue_batch(self) -> list[Message]:
@@ -240,7 +265,6 @@ def _replace_sender() -> None:
 os.register_at_fork(after_in_child=_replace_sender)
 
 
-@atexit.register
 def flush(timeout: float = EXIT_TIMEOUT_SECONDS) -> bool:
     """Wait until this process's queued messages are sent. Return false if the timeout expires first."""
     return _sender.flush(timeout)

@@ -222,6 +222,26 @@ test('an ending process delivers its pending messages', async (t) => {
   t.equal(server.asked.flatMap(itemsOf).length, 100)
 })
 
+test('the child of a process pool retries its pending messages before it ends', async (t) => {
+  const server = await serve(t, (asked, count) => (count < 3 ? { status: 503 } : stored(asked)))
+  const python = launch(t, [server.url])
+  await python.do('pool', { messages: notices(0, 2) })
+  t.equal(server.asked.length, 3)
+  await python.end()
+  t.notMatch(python.stderr, /lost/)
+})
+
+test('an ending process logs the messages that it leaves behind, also as the child of a pool', async (t) => {
+  const server = await serve(t, () => 'hang')
+  const python = launch(t, [server.url], { constants: { EXIT_TIMEOUT_SECONDS: 0.1 } })
+  await python.do('pool', { messages: notices(0, 2) })
+  await python.publish(notices(0, 1))
+  await until('the first one is under way', () => server.asked.some((asked) => itemsOf(asked).length === 1))
+  await python.publish(notices(1, 3))
+  t.equal(await python.end(), 0)
+  t.strictSame(python.stderr.match(/\d+ messages may be lost/g), ['2 messages may be lost', '3 messages may be lost'])
+})
+
 test('a fork publishes for itself', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])

@@ -1,6 +1,8 @@
 """Runs the bus class without trytond, as told by lines of JSON on standard input; answers each with one line."""
 import collections
+import concurrent.futures
 import json
+import multiprocessing
 import os
 import random
 import sys
@@ -95,7 +97,14 @@ def fork(order):
     return os.waitpid(pid, 0)[1]
 
 
+def run_in_pool(order):
+    """Publishes in a child process, as trytond's cron and worker do."""
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context('fork')) as pool:
+        return pool.submit(publish, order).result()
+
+
 orders = {
+    'pool': run_in_pool,
     'publish': publish,
     'subscribe': subscribe,
     'fork': fork,
