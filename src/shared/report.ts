@@ -114,6 +114,8 @@ export const reportLevels = {
   tryton_lost: 'warn',
   /** A Tryton notification was invalid. */
   tryton_refused: 'warn',
+  /** trytond does not get the addresses of clients from this node, so it may refuse valid sessions. */
+  trytond_misconfigured: 'warn',
   /** trytond does not respond, so sessions cannot be checked. */
   trytond_unavailable: 'warn',
   /** A request to `--webhook-url` has failed. The node retries. */

@@ -4,7 +4,7 @@ import { startProxy } from '../../integration/server/protocols/tryton/fake-proxy
 import { allVersions, FakeTrytond, type Version } from '../../integration/server/protocols/tryton/fake-trytond.js'
 import { run } from '../../support/cli.js'
 import { FakeServer } from '../../support/fake-server.js'
-import { startNode } from '../../support/test-nodes.js'
+import { startNode, type TestOptions } from '../../support/test-nodes.js'
 
 const flags = { database: 'main', timeout: 10 }
 
@@ -31,7 +31,7 @@ test('nothing is missing on a site as the documents have it, and no login is tri
   for (const version of allVersions) {
     const { trytond, url } = await siteOf(t, version)
     const found = await examineTryton({ ...flags, tryton: url })
-    t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}.5 is reachable.` })
+    t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}` })
     t.strictSame(
       found.filter(({ state }) => state === 'error'),
       [],
@@ -74,10 +74,19 @@ test('reports a proxy that routes the bus to trytond, or to nodes that are down'
   t.match(await missingAt(node), /^\S+ does not reach trytond/)
   trytond.databases = new Set(['main'])
   t.match(await missingAt(url, 'other'), /^trytond cannot open the database other\./)
-  trytond.isSlow = ({ path }) => path.startsWith('/avatar/')
-  trytond.listsDatabases = false
+  trytond.isSlow = ({ path }) => path.includes('/rest/')
   const found = await examineTryton({ tryton: url, database: 'other', timeout: 5 })
   t.match(found[1]?.text, /^trytond cannot open the database other\./, 'version 8 may wait for a connection to it')
+})
+
+test('finds a missing database in every version, and one that is listed only for another host', async (t) => {
+  for (const version of allVersions) {
+    const { trytond, url } = await siteOf(t, version)
+    trytond.databases = new Set(['main'])
+    t.match(await missingAt(url, 'other'), /^trytond cannot open the database other\./, `${version}`)
+    trytond.hostnames.set('main', 'erp.example.org')
+    if (version !== 7.8) t.equal(await missingAt(url), '', `${version}`)
+  }
 })
 
 test('reports nodes that let everyone read', async (t) => {
@@ -89,6 +98,18 @@ test('reports nodes that let everyone read', async (t) => {
   )
 })
 
+test('reports nodes that cannot reach trytond, or do not trust the proxy where trytond needs that', async (t) => {
+  for (const version of [7, 8] as const) {
+    const trytond = await FakeTrytond.start(t, version)
+    const missingWith = async (options: TestOptions): Promise<string> => {
+      const node = await startNode(t, { auth: `trytond=${trytond.url}`, ...options })
+      return await missingAt(await startProxy(t, { trytond: trytond.url, node: node.url }))
+    }
+    t.match(await missingWith({ auth: 'trytond=http://127.0.0.1:2' }), /^A node cannot reach trytond/)
+    t.match(await missingWith({ trustProxy: ['127.0.0.2'] }), version === 8 ? /--trust-proxy/ : /^$/)
+  }
+})
+
 test('reports an address that redirects', async (t) => {
   const old = await FakeServer.listen(() => ({ status: 301, headers: { Location: 'https://tryton.test/' }, body: '' }))
   t.teardown(() => old.close())
@@ -98,7 +119,7 @@ test('reports an address that redirects', async (t) => {
 test('the command prints a line for each finding, and exits with a matching status', async (t) => {
   const { trytond, url } = await siteOf(t, 8)
   const args = ['doctor', '--tenant', 'main', '--tryton']
-  t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0\.5 is reachable\.\n(.*\n)+$/, stderr: '' })
+  t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0 is reachable\.\n(.*\n)+$/, stderr: '' })
   trytond.numProxies = 0
   t.match(await run([...args, url]), {
     code: 1,

@@ -12,9 +12,11 @@ import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue, QueueFullError } from '../../runtime/fair-queue.js'
+import { doctorHeader } from './doctor.js'
 import { busPath } from './routes.js'
 import { SessionCheck, type SessionVerdict } from './session-check.js'
-import { type Credentials, readCredentials, type SessionQuery, Trytond } from './trytond-client.js'
+import { SetupCheck } from './setup-check.js'
+import { type Credentials, hasBothCarriers, readCredentials, type SessionQuery, Trytond } from './trytond-client.js'
 
 /** The node's options for checking Tryton sessions. Times are in seconds; `src/server/config` describes each option. */
 export interface TrytondOptions {
@@ -39,11 +41,14 @@ const maxChecks = 16_384
  */
 const quietMs = 60_000
 
+const untrustedProxyAdvice = 'if this is your proxy, name it with --trust-proxy, or trytond may refuse its clients'
+
 /** Admits clients that have a valid trytond session. Such clients may subscribe, but never publish. */
 export class TrytondAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #trytond: Trytond
   readonly #sessions: SessionCheck
+  readonly #setup: SetupCheck
   readonly #queue: FairQueue
   readonly #verdicts = new LRUCache<string, SessionVerdict>({ max: maxEntries })
   /**
@@ -54,6 +59,8 @@ export class TrytondAuthenticator implements Authenticator {
   readonly #outage: OutageReporter
   /** The addresses that have sent `X-Forwarded-For` without being trusted proxies. Each is logged only once. */
   readonly #reportedProxies = new Set<string>()
+  /** The problem of the setup that was logged last. */
+  #reportedProblem: string | undefined
 
   constructor(
     url: string,
@@ -65,6 +72,7 @@ export class TrytondAuthenticator implements Authenticator {
     this.validMs = options.authCacheTtl * 1000
     this.#trytond = new Trytond(url)
     this.#sessions = new SessionCheck(this.#trytond)
+    this.#setup = new SetupCheck(this.#trytond, options)
     this.#queue = new FairQueue(options.maxSessionChecks, maxChecks)
     this.#outage = new OutageReporter(report)
   }
@@ -74,10 +82,20 @@ export class TrytondAuthenticator implements Authenticator {
    * starts a check at trytond. Throws or rejects with a NodeError.
    */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    const { tenant: database, permission } = caller
-    const headers = withOwnCookies(caller, this.isTls)
+    const { permission } = caller
     if (permission === 'admin' || permission === 'revoke') throw tokenNeeded()
-    const credentials = readCredentials(headers)
+    const headers = withOwnCookies(caller, this.isTls)
+    if (headers[doctorHeader] !== undefined) return this.#refuseWithDiagnosis(caller)
+    if (!hasBothCarriers(headers)) return this.#admitSession(caller, readCredentials(headers))
+
+    return this.#setup.get().then(
+      ({ readsCookie }) => this.#admitSession(caller, readCredentials(headers, readsCookie)),
+      (error) => Promise.reject(this.#recordUnavailable(caller, error)),
+    )
+  }
+
+  #admitSession(caller: AuthRequest, credentials: Credentials | undefined): Identity | Promise<Identity> {
+    const { tenant: database, permission, headers } = caller
     // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
     if (permission !== 'subscribe' && permission !== 'connect')
@@ -131,29 +149,51 @@ export class TrytondAuthenticator implements Authenticator {
         throw new NodeError('too_many_requests', message, { limit: 'auth_connections' })
       }
       if (error instanceof NodeError) throw error
-      this.#outage.recordFailure(caller.tenant, error)
-      throw new NodeError('auth_unavailable', 'trytond is unavailable, so this session cannot be checked')
+      throw this.#recordUnavailable(caller, error)
     })
     this.#outage.recordResponse(caller.tenant)
-    if (verdict === 'invalid') this.#adviseOnProxy(caller)
+    if (verdict === 'invalid') {
+      this.#adviseOnProxy(caller)
+      void this.#adviseOnSetup()
+    }
     return this.#identityFor(verdict, session, caller)
   }
 
-  /**
-   * Logs a hint if a refused request came through a proxy that is not configured as trusted. The node then gives
-   * trytond the proxy's address instead of the client's, so trytond may refuse a valid session.
-   */
-  #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
-    const lastHop = String(headers['x-forwarded-for'] ?? address).replace(/.*,/, '')
-    const forwardedAddress = bareAddress(lastHop)
-    // The header was believed if the client's address was taken from it, or equals what it says anyway.
-    const isBelieved = clientAddress !== bareAddress(address) || forwardedAddress === clientAddress
-    if (isBelieved) return
+  /** Records that trytond has failed to respond, and returns the error for the client. */
+  #recordUnavailable({ tenant }: AuthRequest, error: unknown): NodeError {
+    this.#outage.recordFailure(tenant, error)
+    return new NodeError('auth_unavailable', 'trytond is unavailable, so this session cannot be checked')
+  }
+
+  /** Logs a hint if a refused request came through a proxy that is not configured as trusted. */
+  #adviseOnProxy(caller: AuthRequest): void {
+    const { address } = caller
+    if (!isFromUntrustedProxy(caller)) return
     if (this.#reportedProxies.has(address) || this.#reportedProxies.size >= maxReportedProxies) return
 
     this.#reportedProxies.add(address)
-    const advice = 'if this is your proxy, name it with --trust-proxy, or trytond may refuse its clients'
-    this.report({ event: 'proxy_not_trusted', detail: { address, advice } })
+    this.report({ event: 'proxy_not_trusted', detail: { address, advice: untrustedProxyAdvice } })
+  }
+
+  /** Logs once why trytond may have refused a valid session, if the setup is at fault. */
+  async #adviseOnSetup(): Promise<void> {
+    const setup = await this.#setup.get().catch(() => undefined)
+    if (!setup || setup.problem === this.#reportedProblem) return
+    this.#reportedProblem = setup.problem
+    if (setup.problem) this.report({ event: 'trytond_misconfigured', detail: { advice: setup.problem } })
+  }
+
+  /**
+   * Refuses the request of `carillon doctor`, which has no session. If valid sessions would be refused too, the 401 has
+   * a body that says why. Anyone may read it, so it names no address.
+   */
+  async #refuseWithDiagnosis(caller: AuthRequest): Promise<never> {
+    const setup = await this.#setup.get().catch(() => undefined)
+    if (!setup) throw new NodeError('unauthorized', 'A node cannot reach trytond. Check the URL in --auth.')
+    if (setup.problem) throw new NodeError('unauthorized', setup.problem)
+    if (setup.bindsSessions && isFromUntrustedProxy(caller))
+      throw new NodeError('unauthorized', 'A node does not trust the proxy. Add its address to --trust-proxy.')
+    throw this.#unauthorized(caller)
   }
 
   #identityFor(verdict: SessionVerdict, { user }: Credentials, caller: AuthRequest): Identity {
@@ -169,6 +209,16 @@ export class TrytondAuthenticator implements Authenticator {
     const challenge = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
     return new ErrorWithHeaders('unauthorized', 'a trytond session is required', challenge, path === busPath)
   }
+}
+
+/**
+ * True if the node has ignored the request's `X-Forwarded-For`. It then gives trytond the proxy's address instead of the
+ * client's, so trytond may refuse a valid session.
+ */
+const isFromUntrustedProxy = ({ address, clientAddress, headers }: AuthRequest): boolean => {
+  const lastHop = String(headers['x-forwarded-for'] ?? address).replace(/.*,/, '')
+  // The header was believed if the client's address was taken from it, or equals what it says anyway.
+  return clientAddress === bareAddress(address) && bareAddress(lastHop) !== clientAddress
 }
 
 /** Returns a short key under which the result of a session check is cached. The key contains no secret. */

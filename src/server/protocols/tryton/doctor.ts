@@ -2,7 +2,11 @@
 
 import { type DoctorFinding, failure, ok, warning } from '../../../shared/diagnosis.js'
 import { parseJson } from '../../../shared/parse-json.js'
+import { bindsSessions, numProxiesAdvice } from './setup-check.js'
 import { Trytond } from './trytond-client.js'
+
+/** The header that makes a node examine its trytond, and explain in its 401 why valid sessions would be refused. */
+export const doctorHeader = 'x-carillon-doctor'
 
 /** Thrown when no server responds at the URL of the Tryton site. */
 export class NoResponseError extends Error {
@@ -21,7 +25,9 @@ interface ProbeResponse {
   readonly status: number
   readonly location: string | null
   /** The parsed body of the response, or undefined if the body is not JSON. */
-  readonly json: { readonly result?: unknown; readonly error?: { readonly code?: unknown } } | undefined
+  readonly json:
+    | { readonly result?: unknown; readonly error?: { readonly code?: unknown; readonly message?: unknown } }
+    | undefined
 }
 
 /** Sends a POST request with `body` to the Tryton site, or a GET request if `body` is undefined. */
@@ -61,15 +67,6 @@ const findServer = async (send: SendProbe): Promise<ProbedServer | undefined> =>
 }
 
 /**
- * True for Tryton 7.8 and later, whose login response includes the bus URL, and whose sessions are bound to the
- * client's address.
- */
-const namesBus = ({ version }: ProbedServer): boolean => {
-  const [major = 0, minor = 0] = version.split('.').map(Number)
-  return major > 7 || (major === 7 && minor >= 8)
-}
-
-/**
  * Checks that the proxy routes the bus path to a node. A node refuses a GET there with a JSON error, while trytond
  * returns HTML.
  */
@@ -86,11 +83,13 @@ const checkBus = async (send: SendProbe, path: string): Promise<DoctorFinding> =
 }
 
 /**
- * Checks that the node requires a login session. The test sends invalid JSON without a session: 401 means that a
- * session is required, and 400 that the node let the client in and parsed the body.
+ * Checks that the node requires a login session, and can check it. The test sends invalid JSON without a session: 401
+ * means that a session is required, and 400 that the node let the client in and parsed the body.
  */
 const checkAccess = async (send: SendProbe, path: string): Promise<DoctorFinding> => {
-  const { status } = await send(path, '{')
+  const { status, json } = await send(path, '{', { [doctorHeader]: '1' })
+  const diagnosis = json?.error?.message
+  if (status === 401 && typeof diagnosis === 'string') return failure(diagnosis)
   if (status === 401) return ok('The nodes require a Tryton session.')
   if (status === 400) return failure('The nodes allow anonymous access. Start them with --auth trytond=URL.')
   return failure(`A request without a session gets HTTP ${status} instead of 401. Check the logs of the nodes.`)
@@ -114,8 +113,7 @@ const checkProxies = async (send: SendProbe, url: string, path: string): Promise
     return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
 
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(markedLocation)?.[1] ?? 0)
-  if (count === 0)
-    return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
+  if (count === 0) return [failure(numProxiesAdvice)]
 
   const seenUrl = new URL(location, url)
   const givenUrl = new URL(url)
@@ -131,20 +129,26 @@ const checkProxies = async (send: SendProbe, url: string, path: string): Promise
 const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
 
 /**
- * Checks that the database exists and that trytond can open it. Besides reading trytond's list of databases, the test
- * requests a nonexistent avatar, which gets 404 only if the database can be opened.
+ * Checks that the database exists and that trytond can open it. trytond's list of databases is filtered by host name, so
+ * it is used only for Tryton 7.8, which offers no other way to tell.
  */
 const checkDatabase = async (
   send: SendProbe,
-  { calls }: ProbedServer,
+  { version, calls }: ProbedServer,
   { tryton, database, timeout }: TrytonFlags,
 ): Promise<DoctorFinding> => {
   const unusable = failure(`trytond cannot open the database ${database}. Check the name, and that PostgreSQL is up.`)
   const trytond = new Trytond(tryton)
   try {
-    const listed = (await send(`${calls}/`, listCall)).json?.result
-    if (Array.isArray(listed) && !listed.includes(database)) return unusable
-    const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
+    const signal = AbortSignal.timeout(timeout * 1000)
+    const isVersion8 = calls === '/rpc'
+    if (bindsSessions(version) && !isVersion8) {
+      const listed = (await send('/', listCall)).json?.result
+      if (Array.isArray(listed) && !listed.includes(database)) return unusable
+    }
+    const canUse = isVersion8
+      ? (await trytond.probeDatabase({ database }, signal)).status === 401
+      : await trytond.canUse(database, signal)
     return canUse ? ok(`trytond can open the database ${database}.`) : unusable
   } catch {
     // If the request times out, report that the database cannot be opened: Tryton 8 keeps trying to connect to an
@@ -174,8 +178,10 @@ export const examineTryton = async (flags: TrytonFlags): Promise<readonly Doctor
   if (bus.state === 'ok') found.push(await checkAccess(send, `${database}/bus`))
 
   // The desktop clients of older versions request the bus with a double slash.
-  if (!namesBus(server)) return [...found, await checkBus(send, `${database}//bus`)]
-  found.push(...(await checkProxies(send, flags.tryton, database + server.calls)))
+  if (!bindsSessions(server.version)) return [...found, await checkBus(send, `${database}//bus`)]
+  const proxies = await checkProxies(send, flags.tryton, database + server.calls)
+  // The node may have reported the same problem.
+  found.push(...proxies.filter(({ text }) => !found.some((each) => each.text === text)))
   const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'
   return [...found, warning(`${login} After you change it, users must log in again.`)]
 }

@@ -1,5 +1,3 @@
-// Asks trytond whether a session is valid, and interprets the responses of the different trytond versions.
-import { parseJson } from '../../../shared/parse-json.js'
 import type { CallPath, SessionQuery, Trytond, TrytondResponse } from './trytond-client.js'
 
 export type SessionVerdict = 'valid' | 'invalid'
@@ -8,15 +6,15 @@ export type SessionVerdict = 'valid' | 'invalid'
  * Matches the HTML error page that trytond sends when it refuses an RPC method. The error pages of nginx, Apache and
  * HAProxy do not match, because they have a `<body>` tag before the heading.
  */
-const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
+const refusalPage = /<title>403 [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
 
 /**
  * True if trytond's response shows that the session is valid. The session check calls a nonexistent RPC method. trytond
- * checks the session first, so an "unknown method" error (403, or 400 from version 8) proves that the session is valid.
+ * checks the session first, so an "unknown method" error (403) proves that the session is valid.
  * The body must be empty or come from trytond, so that a proxy's error page is not mistaken for that error.
  */
 const provesSession = ({ status, body }: TrytondResponse): boolean => {
-  if (status !== 403 && status !== 400) return false
+  if (status !== 403) return false
   const isEmpty = body === '' || body === '{}'
   return isEmpty || refusalPage.test(body)
 }
@@ -55,15 +53,6 @@ const lacksDatabase = ({ body }: TrytondResponse, database: string): boolean => 
   return named === database || isTruncated || /relation "ir_\w+" does not exist/.test(error)
 }
 
-/**
- * True if trytond's list of databases does not include this database. False for an empty list, which proves nothing.
- */
-const listsOthers = ({ status, body }: TrytondResponse, database: string): boolean => {
-  const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
-  if (status !== 200 || !Array.isArray(result)) return false
-  return result.length > 0 && !result.includes(database)
-}
-
 const isWrongPath = ({ status }: TrytondResponse): boolean => status === 404 || status === 405
 
 /**
@@ -71,8 +60,8 @@ const isWrongPath = ({ status }: TrytondResponse): boolean => status === 404 || 
  * nonexistent RPC method with the session.
  * 1. The session is valid if trytond reports an unknown method, and a second call with a fake session gets 401. The
  *    second call rules out a proxy that gives every request the same error.
- * 2. The session is invalid if trytond responds with 401, or if the database does not exist. A missing database is
- *    detected from trytond's list of databases or, if that list is disabled, from the error message.
+ * 2. The session is invalid if trytond responds with 401, or if the database does not exist. trytond's list of databases
+ *    cannot tell that, because it is filtered by host name.
  * 3. Any other response proves nothing, and the promise rejects.
  */
 export class SessionCheck {
@@ -85,18 +74,13 @@ export class SessionCheck {
 
   /** Resolves with whether the session is valid, by the rules above. Rejects if trytond's responses prove nothing. */
   async check(query: SessionQuery, signal: AbortSignal): Promise<SessionVerdict> {
-    const { database, host } = query
-    // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
-    // missing database.
-    if (!this.#databases.has(database)) {
-      const listed = await this.#call((path) => this.trytond.listDatabases(host, path, signal))
-      if (listsOthers(listed, database)) return 'invalid'
-    }
+    const { database } = query
+    if (!this.#databases.has(database) && !(await this.#mayExist(query, signal))) return 'invalid'
 
     const response = await this.#call((path) => this.trytond.checkSession(query, path, signal))
     if (response.status === 401) return 'invalid'
     if (provesSession(response)) {
-      if (!(await this.#refusesFakeSession(database, signal))) {
+      if (!(await this.#refusesFakeSession(query, signal))) {
         throw new Error('the server at this URL accepts any session, so it is not trytond')
       }
       this.#databases.delete(database)
@@ -106,6 +90,19 @@ export class SessionCheck {
 
     if (lacksDatabase(response, database) || (await this.#isMissing(database, signal))) return 'invalid'
     throw new Error(`trytond responded with ${response.status}, which says nothing about a session`)
+  }
+
+  /**
+   * False if trytond 8 does not serve this database. It must not be asked for a session there, because it would spend
+   * 30 s trying to connect. Earlier versions fail immediately, with an error that names the cause.
+   */
+  async #mayExist(query: SessionQuery, signal: AbortSignal): Promise<boolean> {
+    // The path of its calls tells trytond 8 from earlier versions.
+    await this.#call((path) => this.trytond.getVersion(path, signal))
+    if (this.#path === '') return true
+    const { status } = await this.trytond.probeDatabase(query, signal)
+    if (status !== 401 && status !== 404) throw new Error(`trytond responded with ${status} for this database`)
+    return status === 401
   }
 
   /**
@@ -121,8 +118,8 @@ export class SessionCheck {
   }
 
   /** True if trytond refuses an invented session with 401, which shows that it really checks sessions. */
-  async #refusesFakeSession(database: string, signal: AbortSignal): Promise<boolean> {
-    return (await this.trytond.checkFakeSession(database, this.#path, signal)).status === 401
+  async #refusesFakeSession(query: Pick<SessionQuery, 'database' | 'host'>, signal: AbortSignal): Promise<boolean> {
+    return (await this.trytond.checkFakeSession(query, this.#path, signal)).status === 401
   }
 
   /**
@@ -132,6 +129,6 @@ export class SessionCheck {
   async #isMissing(database: string, signal: AbortSignal): Promise<boolean> {
     const other = [...this.#databases].at(-1)
     if (other === undefined || this.#databases.has(database)) return false
-    return (await this.#refusesFakeSession(other, signal)) && (await this.trytond.canUse(other, signal))
+    return (await this.#refusesFakeSession({ database: other }, signal)) && (await this.trytond.canUse(other, signal))
   }
 }

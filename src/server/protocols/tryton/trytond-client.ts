@@ -25,6 +25,7 @@ const cookieName = 'tryton_session'
 export interface TrytondResponse {
   readonly status: number
   readonly body: string
+  readonly location?: string | undefined
 }
 
 export interface SessionQuery {
@@ -45,13 +46,24 @@ export type CallPath = '' | 'rpc/'
  */
 const checkBody = JSON.stringify({ id: 1, method: 'model.res.user.session_check', params: [{}] })
 
-const listBody = JSON.stringify({ id: 1, method: 'common.db.list', params: [] })
+const versionBody = JSON.stringify({ id: 1, method: 'common.server.version', params: [] })
 
 /**
- * How many times the client's address is repeated in `X-Forwarded-For`. trytond picks one entry according to its
- * `num_proxies` setting, so with enough copies it gets the right address under any setting.
+ * How many times the value of an `X-Forwarded` header is repeated. trytond picks one entry according to its
+ * `num_proxies` setting, so with enough copies it gets the right value under any setting.
  */
 const forwardedEntries = 16
+
+const formatForwarded = (value: string): string => new Array(forwardedEntries).fill(value).join(', ')
+
+/**
+ * Returns the header that names the client's host, if that is a well-formed name. From Tryton 8, trytond loads a
+ * database that has a `hostname` only for a request to that host. `Host` is left alone, because a proxy routes by it.
+ */
+const forwardHost = (host = ''): { readonly [name: string]: string } => {
+  const name = /^((?:[\w-]{1,63}\.){0,8}[\w-]{1,63})(?::\d+)?$/.exec(host)?.[1]
+  return name === undefined ? {} : { 'X-Forwarded-Host': formatForwarded(name) }
+}
 
 /**
  * A fake session, for testing that trytond refuses invalid sessions. The base64 padding is removed so that trytond
@@ -88,21 +100,19 @@ export class Trytond {
   constructor(url: string) {
     this.#base = url.replace(/\/*$/, '/')
     const options = { keepAlive: true, scheduling: 'lifo' } as const
-    const { protocol, hostname } = new URL(url)
-    // Verify the TLS certificate against the host in the URL, even if a request sets another `Host` header. For an IP
-    // address the server name stays empty, because TLS allows only DNS names there.
-    const servername = isIP(hostname.replace(/^\[|\]$/g, '')) > 0 ? '' : hostname
-    this.#agent = protocol === 'https:' ? new AgentTls({ ...options, servername }) : new Agent(options)
+    this.#agent = new URL(url).protocol === 'https:' ? new AgentTls(options) : new Agent(options)
   }
 
   /** Sends the RPC call that tests a session to trytond, with the client's session and address. */
   checkSession(
-    { database, credentials, address }: SessionQuery,
+    { database, credentials, address, host }: SessionQuery,
     path: CallPath,
     signal: AbortSignal,
   ): Promise<TrytondResponse> {
-    const forwarded =
-      isIP(address) > 0 ? { 'X-Forwarded-For': new Array(forwardedEntries).fill(address).join(', ') } : {}
+    const forwarded = {
+      ...forwardHost(host),
+      ...(isIP(address) > 0 && { 'X-Forwarded-For': formatForwarded(address) }),
+    }
     return this.#send(createCheck(database, path, { ...writeCredentials(credentials), ...forwarded }), signal)
   }
 
@@ -110,13 +120,37 @@ export class Trytond {
    * Sends the RPC call that tests a session, but with a fake session, to learn how this trytond responds to an invalid
    * session.
    */
-  checkFakeSession(database: string, path: CallPath, signal: AbortSignal): Promise<TrytondResponse> {
-    return this.#send(createCheck(database, path, { Authorization: fakeSession }), signal)
+  checkFakeSession(
+    { database, host }: Pick<SessionQuery, 'database' | 'host'>,
+    path: CallPath,
+    signal: AbortSignal,
+  ): Promise<TrytondResponse> {
+    return this.#send(createCheck(database, path, { Authorization: fakeSession, ...forwardHost(host) }), signal)
   }
 
-  /** Requests the list of databases that Tryton's login page offers for this host. The request needs no session. */
-  listDatabases(host: string | undefined, path: CallPath, signal: AbortSignal): Promise<TrytondResponse> {
-    return this.#send({ path, headers: { ...(host !== undefined && { Host: host }), ...json }, body: listBody }, signal)
+  getVersion(path: CallPath, signal: AbortSignal): Promise<TrytondResponse> {
+    return this.#send({ path, headers: json, body: versionBody }, signal)
+  }
+
+  /** Requests an RPC path without its last slash, on behalf of this origin. trytond redirects to the origin that it sees. */
+  requestRedirect(
+    path: CallPath,
+    { scheme, host }: { readonly scheme: string; readonly host: string },
+    signal: AbortSignal,
+  ): Promise<TrytondResponse> {
+    const headers = { 'X-Forwarded-Proto': formatForwarded(scheme), ...forwardHost(host), ...json }
+    return this.#send({ path: `carillon/${path}`.slice(0, -1), headers, body: '{}' }, signal)
+  }
+
+  /** Requests the REST API of trytond 8 without credentials. It responds with 401 if it serves the database, or 404. */
+  probeDatabase(
+    { database, host }: Pick<SessionQuery, 'database' | 'host'>,
+    signal: AbortSignal,
+  ): Promise<TrytondResponse> {
+    return this.#send(
+      { path: `${encodeURIComponent(database)}/rest/model/res.user`, headers: forwardHost(host) },
+      signal,
+    )
   }
 
   /**
@@ -151,13 +185,14 @@ export class Trytond {
       })
 
       outgoing.on('response', (response) => {
+        const { location } = response.headers
         let text = ''
         response.setEncoding('utf8')
         response.on('error', fail)
         response.on('data', (chunk: string) => {
           if (text.length < maxResponseBytes) text += chunk
         })
-        response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
+        response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text, location }))
       })
 
       outgoing.end(body)
@@ -218,13 +253,21 @@ const quote = (text: string): string => {
   return `"${escaped}"`
 }
 
+/** Returns the decoded session cookie of a request, or the empty string. Like trytond, it ignores an empty cookie. */
+const readSessionCookie = ({ cookie = '' }: IncomingHttpHeaders): string => unquote(readCookie(cookie) ?? '')
+
+/** True if a request has both a cookie and a header, so that its session depends on the version of trytond. */
+export const hasBothCarriers = (headers: IncomingHttpHeaders): boolean =>
+  headers.authorization !== undefined && readSessionCookie(headers) !== ''
+
 /**
- * Reads the session from a request. The cookie has priority over the header, even if it is invalid, as in trytond.
+ * Reads the session from a request. If trytond reads cookies, the cookie has priority over the header, even if it is
+ * invalid.
  */
-export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders): Credentials | undefined => {
-  const value = cookie === undefined ? undefined : readCookie(cookie)
-  if (value !== undefined) return value.length > maxToken ? undefined : parse(unquote(value), 'cookie')
-  return authorization === undefined ? undefined : parseHeader(authorization)
+export const readCredentials = (headers: IncomingHttpHeaders, readsCookie = true): Credentials | undefined => {
+  const cookie = readsCookie ? readSessionCookie(headers) : ''
+  if (cookie !== '') return cookie.length > maxToken ? undefined : parse(cookie, 'cookie')
+  return headers.authorization === undefined ? undefined : parseHeader(headers.authorization)
 }
 
 /**

@@ -3,6 +3,8 @@ import { type Test, test } from 'tap'
 import { authDefaults, limitsFor } from '../../../../../src/server/config/limits.js'
 import { defaults } from '../../../../../src/server/config/options.js'
 import { createAuthenticator } from '../../../../../src/server/node/node.js'
+import { SessionCheck } from '../../../../../src/server/protocols/tryton/session-check.js'
+import { Trytond } from '../../../../../src/server/protocols/tryton/trytond-client.js'
 import type { Answered } from '../../../../support/fake-server.js'
 import { withDefaults } from '../../../../support/limits.js'
 import { TestServer } from '../../../../support/test-server.js'
@@ -12,6 +14,7 @@ import { allVersions, FakeTrytond, tokenIn, type Version } from './fake-trytond.
 const key = 'k'.repeat(64)
 const session = (text = `admin:5:${key}`): string => `Authorization: Session ${Buffer.from(text).toString('base64')}`
 const madeUp = session(`admin:5:${'x'.repeat(64)}`)
+const credentials = { login: 'admin', user: 5, key, carrier: 'header' } as const
 const body = '{"channels":[],"last_message":null}'
 
 interface Fixture {
@@ -60,6 +63,7 @@ const others: { readonly [name: string]: Answered } = {
   'a redirect': { status: 302, headers: { Location: 'https://login.example.org/' }, body: '' },
   'a permanent redirect': { status: 308, headers: { Location: 'https://example.org/tryton/' }, body: '' },
   'a bad request by nginx': html(400, nginx('400 Bad Request')),
+  'a bad request by trytond': html(400, '<title>400 Bad Request</title>\n<h1>Bad Request</h1>\n<p>Bad host</p>'),
   'a bad request': { status: 400, body: '' },
   'forbidden by nginx': html(403, nginx('403 Forbidden')),
   'forbidden by Apache': html(
@@ -132,35 +136,45 @@ test('a database that does not exist gets 401, in every version', async (t) => {
   }
 })
 
-test('no session is checked in a database that trytond does not list', async (t) => {
+test('a database that trytond lists only for another host is served', async (t) => {
   for (const version of allVersions) {
     const site = await start(t, version)
-    site.trytond.databases = new Set(['tryton'])
-    // As version 8, which waits for a connection to it.
-    site.trytond.isSlow = ({ path }) => path.includes('nope')
-    t.equal(await statusOf(site, session(), 'nope'), 401, `${version}: before a good check`)
-    t.equal(await statusOf(site, session()), 200)
-    t.equal(await statusOf(site, madeUp, 'nope'), 401, `${version}: after a good check`)
-    t.notOk(site.trytond.asked.some(({ path }) => path.includes('nope')))
-  }
-})
-
-test('trytond may refuse to list its databases', async (t) => {
-  for (const version of allVersions) {
-    const site = await start(t, version)
-    site.trytond.databases = new Set(['tryton'])
-    site.trytond.listsDatabases = false
-    t.equal(await statusOf(site, session()), 200, `${version}`)
+    site.trytond.databases = new Set(['tryton', 'other'])
+    site.trytond.hostnames.set('tryton', 'erp.example.org')
     t.equal(await statusOf(site, session(), 'nope'), 401, `${version}`)
+    t.equal(await statusOf(site, madeUp), 401, `${version}`)
+    t.equal(await statusOf(site, session()), 200, `${version}`)
   }
 })
 
-test('the databases are listed for the host that the client requested', async (t) => {
+test('trytond 8 is not asked for a session in a database that it does not serve', async (t) => {
   const site = await start(t, 8)
-  site.trytond.databases = new Set(['tryton'])
+  const { trytond } = site
+  trytond.databases = new Set(['tryton'])
+  t.equal(await statusOf(site, session(), 'nope'), 401, 'before a good check')
   t.equal(await statusOf(site, session()), 200)
-  const list = site.trytond.asked.find(({ body }) => body.includes('common.db.list'))
-  t.not(list?.headers.host, new URL(site.trytond.url).host)
+  t.equal(await statusOf(site, madeUp, 'nope'), 401, 'after a good check')
+  trytond.isDatabaseDown = true
+  t.equal(await statusOf(site, madeUp, 'nope2'), 503)
+  t.notOk(trytond.checks.some(({ path }) => path.includes('nope')))
+})
+
+test('trytond gets the host that the client requested, if it is a well-formed name', async (t) => {
+  const site = await start(t, 8)
+  for (const [host, name] of [
+    ['erp.example.org:8000', 'erp.example.org'],
+    ['a..b', undefined],
+  ]) {
+    const { trytond } = site
+    const query = { database: 'tryton', credentials, address: '127.0.0.1', host }
+    const client = new Trytond(trytond.url)
+    t.teardown(() => client.close())
+    const before = trytond.asked.length
+    t.equal(await new SessionCheck(client).check(query, new AbortController().signal), 'valid')
+    const inDatabase = trytond.asked.slice(before).filter(({ path }) => path.startsWith('/tryton/'))
+    const told = inDatabase.map(({ headers }) => headers['x-forwarded-host']?.toString().split(', ').at(-1))
+    t.strictSame(told, [name, name, name])
+  }
 })
 
 test('a missing database is also detected if the error is in an unknown form', async (t) => {
@@ -172,7 +186,6 @@ test('a missing database is also detected if the error is in an unknown form', a
   for (const answer of answers) {
     const site = await start(t, 7.6)
     site.trytond.databases = new Set(['tryton'])
-    site.trytond.listsDatabases = false
     site.trytond.unknown = answer
     t.equal(await statusOf(site, session()), 200)
     t.equal(await statusOf(site, madeUp, 'nope'), 401, `${answer.status}`)
@@ -185,7 +198,6 @@ test('a missing database is also detected if the error is in an unknown form', a
 test('a PostgreSQL database without Tryton counts as missing', async (t) => {
   const site = await start(t)
   site.trytond.databases = new Set(['tryton'])
-  site.trytond.listsDatabases = false
   for (const error of [
     'relation "ir_module" does not exist\nLINE 1: SELECT',
     'database "template0" is not currently accepting connections',

@@ -48,7 +48,7 @@ const ask = (server: TestServer, headers: readonly string[]): Promise<Reply> =>
   server.post('/tryton/bus', body, headers)
 
 test('a session is accepted in both forms of the header', async (t) => {
-  const { server, trytond } = await start(t)
+  const { server, trytond } = await start(t, {}, 8)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [name: string, header: string])[] = [
     ['desktop', session()],
@@ -67,6 +67,39 @@ test('a session is accepted in both forms of the header', async (t) => {
   )
   t.equal((await ask(server, ['Cookie: tryton_session=x', session()])).status, 401, 'also when it is wrong')
   t.equal(trytond.checks.at(-1)?.headers.cookie, `tryton_session="\\303\\251 a\\054b:5:${key}"`, 'as it came')
+})
+
+test('a cookie beside a header is ignored if it is empty, or if trytond is older than version 8', async (t) => {
+  for (const version of [6, 8] as const) {
+    const { server, trytond } = await start(t, {}, version)
+    trytond.sessions.add(`5:${key}`).add(`6:${key}`)
+    const userWith = async (cookie: string) =>
+      (await channelsOf(server, [session(), `Cookie: tryton_session=${cookie}`]))[1]
+    t.equal(await userWith(''), 'user:5')
+    t.equal(await userWith('""'), 'user:5')
+    t.equal(await userWith(`other:6:${key}`), version === 8 ? 'user:6' : 'user:5')
+  }
+})
+
+test('clients share one examination of trytond, and a failed one is repeated', async (t) => {
+  const { server, trytond } = await start(t)
+  const headers = [session(), 'Cookie: tryton_session=x']
+  trytond.failure = 502
+  t.equal((await ask(server, headers)).status, 503)
+  trytond.failure = undefined
+  t.equal((await ask(server, headers)).status, 401)
+  const { length } = trytond.asked
+  t.equal((await ask(server, headers)).status, 401)
+  t.equal(trytond.asked.length, length)
+})
+
+test('the log says once that trytond ignores the addresses of clients, where it refuses a session', async (t) => {
+  const { server, trytond, reports } = await start(t, {}, 8)
+  trytond.numProxies = 0
+  await ask(server, [session()])
+  await until('it is logged', () => reports.length > 0)
+  await ask(server, [session(`admin:6:${key}`)])
+  t.match(reports, { length: 1, 0: { event: 'trytond_misconfigured', detail: { advice: /num_proxies = 1/ } } })
 })
 
 test('users read their own channels only', async (t) => {
@@ -230,7 +263,7 @@ test('the path of version 8 is detected and remembered', async (t) => {
   trytond.sessions.add(`5:${key}`)
   for (let i = 0; i < 3; i++) await channelsOf(server, [`Cookie: tryton_session=admin:5:${key}`])
   t.equal(trytond.checks.length, 3)
-  t.equal(trytond.asked.filter(({ path }) => !path.includes('rpc/')).length, 1)
+  t.equal(trytond.asked.filter(({ path }) => !/rpc|rest/.test(path)).length, 1)
 })
 
 test('trytond gets the client’s address in enough entries of X-Forwarded-For', async (t) => {

@@ -19,20 +19,19 @@ const inPage = (error: string): Answered =>
   page(503, 'Service Unavailable', error.replaceAll('"', '&#34;').replaceAll('\n', '<br>'))
 
 const forbidden = page(403, 'Forbidden', 'You don&#39;t have the permission to access the requested resource.')
-const badRequest = page(400, 'Bad Request', 'Method session_check is not available on res.user')
 const notFound = page(404, 'Not Found', 'The requested URL was not found on the server.')
 const notAllowed = page(405, 'Method Not Allowed', 'The method is not allowed for the requested URL.')
 
 /**
- * Differences between versions: the URL of calls, the responses for valid sessions and database errors, whether sessions
- * are bound to an address, and whether the login names the bus.
+ * Differences between versions: the URL of calls, the response for database errors, whether sessions are bound to an
+ * address, and whether the login names the bus.
  */
 const versions = {
-  6: { calls: /^\/([^/]+)\/$/, good: forbidden, failed: inJson, bound: false },
-  7: { calls: /^\/([^/]+)\/$/, good: forbidden, failed: inJson, bound: false },
-  7.6: { calls: /^\/([^/]+)\/$/, good: forbidden, failed: inPage, bound: false },
-  7.8: { calls: /^\/([^/]+)\/$/, good: forbidden, failed: inPage, bound: true },
-  8: { calls: /^\/([^/]+)\/rpc\/$/, good: badRequest, failed: inPage, bound: true },
+  6: { calls: /^\/([^/]+)\/$/, failed: inJson, bound: false },
+  7: { calls: /^\/([^/]+)\/$/, failed: inJson, bound: false },
+  7.6: { calls: /^\/([^/]+)\/$/, failed: inPage, bound: false },
+  7.8: { calls: /^\/([^/]+)\/$/, failed: inPage, bound: true },
+  8: { calls: /^\/([^/]+)\/rpc\/$/, failed: inPage, bound: true },
 } as const
 
 export type Version = keyof typeof versions
@@ -68,8 +67,8 @@ export class FakeTrytond {
   isDatabaseDown = false
   /** The existing databases; undefined for any name. */
   databases: ReadonlySet<string> | undefined
-  /** Its option `[database] list`. */
-  listsDatabases = true
+  /** The databases that it lists only for one host. */
+  readonly hostnames = new Map<string, string>()
   /** The response for an unknown database, if not the usual one. */
   unknown: Answered | undefined
   /** Its option `[web] num_proxies`. */
@@ -125,13 +124,17 @@ export class FakeTrytond {
       return { status: 308, headers: { Location: `http://${headers.host}${path.replace('//', '/')}` }, body: '' }
     }
     const isHere = path === (this.#version === 8 ? '/rpc/' : '/')
-    if (isHere && asked.body.includes('common.db.list')) return this.#list()
+    if (isHere && asked.body.includes('common.db.list')) return this.#list(asked)
     if (asked.body.includes('common.server.version')) {
-      return isHere ? { body: JSON.stringify({ id: 0, result: `${this.#version.toFixed(1)}.5` }) } : notAllowed
+      // From 7.6, it reports only the series.
+      const result = this.#version.toFixed(1) + (this.#version < 7.6 ? '.5' : '')
+      return isHere ? { body: JSON.stringify({ id: 0, result }) } : notAllowed
     }
     if (versions[this.#version].calls.test(`${path}/`)) {
       return { status: 308, headers: { Location: `${this.#ownAddress(asked)}${path}/` }, body: '' }
     }
+    const [, probed] = /^\/([^/]+)\/rest\//.exec(path) ?? []
+    if (probed !== undefined && this.#version === 8) return this.#callRest(decodeURIComponent(probed))
     const [, picture] = /^\/avatar\/([^/]+)\/[^/]+$/.exec(path) ?? []
     if (picture !== undefined) return this.#findPicture(Buffer.from(picture, 'base64url').toString())
     const [, database] = versions[this.#version].calls.exec(path) ?? []
@@ -141,11 +144,17 @@ export class FakeTrytond {
       : this.#check(asked, decodeURIComponent(database))
   }
 
-  #list(): Answered {
-    if (!this.listsDatabases || this.databases === undefined) return forbidden
+  #list({ headers }: Asked): Answered {
+    const isListed = (name: string): boolean => (this.hostnames.get(name) ?? headers.host) === headers.host
+    if (this.databases === undefined) return forbidden
     return this.isDatabaseDown
       ? inPage('connection failed')
-      : { body: JSON.stringify({ id: 1, result: [...this.databases] }) }
+      : { body: JSON.stringify({ id: 1, result: [...this.databases].filter(isListed) }) }
+  }
+
+  #callRest(database: string): Answered {
+    if (this.isDatabaseDown) return inPage('connection failed')
+    return (this.databases?.has(database) ?? true) ? { status: 401, body: '' } : notFound
   }
 
   /** New versions give the same response for a database that they don't list. */
@@ -164,8 +173,10 @@ export class FakeTrytond {
   }
 
   #check(asked: Asked, database: string): Answered {
-    const { good, bound } = versions[this.#version]
+    const { bound } = versions[this.#version]
     const refused = { status: 401, headers: { 'WWW-Authenticate': 'Basic realm="Tryton"' }, body: '' }
+    // Only version 8 reads the cookie.
+    if (this.#version < 8 && asked.headers.authorization === undefined) return refused
     const key = keyIn(asked)
     const isKnown = this.sessions.has(key)
     // Python reads no base64 without its padding.
@@ -173,7 +184,7 @@ export class FakeTrytond {
     const trouble = this.#troubleWith(database)
     if (trouble) return trouble
     const from = this.#addressOf(asked)
-    if (isKnown && (!bound || (this.#addresses.get(key) ?? from) === from)) return good
+    if (isKnown && (!bound || (this.#addresses.get(key) ?? from) === from)) return forbidden
     this.log.push(`session failed for '${key.split(':')[0]}' from '${from}' on database '${database}'`)
     return refused
   }
