@@ -47,7 +47,7 @@ const suites = {
   simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
   soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
   platforms: { files: filesIn('test/platforms'), jobs: 2, minutes: 60 },
-  releases: { files: filesIn('test/releases'), jobs: 2, minutes: 15 },
+  releases: { files: filesIn('test/releases'), jobs: 3, minutes: 15 },
   measure: { files: filesIn('test/measure'), jobs: 1, minutes: 60, env: production },
   fuzz: {
     files: allFiles.filter((file) => file.endsWith('/fuzz.test.ts')),

@@ -20,13 +20,13 @@ const notify = async (title: string, flags: ServerFlags & Notification): Promise
 
 export const command = (): Command =>
   createClientCommand('notify', [
-    `carillon notify 'Backup done' --user 1 --tenant tryton`,
+    `carillon notify 'Backup done' --user 42 --tenant tryton`,
     `carillon notify 'Hello' --body 'How are you?' --priority 2 --client 6f1c5f0e --tenant tryton`,
   ])
     .description('Send a notification to a Tryton user or client. Prints the message ID.')
     .argument('<title>')
     .option('--body <text>', 'text below the title')
     .option('--priority <number>', 'priority from 0 to 3', numberParser(0, 3, true), 1)
-    .option('--user <id>', 'Tryton user ID; for Tryton 7.6, use --client instead')
+    .option('--user <id>', 'ID of a res.user record; sets the unread count to 1. For Tryton 7.6, use --client')
     .option('--client <id>', 'Tryton client ID')
     .action(notify)

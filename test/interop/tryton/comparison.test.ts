@@ -7,7 +7,13 @@ import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { authorization, login } from './login.js'
 import { PythonScript } from './python-script.js'
+import { debianRelease, releaseOf } from './release.js'
 import { database, Site } from './site.js'
+
+/** With `CARILLON_COMPARE=8.2` it runs that series and also measures its own bus, for docs/integrations/tryton.md. */
+const compared = process.env['CARILLON_COMPARE']
+const compares = compared !== undefined
+const release = compares ? releaseOf(compared) : debianRelease
 
 const clients = 100
 const bursts = 5
@@ -106,23 +112,24 @@ interface Trial {
 }
 
 const measure = async (t: Test, { name, url, trytond, pids }: Trial): Promise<Result> => {
-  const session = await login(trytond.url)
+  const session = await login(trytond.url, 'admin', release)
+  const user = Number(session.split(':')[1])
   const before = pids.map(threadsOf)
   const most = before.map(() => 0)
   const count = (): void => {
     for (const [i, pid] of pids.entries()) most[i] = Math.max(most[i] ?? 0, threadsOf(pid) - (before[i] ?? 0))
   }
   const all = Array.from({ length: clients }, () => new Client(url, session))
-  const notifier = new PythonScript('notifier.py', [trytond.file, database])
+  const notifier = new PythonScript('notifier.py', [trytond.file, database], {}, release.python)
   t.teardown(() => notifier.kill())
   const titles = Array.from({ length: bursts * burst }, (_, n) => `${name} ${n}`)
   let over = false
   const running = all.map((client) => client.run(() => over))
-  notifier.tell({ titles: [`${name} hello`], user: 1 })
+  notifier.tell({ titles: [`${name} hello`], user })
   await until('all are there', () => all.every((client) => client.titles.length > 0))
   for (let i = 0; i < bursts; i++) {
     const some = titles.slice(i * burst, (i + 1) * burst)
-    for (const title of some) notifier.tell({ titles: [title], user: 1 })
+    for (const title of some) notifier.tell({ titles: [title], user })
     await notifier.says(1 + (i + 1) * burst)
     await atRest(all, some, count)
   }
@@ -156,9 +163,6 @@ const table = (results: readonly Result[]): string => {
   return `${rows.map((row) => `| ${row.join(' | ')} |`).join('\n')}\n`
 }
 
-/** With CARILLON_COMPARE it also measures trytond's own bus, for the table in docs/integrations/tryton.md. */
-const compares = process.env['CARILLON_COMPARE'] !== undefined
-
 const writeTable = (t: Test, results: readonly Result[]): void => {
   const text = table(results)
   const folder = fromRoot('artifacts')
@@ -168,7 +172,7 @@ const writeTable = (t: Test, results: readonly Result[]): void => {
 }
 
 test('100 clients get bursts of notifications once, in the order of the commits', async (t) => {
-  const site = await Site.found(t)
+  const site = await Site.found(t, release)
   const own = await site.trytond('own', { allow_subscribe: true, long_polling_timeout: quietSeconds })
   const ownBus = { name: 'trytond', url: own.url, trytond: own, pids: [own.service.pid] }
   const ownResults = compares ? [await measure(t, ownBus)] : []

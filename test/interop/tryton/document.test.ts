@@ -24,7 +24,7 @@ test('the commands of the five steps bring a notification to a client', async (t
   const client = new PythonScript('desktop.py', [`${proxy}/${database}`, await login(proxy)], home)
   t.teardown(() => client.kill())
   const options = {
-    input: blockWith(document, 'It rings'),
+    input: blockWith(document, 'import notify'),
     env: { ...process.env, ...home },
     encoding: 'utf8',
   } as const

@@ -17,7 +17,7 @@ with Transaction().start(database, 0, readonly=True):
 
 for line in sys.stdin:
     order = json.loads(line)
-    with Transaction().start(database, 1) as transaction:
+    with Transaction().start(database, 0) as transaction:
         for title in order['titles']:
             notify(title, body=order.get('body'), priority=1, user=order['user'])
         if order.get('rollback'):

@@ -10,11 +10,17 @@ export class PythonScript {
   readonly lines: unknown[] = []
   stderr = ''
   readonly #ended: Promise<number | null>
-  #onLine = (): void => {}
+  /** The calls of `says` that wait for a line. */
+  readonly #waiting: (() => void)[] = []
 
-  constructor(script: string, args: readonly string[], env: NodeJS.ProcessEnv = {}) {
+  constructor(
+    script: string,
+    args: readonly string[],
+    env: NodeJS.ProcessEnv = {},
+    python = requirePackage('python3'),
+  ) {
     const file = resolvePath(fromRoot('test/interop/tryton'), script)
-    this.process = spawn(requirePackage('python3'), [file, ...args], {
+    this.process = spawn(python, [file, ...args], {
       env: { ...process.env, PYTHONDONTWRITEBYTECODE: '1', ...env },
     })
     this.process.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -30,6 +36,10 @@ export class PythonScript {
     void this.#ended.then(() => this.#onLine())
   }
 
+  #onLine(): void {
+    for (const resolve of this.#waiting.splice(0)) resolve()
+  }
+
   tell(order: unknown): void {
     this.process.stdin?.write(`${JSON.stringify(order)}\n`)
   }
@@ -38,9 +48,7 @@ export class PythonScript {
   async says(count: number): Promise<readonly unknown[]> {
     while (this.lines.length < count) {
       if (this.process.exitCode !== null) throw new Error(this.stderr)
-      await new Promise<void>((resolve) => {
-        this.#onLine = resolve
-      })
+      await new Promise<void>((resolve) => this.#waiting.push(resolve))
     }
     return this.lines
   }

@@ -8,6 +8,7 @@ import { KillOnExit } from '../../support/kill-on-exit.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
 import { isRoot, postgresBin, requireConda, requirePackage } from '../debian.js'
+import { debianRelease, type Release } from './release.js'
 import { run, Service, succeeds } from './service.js'
 
 export const database = 'tryton'
@@ -44,26 +45,26 @@ export class Site {
   #postgresPort = 0
   #postgres: Service | undefined
 
-  private constructor() {}
+  private constructor(readonly release: Release) {}
 
   /** Without a database server. */
-  static bare(t: Teardown): Site {
-    const site = new Site()
+  static bare(t: Teardown, release = debianRelease): Site {
+    const site = new Site(release)
     t.teardown(() => site.close())
     return site
   }
 
   /** With an empty database server. */
-  static async withPostgres(t: Teardown): Promise<Site> {
+  static async withPostgres(t: Teardown, release = debianRelease): Promise<Site> {
     requirePackage('postgresql')
-    const site = Site.bare(t)
+    const site = Site.bare(t, release)
     await site.#startPostgres()
     return site
   }
 
-  static async found(t: Teardown): Promise<Site> {
+  static async found(t: Teardown, release = debianRelease): Promise<Site> {
     for (const name of ['tryton-server', 'python3-psycopg2', 'tryton-client', 'tryton-sao']) requirePackage(name)
-    const site = await Site.withPostgres(t)
+    const site = await Site.withPostgres(t, release)
     site.#makeDatabase()
     return site
   }
@@ -91,10 +92,16 @@ export class Site {
     )
   }
 
-  async trytond(name: string, bus: BusSection): Promise<{ url: string; service: Service; file: string }> {
+  /** `more` is a second config file, which overrides the first. */
+  async trytond(
+    name: string,
+    bus: BusSection,
+    { more = '', loadsDatabase = true } = {},
+  ): Promise<{ url: string; service: Service; file: string }> {
     const port = await freePort()
     const file = this.configuration(name, port, bus)
-    const command = { name, file: requirePackage('tryton-server'), args: ['-c', file, '-d', database] }
+    const args = ['-c', file, this.write(`${name}-more.conf`, more), ...(loadsDatabase ? ['-d', database] : [])]
+    const command = { name, file: `${this.release.bin}/trytond`, args }
     const service = await this.start({ ...command, env: { PYTHONPATH: classPath } }, port)
     return { url: `http://${host}:${port}`, service, file }
   }
@@ -111,7 +118,7 @@ export class Site {
   ): Promise<string> {
     const port = await freePort()
     const server = adapted(text, port, nodes, trytond)
-    const events = `pid ${this.folder}/nginx.pid;\nerror_log stderr;\n${main}\n`
+    const events = `pid ${this.folder}/nginx-${port}.pid;\nerror_log stderr;\n${main}\n`
     const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
       .map((kind) => `${kind}_temp_path ${this.folder}/nginx-${kind};`)
       .join('\n')
@@ -214,24 +221,32 @@ export class Site {
     return succeeds(`${postgresBin()}/pg_isready`, args)
   }
 
+  #runPostgres(name: string, ...args: readonly string[]): void {
+    const where = ['-h', host, '-p', `${this.#postgresPort}`, '-U', 'postgres']
+    run({ name, file: `${postgresBin()}/${name}`, args: [...where, ...args] })
+  }
+
   /** trytond needs half a minute to fill a database. So later sites restore a dump of the first one. */
   #makeDatabase(): void {
-    const where = ['-h', host, '-p', `${this.#postgresPort}`, '-U', 'postgres']
-    const postgres = (name: string, ...args: readonly string[]): void =>
-      run({ name, file: `${postgresBin()}/${name}`, args: [...where, ...args] })
-    const admin = '/usr/bin/trytond-admin'
-    const dump = fromRoot(`dist/test/tryton-${statSync(admin).mtimeMs}.dump`)
-    postgres('createdb', database)
+    const { series, bin } = this.release
+    const admin = `${bin}/trytond-admin`
+    const dump = fromRoot(`dist/test/tryton-${series}-${statSync(admin).mtimeMs}.dump`)
+    this.#runPostgres('createdb', database)
     if (existsSync(dump)) {
-      postgres('pg_restore', '-d', database, dump)
+      this.#runPostgres('pg_restore', '-d', database, dump)
       return
     }
     const file = this.configuration('admin', 0, {})
     const passwordFile = this.write('password', password)
     const args = ['-c', file, '-d', database, '--all', '--email', 'admin@example.org', '-p']
-    run({ name: 'trytond-admin', file: admin, args, env: { TRYTONPASSFILE: passwordFile } })
+    run({
+      name: 'trytond-admin',
+      file: admin,
+      args,
+      env: { TRYTONPASSFILE: passwordFile },
+    })
     // Another test must not see half a dump.
-    postgres('pg_dump', '--format=custom', '-f', `${dump}.${process.pid}`, database)
+    this.#runPostgres('pg_dump', '--format=custom', '-f', `${dump}.${process.pid}`, database)
     renameSync(`${dump}.${process.pid}`, dump)
   }
 }
