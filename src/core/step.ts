@@ -112,7 +112,10 @@ export interface Subscribe {
    * caught up, and `push` from then on.
    */
   readonly isPush?: true
-  /** If true, the delivery of a poll for one channel includes the id of its last evicted message (`evictedId`). */
+  /**
+   * For a poll of one channel from a position that may be old. The delivery includes the id of the channel's last
+   * evicted message (`evictedId`), and the cursor is checked against `QuietFloors`.
+   */
   readonly showsEvicted?: true
   /**
    * If true, each returned message includes its `provenance`: who published it and when. Only operators may see this

@@ -466,6 +466,11 @@ export const profiles: { readonly [name: string]: Profile } = {
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
+  centrifugoquiet: {
+    ...withCentrifugo,
+    core: (prng) => ({ retentionMs: prng.logUniform(100, 400), ...(prng.chance(0.3) ? smallLimits(prng) : {}) }),
+    load: (prng) => ({ ...withCentrifugo.load?.(prng), channels: 12, publishEveryMs: prng.logUniform(200, 1000) }),
+  },
   centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },

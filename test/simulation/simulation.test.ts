@@ -42,6 +42,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['centrifugo', 10],
   ['centrifugocalm', 4],
   ['centrifugosplits', 10],
+  ['centrifugoquiet', 4],
   ['centrifugomajority', 4],
   ['occupancy', 6],
   ['occupancymajority', 3],

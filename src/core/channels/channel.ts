@@ -6,12 +6,13 @@
 
 import { type Cursor, formatId, type IdSource } from '../log/cursor.js'
 import type { MergedFloor } from '../log/floors.js'
+import type { QuietFloors } from '../log/quiet-floors.js'
 import type { Mutable } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
-import { type Retention, retainsOnlyNewest } from './retention-rules.js'
+import { hashText, type Retention, retainsOnlyNewest } from './retention-rules.js'
 import { RingBuffer } from './ring-buffer.js'
 
 /**
@@ -33,6 +34,9 @@ type EvictedMessage =
 const noFloors = new Map<OriginLog, LocalFloor>()
 
 const noPatterns: readonly Pattern[] = []
+
+/** Identifies a channel in `Floors.quiet`, which must not keep the names of purged channels. */
+export const hashChannel = (tenant: string, name: string): number => hashText(`${tenant}\0${name}`)
 
 /** One channel: its retained messages, its floors, and its waiting subscribers. */
 export class Channel implements ChannelRef {
@@ -199,11 +203,14 @@ export class Channel implements ChannelRef {
    * Frees memory by removing this channel's floors that last changed before `atMs`. Each is merged into a floor of its
    * log that many channels share. Merging may cause false reports of missed messages, but never hides a real loss.
    */
-  mergeFloors(atMs: number, into: MergedFloor): void {
+  mergeFloors(atMs: number, into: MergedFloor, quietFloors: QuietFloors): void {
     for (const [origin, floor] of this.floors) {
       const isRecent = floor.atMs > atMs
       if (isRecent && !origin.isDiscarded) continue
-      origin.floors.raise(into, floor.seq)
+      const { floors } = origin
+      const id = this.lastEvicted?.origin === origin ? this.evictedId : undefined
+      floors.merge(into, floor.seq)
+      quietFloors.add({ floors, channelHash: hashChannel(this.tenant, this.name), seq: floor.seq, id })
       this.deleteFloor(origin)
     }
   }

@@ -71,7 +71,7 @@ export const longestValueLifetimeMs = (texts: readonly string[]): number =>
   Math.max(0, ...parseRules(texts).map((rule) => valueLifetimeOf(rule) ?? 0))
 
 /** Returns a 32-bit hash of a text, with the prime of FNV-1a. Nodes compare the results, so it must not change. */
-const hashText = (text: string): number => {
+export const hashText = (text: string): number => {
   let hash = 1
   for (const character of text) hash = Math.imul(hash ^ character.charCodeAt(0), 0x01000193)
   return hash

@@ -7,6 +7,7 @@
 // message that can never be delivered is reported as a gap exactly once.
 
 import { missing } from '../../shared/missing.js'
+import { hashChannel } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
 import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
@@ -48,7 +49,7 @@ export interface ReadQuery {
    * The fields of the poll request that is being served. Its channel list includes channels that do not exist at this
    * node. Undefined for a subscriber that was already waiting for messages.
    */
-  readonly request: Pick<Subscribe, 'tenant' | 'channels' | 'showsProvenance'> | undefined
+  readonly request: Pick<Subscribe, 'tenant' | 'channels' | 'showsProvenance' | 'showsEvicted'> | undefined
 }
 
 /** Returns the query of a subscriber that continues from a cursor. */
@@ -279,9 +280,13 @@ export class ReadPosition {
    */
   mergedFloor(origin: OriginLog): number {
     const { floors, slot } = origin
-    const { isLongLived, request } = this.#query
-    const evictedUpTo = Math.max(floors.forCursor(this.#cursorOrigins), isLongLived ? 0 : floors.expired)
+    const { isFresh, isLongLived, request } = this.#query
+    let evictedUpTo = Math.max(floors.forCursor(this.#cursorOrigins), isLongLived ? 0 : floors.expired)
     if (!request) return evictedUpTo
+    if (request.showsEvicted && !isFresh) {
+      const channelHash = hashChannel(request.tenant, request.channels[0] ?? missing())
+      evictedUpTo = Math.min(evictedUpTo, floors.forQuietChannel(channelHash))
+    }
     const hasPrefixFloorAhead = floors.highestOfPrefixes > Math.max(evictedUpTo, this.seqs[slot] ?? missing())
     if (!hasPrefixFloorAhead) return evictedUpTo
 

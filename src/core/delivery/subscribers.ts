@@ -4,9 +4,9 @@
 // deferred, never dropped.
 
 import type { Refusal } from '../../shared/errors.js'
-import { type Channel, type Pattern, WaitingSubscription } from '../channels/channel.js'
+import { type Channel, hashChannel, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
-import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
+import { type Cursor, formatPosition, originMarks, parseCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
@@ -195,7 +195,7 @@ export class Subscribers {
     const hasNews = found.length > 0 || start.hasMore || (gap && lenientMs === undefined)
     if (hasNews || request.waitMs <= 0) {
       const delivery = this.builder.build(channels, start, found, gap)
-      const evictedId = request.showsEvicted && channels[0]?.evictedId
+      const evictedId = request.showsEvicted && (channels[0]?.evictedId ?? this.#findQuietId(request))
       this.#results.sendPage([subscriber], evictedId ? { ...delivery, evictedId } : delivery)
       return
     }
@@ -204,6 +204,14 @@ export class Subscribers {
     const ahead = this.#aheadOf(start, gap)?.cursor()
     const all = channels.length === request.channels.length ? channels : this.context.channels.getOrCreateAll(request)
     this.#addWaitingPoll(request, all, ahead, gap)
+  }
+
+  /** Returns the id of the last evicted message of a channel whose floors have been merged, if it is remembered. */
+  #findQuietId({ tenant, channels }: Subscribe): string | undefined {
+    const channelHash = hashChannel(tenant, channels[0] ?? '')
+    const ids = this.context.orderedLog.origins.flatMap(({ floors }) => floors.quiet.get(channelHash)?.id ?? [])
+    const timeOf = (id: string): number => parseCursor(id, Number.POSITIVE_INFINITY)?.time ?? 0
+    return ids.sort((a, b) => timeOf(a) - timeOf(b)).at(-1)
   }
 
   /**

@@ -13,6 +13,7 @@
 //   a proxy floor               a forgotten origin's messages, for a cursor that neither names that origin nor has
 //                               passed the first record after it. Nodes that copy the log receive it as `evicted`
 //   `evicted`                   one origin's messages in all channels, once their own floors are old
+//   a quiet floor               one origin's messages in one channel, after its floor was merged. See `QuietFloors`
 //   `LamportOrderedLog.horizon` all messages of forgotten origins. If such an origin returns, `OriginLog.forgotten`
 //                               says how much of its log was discarded
 
@@ -22,8 +23,18 @@ import { PrefixFloors } from './prefix-floors.js'
 /** The floors into which the old floors of many channels are merged. */
 export type MergedFloor = 'evicted' | 'expired'
 
-/** The getter of the same name in `Floors` describes each kind. */
-export type FloorKind = MergedFloor | 'aged' | 'highestOfChannels' | 'failed'
+/** The getter of the same name in `Floors` describes each kind. For `unattributed`, see `forQuietChannel`. */
+export type FloorKind = MergedFloor | 'aged' | 'highestOfChannels' | 'failed' | 'unattributed'
+
+/** The floor of one channel in one log, after it was merged. */
+export interface QuietFloor {
+  readonly floors: Floors
+  /** See `hashChannel`. Channels with the same hash share the higher floor. */
+  readonly channelHash: number
+  readonly seq: number
+  /** The id of the message at `seq`, if that is the last message that the channel has evicted from any log. */
+  readonly id: string | undefined
+}
 
 /**
  * The maximum number of proxy floors of one log. The oldest floors beyond that are merged into `evicted`, which applies
@@ -32,7 +43,16 @@ export type FloorKind = MergedFloor | 'aged' | 'highestOfChannels' | 'failed'
 const maxProxyFloors = 8
 
 export class Floors {
-  readonly #seqs: Record<FloorKind, number> = { evicted: 0, expired: 0, aged: 0, highestOfChannels: 0, failed: 0 }
+  /** The quiet floors by the hash of their channel. `QuietFloors` adds and removes them. */
+  readonly quiet = new Map<number, QuietFloor>()
+  readonly #seqs: Record<FloorKind, number> = {
+    evicted: 0,
+    expired: 0,
+    aged: 0,
+    highestOfChannels: 0,
+    failed: 0,
+    unattributed: 0,
+  }
   readonly #proxies: { readonly forgotten: NodeId; readonly seq: number }[] = []
   readonly #prefixes = new PrefixFloors()
 
@@ -66,9 +86,23 @@ export class Floors {
 
   /** Raises a floor to at least `seq`. Returns true if the floor was lower. */
   raise(kind: FloorKind, seq: number): boolean {
+    if (kind === 'evicted' || kind === 'expired') this.raise('unattributed', seq)
     if (seq <= this.#seqs[kind]) return false
     this.#seqs[kind] = seq
     return true
+  }
+
+  /** Like `raise`, for the floor of one channel, which the caller adds to `QuietFloors`. */
+  merge(kind: MergedFloor, seq: number): void {
+    this.#seqs[kind] = Math.max(this.#seqs[kind], seq)
+  }
+
+  /**
+   * Returns the sequence number up to which the merged floors may concern this channel: its quiet floor, or the highest
+   * loss that no quiet floor attributes to a channel.
+   */
+  forQuietChannel(channelHash: number): number {
+    return Math.max(this.#seqs.unattributed, this.#prefixes.highest, this.quiet.get(channelHash)?.seq ?? 0)
   }
 
   /**
@@ -77,6 +111,7 @@ export class Floors {
    */
   addProxy(forgotten: NodeId, seq: number): void {
     this.#proxies.push({ forgotten, seq })
+    this.raise('unattributed', seq)
     const excess = this.#proxies.length - maxProxyFloors
     for (const oldest of this.#proxies.splice(0, excess)) this.raise('evicted', oldest.seq)
   }

@@ -6,6 +6,7 @@ import { Headroom, Quota, SharedLimit, shareLimits, UsageByPrincipal } from '../
 import { type Channel, Pattern, type WaitingSubscription } from '../channels/channel.js'
 import { purgeLimits } from '../channels/purges.js'
 import { Revocations } from '../channels/revocations.js'
+import { QuietFloors } from '../log/quiet-floors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import { DedupQuota } from './dedup-quota.js'
@@ -83,6 +84,7 @@ export class Usage {
   readonly eviction: Eviction
   readonly heavyPublisher: HeavyPublisher
   readonly revocations: Revocations
+  readonly quietFloors = new QuietFloors()
   /** Limits the number of purge markers, and shares that limit between the callers that request purges. */
   readonly markers: SharedLimit
   /** The quota for last values, which the first `LastValues` creates. */

@@ -474,6 +474,8 @@ export class Channels extends ChannelRegistry {
     if (isLoss && !isReportedAnyway) {
       this.#raiseFloor(channel, entry.origin, entry.seq, this.nowMs)
       channel.setLastEvicted(entry)
+    } else if (isLoss) {
+      origin.floors.raise('unattributed', seq)
     }
 
     if (channel.lastVisitedPass !== this.#pass) this.#evictedFrom.push(channel)
@@ -596,6 +598,7 @@ export class Channels extends ChannelRegistry {
   sweep(nowMs: number, isNew = true): void {
     this.nowMs = nowMs
     const { rules, options } = this
+    const { quietFloors } = this.usage
     const mergeBeforeMs = nowMs - floorRetentions * options.retentionMs
     const sharedFloor = rules.ordinaryFloor
     if (isNew) {
@@ -620,8 +623,9 @@ export class Channels extends ChannelRegistry {
       if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ isRemoved }) => !isRemoved)
       const isDone = this.#dropExpired(channel, nowMs)
       if (!isDone) this.#interrupted = channel
-      if (rules.isLongLived(channel.retention)) channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evicted')
-      else channel.mergeFloors(mergeBeforeMs, sharedFloor)
+      if (rules.isLongLived(channel.retention))
+        channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evicted', quietFloors)
+      else channel.mergeFloors(mergeBeforeMs, sharedFloor, quietFloors)
       channel.markOldValue(mergeBeforeMs - options.retentionMs, sharedFloor)
       this.dropIfUnused(channel)
       this.chargeFloors(channel)

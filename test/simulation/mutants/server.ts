@@ -54,6 +54,12 @@ export const serverMutants: Mutants = {
     edits: [['computeOffset(id) === offset', 'id !== ""']],
     caughtBy: ['centrifugosplits', 1, 'duplicated'],
   },
+  /** A recovery from an old position is checked against the quiet floor of its channel. */
+  recoveryQuietFloor: {
+    file: 'core/log/floors.ts',
+    edits: [['this.quiet.get(channelHash)?.seq ?? 0', '0']],
+    caughtBy: ['centrifugoquiet', 2, 'unreported gap'],
+  },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     file: 'server/protocols/centrifugo/recovery.ts',

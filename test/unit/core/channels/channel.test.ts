@@ -3,6 +3,7 @@ import { WaitingSubscription } from '../../../../src/core/channels/channel.js'
 import { RingBuffer } from '../../../../src/core/channels/ring-buffer.js'
 import { groupAudiences } from '../../../../src/core/delivery/audiences.js'
 import { byOrder } from '../../../../src/core/log/lamport-order.js'
+import { QuietFloors } from '../../../../src/core/log/quiet-floors.js'
 import { type Entry, OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
 import { fc } from '../../../support/seed.js'
 import { entry, message, nodeId } from '../../../support/single-node.js'
@@ -119,7 +120,7 @@ test('the floor of each origin is merged when its latest eviction is old, and lo
   channel.raiseFloor(other, 6, 100)
   t.strictSame(floors(), [5, 7])
   origin.floors.raise('evicted', 9)
-  channel.mergeFloors(200, 'evicted')
+  channel.mergeFloors(200, 'evicted', new QuietFloors())
   t.strictSame([floors(), origin.floors.evicted, other.floors.evicted], [[7], 9, 0])
   t.end()
 })

@@ -331,6 +331,16 @@ t.test('a replaced value leaves a floor, unless cursors that lack it get a gap a
   t.end()
 })
 
+t.test('a replaced value that leaves no floor concerns every quiet channel', (t) => {
+  const store = new TestStore()
+  const lastValue = { untilMs: 9000 }
+  store.add(message('a', 0, { lastValue }))
+  store.origin.floors.merge('evicted', 1)
+  store.add(message('a', 1, { lastValue }))
+  t.equal(store.origin.floors.forQuietChannel(0), 1)
+  t.end()
+})
+
 t.test('a copy that replaces its original never lowers the floor for all channels', (t) => {
   const store = new TestStore()
   const { origin, other } = store
