@@ -74,6 +74,9 @@ test('publish in a pipe reports a failure immediately, and says which lines were
   const latin1 = new Cli(['publish', 'a', '--server', node.url])
   latin1.process.stdin?.end(Buffer.from('{"text":"é"}\n', 'latin1'))
   t.match(await latin1.ended, { code: 1, stderr: /utf-8.*\nPublished lines: none/i })
+
+  const withOwnId = await run(['publish', 'a', '{"message_id":"m"}', '--server', node.url])
+  t.match(withOwnId, { code: 1, stderr: /message_id is reserved.*rename/ })
 })
 
 test('notify publishes what Tryton’s clients will show', async (t) => {
