@@ -1,6 +1,7 @@
 // The stories. Each runs against both servers, and what its apps see must be equal, except for its `difference`.
 // The stories of a group share their clusters and run together, so each has its own channels.
 import { setTimeout as sleep } from 'node:timers/promises'
+import { maxQuietFloors } from '../../../src/core/log/quiet-floors.js'
 import type { Sdk } from './driver.js'
 import { readExamplePermissions } from './guide.js'
 import type { Stage } from './stage.js'
@@ -486,11 +487,6 @@ const quietChannels: readonly Story[] = [
   },
   {
     title: 'an app reconnects at another node, and has missed nothing',
-    difference: {
-      row: 'Quiet channels',
-      centrifugo: ['ann chat:quiet subscribed recovered wasRecovering'],
-      carillon: ['ann chat:quiet subscribed wasRecovering'],
-    },
     async run(stage) {
       const ann = await stage.connect('ann')
       await ann.subscribe('chat:quiet')
@@ -540,6 +536,45 @@ const quietChannels: readonly Story[] = [
   },
   {
     title: 'getState returns the saved position of the newest message',
+    except: 'java',
+    async run(stage) {
+      const position = await stage.publish('chat:saved', { n: 1 })
+      await passRetentionPeriods(stage, 'chat:saved')
+      const ann = await stage.connect('ann', { position })
+      await ann.subscribe('chat:saved', { getState: true })
+      await stage.deliver(ann, 'chat:saved', 2)
+    },
+  },
+]
+
+/** Uses more channels than a node remembers, and lets their messages expire. */
+const useManyChannels = async (stage: Stage, prefix: string): Promise<void> => {
+  for (let from = 0; from <= maxQuietFloors; from += 16)
+    await Promise.all(Array.from({ length: 16 }, (_, i) => stage.publish(`${prefix}-many-${from + i}`, {})))
+  await passRetentionPeriods(stage, prefix)
+}
+
+const manyChannels: readonly Story[] = [
+  {
+    title: 'an app reconnects at another node, and has missed nothing',
+    difference: {
+      row: 'Quiet channels',
+      centrifugo: ['ann chat:quiet subscribed recovered wasRecovering'],
+      carillon: ['ann chat:quiet subscribed wasRecovering'],
+    },
+    async run(stage) {
+      const ann = await stage.connect('ann')
+      await ann.subscribe('chat:quiet')
+      await stage.deliver(ann, 'chat:quiet', 1)
+      await useManyChannels(stage, 'chat:quiet')
+      await ann.goOffline()
+      ann.goOnline(1)
+      await ann.waitFor('chat:quiet subscribed')
+      await stage.deliver(ann, 'chat:quiet', 2)
+    },
+  },
+  {
+    title: 'getState returns the saved position of the newest message',
     difference: {
       row: '`getState`',
       centrifugo: ['ann chat:saved subscribed recovered wasRecovering'],
@@ -548,7 +583,7 @@ const quietChannels: readonly Story[] = [
     except: 'java',
     async run(stage) {
       const position = await stage.publish('chat:saved', { n: 1 })
-      await passRetentionPeriods(stage, 'chat:saved')
+      await useManyChannels(stage, 'chat:saved')
       const ann = await stage.connect('ann', { position })
       await ann.subscribe('chat:saved', { getState: true })
       await stage.deliver(ann, 'chat:saved', 2)
@@ -582,5 +617,6 @@ const failover: readonly Story[] = [
 export const groups = [
   { title: 'a healthy cluster', retentionSeconds: 300, stories: [...messages, ...recovery, ...presence, ...access] },
   { title: 'after several retention periods', retentionSeconds: shortRetentionSeconds, stories: quietChannels },
+  { title: 'after thousands of other channels', retentionSeconds: shortRetentionSeconds, stories: manyChannels },
   { title: 'a cluster that loses a node', retentionSeconds: 300, stories: failover },
 ]
