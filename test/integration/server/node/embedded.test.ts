@@ -292,3 +292,8 @@ test('authenticate sees the token on every transport, and subscribers do not kee
   await once(server.close(), 'close')
   t.match(await node.publish('news', {}), { replicas: 1 }, 'the node keeps running')
 })
+
+test("an embedded node refuses a message's own message_id", async (t) => {
+  const node = await embed(t, {})
+  await t.rejects(node.publish('a', { message_id: 'm' }), { code: 'bad_request', message: /rename/ })
+})
