@@ -96,8 +96,8 @@ const requirePackages = {
 }
 
 /**
- * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Code that needs a file
- * of the package therefore finds it with `server/runtime/package-files.ts`, and not by its own depth in dist/.
+ * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Code that needs a
+ * file of the package therefore finds it with `server/runtime/package-files.ts`, and not by its own depth in dist/.
  */
 const bundleExecutable = async () => {
   const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]-[hash]', sourcemap: 'linked', sourcesContent: false }

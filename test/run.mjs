@@ -34,8 +34,8 @@ const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
 const unitShards = 4
 
 /**
- * The suites, each named for what its tests need. `jobs` processes run at once, and each may take `minutes`. That is the
- * only timeout: `test/support/until.ts` derives the limit of a single wait from it.
+ * The suites, each named for what its tests need. `jobs` processes run at once, and each may take `minutes`. That is
+ * the only timeout: `test/support/until.ts` derives the limit of a single wait from it.
  */
 const suites = {
   quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: unitShards + 1, minutes: 12 },
@@ -135,7 +135,9 @@ const runProcess = ({ suite, files }) =>
     child.once('close', (code, signal) => resolve({ output, status: signal ?? code }))
   })
 
-/** Counts the assertions of a process. A skipped test counts as failed, so a missing program cannot look like success. */
+/**
+ * Counts the assertions of a process. A skipped test counts as failed, so a missing program cannot look like success.
+ */
 const tally = ({ output, status }) => {
   const summary = output.match(/^# \{ total: .*\}/m)?.[0] ?? ''
   const count = (name) => Number(summary.match(new RegExp(`\\b${name}: (\\d+)`))?.[1] ?? 0)

@@ -3,7 +3,8 @@
 // A client can resume at any node, so an overloaded node "moves" subscribers simply by closing their connections. It
 // cannot choose where they reconnect: a proxy or the client library decides. So it moves them in rounds, and checks
 // after each round that the less loaded nodes have gained subscribers. If they have not, the clients are coming
-// straight back, and the node backs off. `server/node/monitor.ts` and `server/node/workers.ts` run the algorithm once a second.
+// straight back, and the node backs off. `server/node/monitor.ts` and `server/node/workers.ts` run the algorithm once a
+// second.
 
 /** The load of a node, or of a worker. */
 export interface Load {

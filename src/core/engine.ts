@@ -337,7 +337,8 @@ export class Engine {
   }
 
   /**
-   * Publishes the presence leases that are due and, if this node is the presence leader, the member lists that have changed.
+   * Publishes the presence leases that are due and, if this node is the presence leader, the member lists that have
+   * changed.
    */
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))

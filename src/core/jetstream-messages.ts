@@ -301,5 +301,7 @@ export const unseenFrom = ({ seq, batch }: JetStreamMessage): number => (batch ?
 /** NATS may delete a message this long after the message has reached the JetStream stream's maximum age. */
 const expiryLagMs = 60_000
 
-/** Returns how long the marker of a purge must last, so that no purged message of this stream becomes readable again. */
+/**
+ * Returns how long the marker of a purge must last, so that no purged message of this stream becomes readable again.
+ */
 export const markerAgeMsOf = (stream: JetStreamDescription | undefined): number => (stream?.maxAgeMs ?? 0) + expiryLagMs

@@ -1,4 +1,5 @@
-// The messages that nodes send each other, as the core sees them. `server/cluster/wire/codec.ts` encodes them for the network.
+// The messages that nodes send each other, as the core sees them. `server/cluster/wire/codec.ts` encodes them for the
+// network.
 //
 // Members exchange heartbeats, batches of records, the five steps of a view change, and transfers of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The

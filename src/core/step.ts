@@ -218,7 +218,7 @@ export interface DeliveredMessage extends MessageBody {
  * Why a subscriber has missed messages. The possible reasons are:
  * - The messages were evicted, or purged.
  * - The subscriber's cursor refers to a node that this cluster does not know.
- * - The cursor was issued by another kind of backend (mesh or JetStream).
+ * - The cursor was issued by another kind of log (mesh or JetStream).
  * - The cluster may have lost acknowledged messages together with the nodes that held them.
  */
 export type GapReason = 'evicted' | 'purged' | 'unknown_cursor' | 'log_replaced' | 'data_lost'

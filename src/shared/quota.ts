@@ -182,8 +182,8 @@ export class Quota<Item> extends SharedLimit {
   /** The number of principals that use any of this quota, and their total usage. */
   readonly #principals = { count: 0, used: 0 }
   /**
-   * The few principals whose usage exceeds `shareLimits.lightUserShare`, each with its tenant. A full node reclaims capacity
-   * only from these principals.
+   * The few principals whose usage exceeds `shareLimits.lightUserShare`, each with its tenant. A full node reclaims
+   * capacity only from these principals.
    */
   readonly #heavyUsers = new Map<string, string>()
   /**

@@ -1,4 +1,5 @@
-// Creates the checkouts in which the commands of the guides run. They are copies, because those commands create secrets.
+// Creates the checkouts in which the commands of the guides run. They are copies, because those commands create
+// secrets.
 import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,5 +1,5 @@
-// Follows the Kubernetes guide on a real cluster with three workers, and puts the release through routine operations and
-// failures under load.
+// Follows the Kubernetes guide on a real cluster with three workers, and puts the release through routine operations
+// and failures under load.
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'

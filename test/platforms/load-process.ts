@@ -1,4 +1,5 @@
-// The process that load.ts starts. It sends `running` once messages flow, and the verdict after it has received `finish`.
+// The process that load.ts starts. It sends `running` once messages flow, and the verdict after it has received
+// `finish`.
 import { type RunProgress, verify } from '../../src/tools/verify/run.js'
 import type { Cluster } from './load.js'
 

@@ -27,7 +27,9 @@ const observerOf = async (name: string, sources: readonly TestProcess[]): Promis
 const publish = (node: TestProcess, n: number): Promise<Reply> =>
   ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` })
 
-/** An observer never passes a publish to a second member. It reports the outcome as unknown, and the key allows a retry. */
+/**
+ * An observer never passes a publish to a second member. It reports the outcome as unknown, and the key allows a retry.
+ */
 const publishSurely = async (node: TestProcess, n: number): Promise<Reply> => {
   const reply = await publish(node, n)
   return reply.text.includes('"outcome":"unknown"') ? publishSurely(node, n) : reply

@@ -21,7 +21,9 @@ import { idOf } from '../unit/server/cluster/mesh/support.js'
 
 const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
 
-/** Starts two members. A third member and an observer link with `before`, and keep it when the two change to `after`. */
+/**
+ * Starts two members. A third member and an observer link with `before`, and keep it when the two change to `after`.
+ */
 const checkExclusion = async (t: Test, before: Partial<Options>, after: Partial<Options>): Promise<void> => {
   const common = { ...before, suspectTimeout: production.suspectTimeout }
   const one = await startNode(t, { ...common, name: 'one' })

@@ -70,7 +70,10 @@ const balance = async (t: Test, servers: readonly Process[]) => {
   return { url: `http://${host}:${(server.address() as AddressInfo).port}`, cutAtClients, closeRemains }
 }
 
-/** A client that checks its events. Until it is told that it has not recovered, the numbers of each server must count up. */
+/**
+ * A client that checks its events. Until it is told that it has not recovered, the numbers of each server must count
+ * up.
+ */
 const watch = (t: Test, url: string, room: string) => {
   const delays = { reconnectionDelay: 50, reconnectionDelayMax: 200 }
   const client = io(url, { transports: ['websocket'], forceNew: true, auth: { room }, ...delays })

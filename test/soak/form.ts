@@ -1,5 +1,5 @@
-// The two forms of the soak. The short form is the default, and takes about an hour. `CARILLON_SOAK_MINUTES` selects the
-// long form, for a release: each run with a duration lasts that long, and every case runs. Use at least 20 minutes,
+// The two forms of the soak. The short form is the default, and takes about an hour. `CARILLON_SOAK_MINUTES` selects
+// the long form, for a release: each run with a duration lasts that long, and every case runs. Use at least 20 minutes,
 // because the timeout of a file grows with that value.
 import { seed } from '../support/seed.js'
 

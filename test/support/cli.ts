@@ -14,7 +14,9 @@ const commandOf = (program: string): readonly [string, ...string[]] =>
 /** The commands that start nodes with the options of the environment. */
 const startsNodes = ([command]: readonly string[]): boolean => command === 'start' || command === 'cluster'
 
-/** Returns the environment of the test, with the defaults of test nodes in place of the user's own Carillon variables. */
+/**
+ * Returns the environment of the test, with the defaults of test nodes in place of the user's own Carillon variables.
+ */
 const environmentFor = (args: readonly string[]): NodeJS.ProcessEnv => ({
   ...Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^(CARILLON_|NO_COLOR|FORCE_COLOR)/.test(name)),

@@ -1,4 +1,5 @@
-// Clients of every kind on one channel, for tests of load balancing. Each records what it receives, and how often a node moved it.
+// Clients of every kind on one channel, for tests of load balancing. Each records what it receives, and how often a
+// node moved it.
 import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { EventSource } from 'eventsource'

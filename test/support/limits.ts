@@ -40,7 +40,9 @@ export const withDefaults = (limits: LimitOverrides = {}): LimitOverrides => {
   return Object.fromEntries(parts.map((part) => [part, { ...defaults[part], ...limits[part] }]))
 }
 
-/** Returns the environment variable that gives these limits to a process, and to the workers and nodes that it starts. */
+/**
+ * Returns the environment variable that gives these limits to a process, and to the workers and nodes that it starts.
+ */
 export const limitsEnv = (limits?: LimitOverrides): NodeJS.ProcessEnv => ({
   [limitsVariable]: JSON.stringify(withDefaults(limits)),
 })

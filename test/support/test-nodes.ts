@@ -61,7 +61,9 @@ export const startNodes = async (
   return nodes
 }
 
-/** Starts a node with `createNode`, as an application does. It has no port by default, and closes when the test ends. */
+/**
+ * Starts a node with `createNode`, as an application does. It has no port by default, and closes when the test ends.
+ */
 export const embed = async (
   t: Teardown,
   { limits, ...options }: NodeOptions & Pick<TestOptions, 'limits'> = {},

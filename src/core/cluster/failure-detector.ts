@@ -343,7 +343,7 @@ export class FailureDetector {
       if (state.id === this.self) continue
       const existing = this.#peers.get(state.id)
       if (existing) existing.update(state, nowMs)
-      else if (this.#makeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
+      else if (this.#freeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
     this.#updateReachableByOthers()
     return this.#resolveNameConflicts(nowMs)
@@ -401,7 +401,7 @@ export class FailureDetector {
   }
 
   /** Returns true if the table of peers has space for one more. If it is full, a dead peer is evicted if possible. */
-  #makeSpace(nowMs: number): boolean {
+  #freeSpace(nowMs: number): boolean {
     if (this.#peers.size < this.options.maxMembers) return true
     for (const peer of this.#peers.values()) {
       const isObsolete = peer.superseded || nowMs - peer.aliveMs >= forgetMs

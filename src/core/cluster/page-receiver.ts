@@ -127,7 +127,10 @@ export class PageReceiver {
     return 'accepted'
   }
 
-  /** Records how many records are left to copy. Every `progressCheckMs`, checks whether that number has failed to shrink. */
+  /**
+   * Records how many records are left to copy. Every `progressCheckMs`, checks whether that number has failed to
+   * shrink.
+   */
   #recordProgress(remaining: number, ms: number): void {
     const last = this.#checked
     this.#remaining = remaining

@@ -1,4 +1,4 @@
-// The replicated log for the NATS JetStream backend. A node opens a tenant when a client first uses it, and closes the
+// The replicated log on NATS JetStream. A node opens a tenant when a client first uses it, and closes the
 // tenant when it has been idle. Loading a busy tenant takes seconds, so nodes also act as warm standbys for each other:
 // they follow the tenants whose clients may fail over to them. If a proxy routes clients by tenant, there are no
 // standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
@@ -64,7 +64,7 @@ export const tenantLimits = {
   takeoverMs: 500,
 }
 
-/** The replicated log for the NATS JetStream backend, with one JetStream stream for each tenant. */
+/** The replicated log on NATS JetStream, with one JetStream stream for each tenant. */
 export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   draining = false
   /**
@@ -79,7 +79,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   /** No node waits for another's acknowledgements, so a node can leave immediately. */
   readonly hasLeft = true
   /**
-   * A value whose change makes the node republish all presence member lists. The mesh backend needs that, but on
+   * A value whose change makes the node republish all presence member lists. The mesh needs that, but on
    * JetStream all nodes read the same JetStream stream, so the value is constant.
    */
   readonly presenceTerm = ''
@@ -352,7 +352,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   /**
-   * Handles an event from the NATS backend: a change of the connection, an announcement, or an event for one tenant.
+   * Handles an event from NATS: a change of the connection, an announcement, or an event for one tenant.
    */
   #onEvent(event: LogEvent): void {
     switch (event.type) {

@@ -56,13 +56,13 @@ export class TenantLog {
   readonly store: MessageStore
   origin: OriginLog
   /**
-   * A side result of the last call of `findHistoryStart()`: true if the poll's cursor names a newer JetStream stream than the one
-   * that this node is reading.
+   * A side result of the last call of `findHistoryStart()`: true if the poll's cursor names a newer JetStream stream
+   * than the one that this node is reading.
    */
   sawNewerStream = false
   /**
-   * The sequence number of the last JetStream message that a poll's cursor has passed. `findHistoryStart()` sets it as a
-   * second result, for the poll that it has just examined.
+   * The sequence number of the last JetStream message that a poll's cursor has passed. `findHistoryStart()` sets it as
+   * a second result, for the poll that it has just examined.
    */
   lastRead = 0
   #defersAll = false
@@ -174,8 +174,8 @@ export class TenantLog {
       return { entry: run[0], first }
     })
 
-    // `committed` is empty if the JetStream message holds no batch, for example because another program has stored it. No
-    // commit has advanced the log then, so advance it here: cursors must still move past the message.
+    // `committed` is empty if the JetStream message holds no batch, for example because another program has stored it.
+    // No commit has advanced the log then, so advance it here: cursors must still move past the message.
     if (committed.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
       this.store.orderedLog.advanceTo(this.origin, endOf(seq))
@@ -186,7 +186,8 @@ export class TenantLog {
 
   /**
    * True for a member list whose writer had not read the room's current list. A NATS server that hangs can delay a
-   * write until another node has taken over as the presence leader, and the old list would make new members leave again.
+   * write until another node has taken over as the presence leader, and the old list would make new members leave
+   * again.
    */
   #isOutdatedList({ tenant, channel }: Block, seen: number): boolean {
     if (!isPresenceName(channel) || kindOf(tenant) === 'leases') return false
@@ -205,7 +206,7 @@ export class TenantLog {
     if (!start || request.from === 'now') return undefined
 
     // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
-    // the retention time, as the mesh backend does. These clients display every message that they get, so they must not
+    // the retention time, as the mesh does. These clients display every message that they get, so they must not
     // receive the JetStream stream's whole history.
     if (start.missed && request.lenientMs !== undefined) start.limitToRecent(this.context.options.retentionMs)
     // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve

@@ -170,7 +170,9 @@ export class ValueSaver {
     context.results.emit({ type: 'log', request })
   }
 
-  /** Chooses the content of the next request: first the values of waiting publishes, and then the repairs that are due. */
+  /**
+   * Chooses the content of the next request: first the values of waiting publishes, and then the repairs that are due.
+   */
   #collect(nowMs: number): { values: SavedValue[]; offsets: Offsets; publishes: PendingPublish[] } {
     const values: SavedValue[] = []
     const offsets: Offsets = new Map()

@@ -280,8 +280,8 @@ export const sizeOfRun = (run: Run): number => run.reduce((sum, { size }) => sum
 
 /**
  * An accessor for one stored record, whose data lies in a row of a `Slab`. It is valid until the current engine step
- * ends. `retained` is true while some channel retains the record. A record without a payload is stored only to recognize
- * duplicates.
+ * ends. `retained` is true while some channel retains the record. A record without a payload is stored only to
+ * recognize duplicates.
  */
 export class Entry {
   constructor(

@@ -19,8 +19,8 @@ export interface MessageBody {
 }
 
 /**
- * The subset of `Buffer` that `ByteSlice` needs. It is declared here because the browser code of the status page imports
- * this file's types, and cannot use Node.js types.
+ * The subset of `Buffer` that `ByteSlice` needs. It is declared here because the browser code of the status page
+ * imports this file's types, and cannot use Node.js types.
  */
 interface Bytes extends Uint8Array {
   toString(encoding?: 'latin1', from?: number, end?: number): string

@@ -121,7 +121,8 @@ export class Eviction implements Retained {
   /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
   #lastEvictedAccount: Evictable | undefined
   /**
-   * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by `evictChannelsToLimit`.
+   * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by
+   * `evictChannelsToLimit`.
    */
   #checkedChannelBytes = 0
   #reportedMs = Number.NEGATIVE_INFINITY
@@ -135,8 +136,8 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Moves the limit on retained messages towards `bytes`. One call adds little to `excess`, because a large excess would
-   * make the node refuse publishes.
+   * Moves the limit on retained messages towards `bytes`. One call adds little to `excess`, because a large excess
+   * would make the node refuse publishes.
    */
   limitTo(bytes: number): void {
     const lowest = Math.min(this.maxBytes, this.total.bytes - this.options.maxUnacknowledgedBytes * shrinkShare)
@@ -225,8 +226,8 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Removes a publisher's empty channels while `isNeeded` returns true. If it has none, evicts its oldest message, which
-   * may empty a channel. Returns false if the publisher has nothing left to evict.
+   * Removes a publisher's empty channels while `isNeeded` returns true. If it has none, evicts its oldest message,
+   * which may empty a channel. Returns false if the publisher has nothing left to evict.
    */
   evictChannels(account: Evictable, isNeeded: () => boolean): boolean {
     return account.dropEmptyChannels(() => isNeeded() && this.mayContinue()) || this.#evictOldest(account)

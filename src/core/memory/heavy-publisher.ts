@@ -35,7 +35,7 @@ interface HeavyPublisherContext {
 
 export class HeavyPublisher {
   /** The user who is giving memory back, and how many bytes it may keep. */
-  #shrinking: { readonly holder: PublisherUsage; readonly maxBytes: number } | undefined
+  #shrinking: { readonly usage: PublisherUsage; readonly maxBytes: number } | undefined
 
   constructor(private readonly context: HeavyPublisherContext) {}
 
@@ -45,34 +45,34 @@ export class HeavyPublisher {
    * much memory as that publisher's messages take.
    */
   measure(): number {
-    const holder = this.#findHeaviest()
-    if (!holder) return 0
-    const bytes = this.#bytesOf(holder)
+    const usage = this.#findHeaviest()
+    if (!usage) return 0
+    const bytes = this.#bytesOf(usage)
     const nextToEvict = this.context.eviction.bytes.largest
     if (!nextToEvict) return bytes
 
-    const isOwnBackend = nextToEvict.tenant.name === holder.tenant && isBackend(nextToEvict.publisher)
+    const isOwnBackend = nextToEvict.tenant.name === usage.tenant && isBackend(nextToEvict.publisher)
     return isOwnBackend ? bytes : Math.max(0, bytes - nextToEvict.shares.bytes.amount)
   }
 
   /** Begins to take this many bytes from the heaviest user. `shrink` does the work. */
   reclaim(bytes: number): void {
-    const holder = bytes > 0 ? this.#findHeaviest() : undefined
-    this.#shrinking = holder && { holder, maxBytes: this.#bytesOf(holder) - bytes }
-    if (holder) this.context.eviction.isBehind = true
+    const usage = bytes > 0 ? this.#findHeaviest() : undefined
+    this.#shrinking = usage && { usage, maxBytes: this.#bytesOf(usage) - bytes }
+    if (usage) this.context.eviction.isBehind = true
   }
 
   /** Removes the user's oldest channels or dedup keys, whichever take more, as far as the step's work budget allows. */
   shrink(results: Pick<Results, 'nowMs' | 'report'>): void {
     if (!this.#shrinking) return
-    const { holder, maxBytes } = this.#shrinking
+    const { usage, maxBytes } = this.#shrinking
     const { eviction, keyBytes } = this.context
-    const excessBytes = (): number => this.#bytesOf(holder) - maxBytes
+    const excessBytes = (): number => this.#bytesOf(usage) - maxBytes
 
     while (excessBytes() > 0) {
       if (!eviction.mayContinue()) return
-      const channels = largestOf(holder.channels, channelBytesOf)
-      const keys = largestOf(holder.keys, ({ size }) => size)
+      const channels = largestOf(usage.channels, channelBytesOf)
+      const keys = largestOf(usage.keys, ({ size }) => size)
       const hasMoreKeys = keys && keys.size * keyBytes > (channels ? channelBytesOf(channels) : 0)
       if (hasMoreKeys) {
         const count = Math.min(Math.ceil(excessBytes() / keyBytes), maxKeysPerEviction)
@@ -90,22 +90,22 @@ export class HeavyPublisher {
     const { eviction, dedupQuotas, keyBytes, maxPublisherMemory } = this.context
     const minBytes = maxPublisherMemory * examinedShare
     const holders = new Map<string, PublisherUsage>()
-    const open = (tenant: string, user: string): PublisherUsage => {
+    const getOrCreate = (tenant: string, user: string): PublisherUsage => {
       const name = `${tenant}\0${user}`
-      const holder = holders.get(name) ?? { tenant, channels: [], keys: [] }
-      holders.set(name, holder)
-      return holder
+      const usage = holders.get(name) ?? { tenant, channels: [], keys: [] }
+      holders.set(name, usage)
+      return usage
     }
 
     for (const account of eviction.channels.ownersAbove(minBytes)) {
-      if (!isBackend(account.publisher)) open(account.tenant.name, account.publisher).channels.push(account)
+      if (!isBackend(account.publisher)) getOrCreate(account.tenant.name, account.publisher).channels.push(account)
     }
     for (const budget of dedupQuotas) {
       for (const account of budget.accountsAbove(minBytes / keyBytes)) {
-        if (!isBackend(account.user)) open(account.tenant, account.user).keys.push(account)
+        if (!isBackend(account.user)) getOrCreate(account.tenant, account.user).keys.push(account)
       }
     }
-    return largestOf([...holders.values()], (holder) => this.#bytesOf(holder))
+    return largestOf([...holders.values()], (usage) => this.#bytesOf(usage))
   }
 
   #bytesOf({ channels, keys }: PublisherUsage): number {

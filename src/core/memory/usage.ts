@@ -15,9 +15,9 @@ import { HeavyPublisher } from './heavy-publisher.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. Each value has a
- * margin for garbage, which `test/integration/server/node/memory-costs.test.ts` checks against measured memory. `subscriber`
- * excludes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per character
- * of the channel names of a message that is on several channels.
+ * margin for garbage, which `test/integration/server/node/memory-costs.test.ts` checks against measured memory.
+ * `subscriber` excludes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per
+ * character of the channel names of a message that is on several channels.
  */
 export const costs = {
   channel: 1000,

@@ -130,9 +130,9 @@ export class DurableState implements SavedState {
       if (isMarker) store.channels.purges.learn(value, lastValue.original.time)
       store.channels.lastValues.recordFormerRule(value, saved.clockMs + Math.max(0, stoppedMs))
 
-      // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lifetimeMs`,
-      // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
-      // too. It has not if it was accepted under a rule with a longer age. Markers are never deleted.
+      // The value may have been deleted just after the last save. The cluster remembers a deletion only for
+      // `lifetimeMs`, so after a longer stop, restoring the value could undo its deletion. Normally the value has
+      // expired by then, too. It has not if it was accepted under a rule with a longer age. Markers are never deleted.
       const lifetimeMs = valueLifetimeOf(store.channels.rules.of(tenant, channel)) ?? Number.POSITIVE_INFINITY
       const isTooOld = !isMarker && lifetimeMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
       if (isTooOld && !hasSameOptions) throw new NodeError('bad_option', tooOld(channel))
@@ -159,7 +159,9 @@ export class DurableState implements SavedState {
     this.#hasServed = false
   }
 
-  /** Returns true if a value of the file is purged. Its marker is then extended, because other files may hold it too. */
+  /**
+   * Returns true if a value of the file is purged. Its marker is then extended, because other files may hold it too.
+   */
   #applyPurge(value: SavedValue): boolean {
     const { original, untilMs } = value.lastValue
     return this.mesh.store.channels.lastValues.extendMarker(value, original.time, untilMs)

@@ -40,9 +40,9 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // before committing the remaining records, and those of this view afterwards.
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
 
-  // Drop the records that a node accepted while it was partitioned from the majority. `advanceToEnds` skips their sequence
-  // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
-  // skipping them earlier would give other messages different ids on different nodes.
+  // Drop the records that a node accepted while it was partitioned from the majority. `advanceToEnds` skips their
+  // sequence numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped
+  // records, so skipping them earlier would give other messages different ids on different nodes.
   const trimmedDecisions = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, trimmedDecisions)
   advanceToEnds(orderedLog, decisions)

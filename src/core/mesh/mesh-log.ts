@@ -620,7 +620,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   #memberStatuses(nowMs: number): MemberStatus[] {
     const { self, detector, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...detector.listAlive(nowMs).map((peer) => peer.id)]
-    // Returns the live nodes from which the live node `id` receives nothing directly. `receivesFrom` lists those it does.
+    // Returns the live nodes from which the live node `id` receives nothing directly. `receivesFrom` lists those it
+    // does.
     const listUnreachableFrom = (id: NodeId, receivesFrom: readonly NodeId[]): NodeId[] =>
       alive.includes(id) ? alive.filter((other) => other !== id && !receivesFrom.includes(other)) : []
     const others = [...detector.all()].filter((peer) => !peer.superseded && !detector.isForgotten(peer, nowMs))

@@ -105,7 +105,10 @@ export class FollowedLog {
     return true
   }
 
-  /** Delivers to the waiting subscribers all messages that `onCommitted` has committed since the last call of this method. */
+  /**
+   * Delivers to the waiting subscribers all messages that `onCommitted` has committed since the last call of this
+   * method.
+   */
   wake(): void {
     if (this.#unwoken) this.log.store.subscribers.wake(this.#unwoken.before, this.#unwoken.isInOrder)
     this.#unwoken = undefined

@@ -151,8 +151,8 @@ export class OccupancyTable {
     // does not prove that the cluster has kept running.
     const isOutdated = hasPrevious && this.#isSilent(reporter, writtenMs)
     if (isOutdated) reporter.isSettled = false
-    // A process that stops keeps its previous `isSettled` until it counts as silent. During a rolling restart, the other
-    // nodes may have started too recently to be settled themselves.
+    // A process that stops keeps its previous `isSettled` until it counts as silent. During a rolling restart, the
+    // other nodes may have started too recently to be settled themselves.
     else if (heartbeat !== 'stopped') reporter.isSettled = heartbeat === 'settled'
     reporter.heartbeat = heartbeat
     reporter.heartbeatMs = writtenMs

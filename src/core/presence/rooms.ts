@@ -1,6 +1,7 @@
 // Turns presence leases into the member lists that subscribers receive. `Engine` reports every change of a lease, and
-// calls `publishLists` several times a second. All nodes track the rooms, but only one node, the presence leader, publishes
-// lists. A member with an unexpired lease is always listed, and no series of faults can keep a member listed forever.
+// calls `publishLists` several times a second. All nodes track the rooms, but only one node, the presence leader,
+// publishes lists. A member with an unexpired lease is always listed, and no series of faults can keep a member listed
+// forever.
 
 import type { ByteString } from '../../shared/byte-string.js'
 import type { Channel } from '../channels/channel.js'
@@ -81,9 +82,9 @@ interface Outage {
 }
 
 /**
- * Tracks all presence rooms. One node, the presence leader, publishes a room's member list whenever the room's unexpired
- * leases no longer match the last list. Each list is complete and so corrects any earlier error, which is why a new
- * presence leader needs no state from the previous presence leader.
+ * Tracks all presence rooms. One node, the presence leader, publishes a room's member list whenever the room's
+ * unexpired leases no longer match the last list. Each list is complete and so corrects any earlier error, which is why
+ * a new presence leader needs no state from the previous presence leader.
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
@@ -93,7 +94,8 @@ export class Rooms {
   /** The time of the last call of `publishLists`, which publishes the member lists of presence rooms. */
   #awakeMs: number | undefined
   /**
-   * The time of the last `publishLists` call during which this node was responsible for publishing the rooms' member lists.
+   * The time of the last `publishLists` call during which this node was responsible for publishing the rooms' member
+   * lists.
    */
   #ledMs = never
   #outages: readonly Outage[] = []
@@ -103,8 +105,8 @@ export class Rooms {
     private readonly results: Pick<Results, 'reportInternalError' | 'nowMs'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
     /**
-     * True if this node is the presence leader, the node that publishes member lists, for this tenant. Only on JetStream does
-     * each tenant have its own presence leader.
+     * True if this node is the presence leader, the node that publishes member lists, for this tenant. Only on
+     * JetStream does each tenant have its own presence leader.
      */
     private readonly isPresenceLeader: (tenant: string) => boolean,
   ) {}
@@ -155,8 +157,8 @@ export class Rooms {
 
   /**
    * Charges a user's write budget for a change of a presence record. The charge covers the work that the change causes
-   * at the presence leader: reading the whole room, and publishing a new member list. Further changes of the room within
-   * `listPauseMs` are free, because they appear in the same list.
+   * at the presence leader: reading the whole room, and publishing a new member list. Further changes of the room
+   * within `listPauseMs` are free, because they appear in the same list.
    */
   charge(principal: string | undefined, tenant: string, channel: string, out: OwnPublishes): void {
     const [roomName] = splitPresenceName(channel)
@@ -249,7 +251,8 @@ export class Rooms {
     const isPresent = (id: string): boolean =>
       census.leases.has(id) || this.#staysListed(room, census.ends.get(id), nowMs)
 
-    // The state of a user who is listed only because of an outage is left alone. Another presence leader may have erased it.
+    // The state of a user who is listed only because of an outage is left alone. Another presence leader may have
+    // erased it.
     for (const [id, state] of census.states) {
       if (census.leases.has(id)) this.#refreshState(room, state, 'present', out)
       else if (!isPresent(id)) this.#refreshState(room, state, lastList.members?.has(id) ? 'left' : 'absent', out)

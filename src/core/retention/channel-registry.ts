@@ -248,8 +248,8 @@ export abstract class ChannelRegistry extends ChannelMap {
   }
 
   /**
-   * Removes up to `count` idle channels. `getOrCreateAll` removes two for each channel that it opens, so that removal outpaces
-   * creation.
+   * Removes up to `count` idle channels. `getOrCreateAll` removes two for each channel that it opens, so that removal
+   * outpaces creation.
    */
   protected removeIdle(count: number): void {
     for (let i = 0; i < count; i++) {

@@ -39,7 +39,10 @@ export type PresenceListener = (channel: Channel, isRetained: boolean) => void
  */
 export class Channels extends ChannelRegistry {
   #dirty: Channel[] = []
-  /** The number of the current wake-up round, which each call of `drainDirty` increments. See `Channel.lastChangedRound`. */
+  /**
+   * The number of the current wake-up round, which each call of `drainDirty` increments. See
+   * `Channel.lastChangedRound`.
+   */
   #round = 1
   /**
    * A serial number for each bulk insertion or eviction of messages, so that one operation updates each channel only

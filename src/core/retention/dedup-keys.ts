@@ -78,8 +78,8 @@ export class DedupKeys {
    */
   #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
   /**
-   * The `DedupKey` object that was last passed to `retain` for a producer. All messages of one publish request share this
-   * object, so a different object means that a new request has begun.
+   * The `DedupKey` object that was last passed to `retain` for a producer. All messages of one publish request share
+   * this object, so a different object means that a new request has begun.
    */
   #lastRetained: DedupKey | undefined
 

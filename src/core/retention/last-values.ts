@@ -243,7 +243,8 @@ export class LastValues {
 
   /**
    * Yields the records that a member must append again as copies: the markers that it has extended, so that all nodes
-   * keep them for as long, and the values in these dead nodes' logs, so that they survive when those logs are discarded.
+   * keep them for as long, and the values in these dead nodes' logs, so that they survive when those logs are
+   * discarded.
    */
   *findValuesToCopy(origins: readonly OriginLog[]): Generator<Entry> {
     for (const marker of this.#purges.extended) {

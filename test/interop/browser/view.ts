@@ -28,7 +28,9 @@ const flags = [
   '--disable-sync',
 ]
 
-/** Playwright turns the back/forward cache off, but users have it: a page that they leave lives on with its connections. */
+/**
+ * Playwright turns the back/forward cache off, but users have it: a page that they leave lives on with its connections.
+ */
 export const openBrowser = (): Promise<Browser> =>
   chromium.launch({
     executablePath: requirePackage('chromium'),
@@ -97,7 +99,10 @@ export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserCon
   return context
 }
 
-/** Shows a page in Firefox until the test ends. Playwright cannot drive Debian's build, so the page must report by itself. */
+/**
+ * Shows a page in Firefox until the test ends. Playwright cannot drive Debian's build, so the page must report by
+ * itself.
+ */
 export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
   // Firefox's own requests go nowhere without DNS. The page may open other tabs.

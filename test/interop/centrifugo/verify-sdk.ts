@@ -1,5 +1,5 @@
-// Runs `carillon verify` with all faults, and beside it centrifuge-js in both encodings: unmodified, behind HAProxy, and
-// with connection and subscription tokens that expire. The checker of `verify` judges what the SDK has told its
+// Runs `carillon verify` with all faults, and beside it centrifuge-js in both encodings: unmodified, behind HAProxy,
+// and with connection and subscription tokens that expire. The checker of `verify` judges what the SDK has told its
 // application.
 import { randomBytes } from 'node:crypto'
 import type { Test } from 'tap'

@@ -62,7 +62,9 @@ export const storeIn = (chats: Map<string, SavedChat>): Pick<ChatRouteOptions, '
 export const callRoute = (route: ChatRoute, url: string, init: RequestInit): Promise<Response> =>
   route[init.method as keyof ChatRoute](new Request(new URL(url, 'http://app'), init))
 
-/** Serves a route at `/api/chat`, and these scripts. The page at `/NAME` runs the script `/NAME.js`. Returns the origin. */
+/**
+ * Serves a route at `/api/chat`, and these scripts. The page at `/NAME` runs the script `/NAME.js`. Returns the origin.
+ */
 export const serveApp = async (t: Test, route: ChatRoute, scripts: Record<string, string>): Promise<string> => {
   const { host } = await serve(t, async (request, response) => {
     const { url = '', method = '' } = request

@@ -155,7 +155,9 @@ export const buildApp = async (t: Test, env: NodeJS.ProcessEnv) => {
       return server
     },
 
-    /** Runs `action`, and delays the request with this method that it causes. Returns the function that lets it pass. */
+    /**
+     * Runs `action`, and delays the request with this method that it causes. Returns the function that lets it pass.
+     */
     async hold(method: string, action: () => Promise<void>): Promise<() => void> {
       let held: (() => void) | undefined
       traps.set(method, (pass) => {

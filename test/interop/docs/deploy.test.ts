@@ -25,8 +25,8 @@ const dependencies = execFileSync('npm', ['ls', '--omit=dev', '--all', '--parsea
 const nodePrefix = dirname(dirname(process.execPath))
 
 /**
- * A machine with a copy of `/etc` and the three addresses of the guide. Node.js and this package are installed where the
- * service user can run them, because both may come from a private home folder.
+ * A machine with a copy of `/etc` and the three addresses of the guide. Node.js and this package are installed where
+ * the service user can run them, because both may come from a private home folder.
  */
 const machine = `
 umask 022

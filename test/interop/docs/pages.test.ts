@@ -1,5 +1,5 @@
-// Runs the recipes and the React hooks as they are printed, in one browser and on one cluster: after a closed tab, while
-// nodes are killed, and through an outage from which the nodes return empty.
+// Runs the recipes and the React hooks as they are printed, in one browser and on one cluster: after a closed tab,
+// while nodes are killed, and through an outage from which the nodes return empty.
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
 import { type Test, test } from 'tap'

@@ -13,7 +13,9 @@ for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
 /** Only root can create them. */
 const namespaces = ['--net', '--pid', '--fork', '--kill-child']
 
-/** Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it. */
+/**
+ * Readers end a server with Ctrl-C, and use a second terminal while the next one runs. So its variables end with it.
+ */
 const commandOf = ({ code, line }: CodeBlock): string =>
   /^carillon (cluster|start)/.test(code)
     ? `echo "== line ${line}"

@@ -1,5 +1,5 @@
-// Runs the tests of docs/guides/testing.md as they are printed, with Vitest and pytest. Each suite must also fail for an
-// application that has the bugs which the guide promises to find.
+// Runs the tests of docs/guides/testing.md as they are printed, with Vitest and pytest. Each suite must also fail for
+// an application that has the bugs which the guide promises to find.
 import { writeFileSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { test } from 'tap'

@@ -8,8 +8,8 @@ import { until } from '../../support/until.js'
 import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
 /**
- * The pause after every third kill. `verify` does not know about these kills, and fails if the cluster stays unavailable
- * for a minute.
+ * The pause after every third kill. `verify` does not know about these kills, and fails if the cluster stays
+ * unavailable for a minute.
  */
 const calmMs = 20_000
 
@@ -49,7 +49,9 @@ export const leaderOf = (manager: JetStreamManager, servers: readonly NatsServer
   return until(`${stream} has a leader`, ask)
 }
 
-/** Runs `carillon verify` on three servers. Meanwhile it kills the leaders of the messages and of the leases in turn. */
+/**
+ * Runs `carillon verify` on three servers. Meanwhile it kills the leaders of the messages and of the leases in turn.
+ */
 export const verifyUnderElections = async (t: Test, seconds: number, flags: readonly string[] = []): Promise<void> => {
   const { servers, manager } = await startNatsCluster(t)
   const cli = new Cli([

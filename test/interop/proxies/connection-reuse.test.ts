@@ -1,4 +1,5 @@
-// A broadcast ends many long polls together. A proxy that then closes its idle connections floods the node with new ones.
+// A broadcast ends many long polls together. A proxy that then closes its idle connections floods the node with new
+// ones.
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'

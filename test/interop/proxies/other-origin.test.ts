@@ -1,4 +1,5 @@
-// Browsers give up on an EventSource of another origin more easily than on one of their own, and Node.js knows no origins.
+// Browsers give up on an EventSource of another origin more easily than on one of their own, and Node.js knows no
+// origins.
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { test } from 'tap'

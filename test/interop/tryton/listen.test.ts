@@ -1,4 +1,5 @@
-// `--tryton-listen` with real PostgreSQL servers: behind PgBouncer, through failovers, and with strict default settings.
+// `--tryton-listen` with real PostgreSQL servers: behind PgBouncer, through failovers, and with strict default
+// settings.
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'

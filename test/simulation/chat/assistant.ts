@@ -6,8 +6,8 @@ import type { Prng } from '../../../src/tools/verify/prng.js'
 import type { Clock } from './clock.js'
 
 /**
- * What a question can ask for: plain text, a long text, a tool that needs approval, two of those, a tool of the browser,
- * a tool of the backend, an error of the model, and a response that ends early.
+ * What a question can ask for: plain text, a long text, a tool that needs approval, two of those, a tool of the
+ * browser, a tool of the backend, an error of the model, and a response that ends early.
  */
 export const intents = ['text', 'long', 'refund', 'refunds', 'locate', 'lookup', 'error', 'cut'] as const
 

@@ -20,7 +20,9 @@ export interface TurnRecord {
   /** True once the route has called `respond`, and once the route has read the model's normal end. */
   hasResponded: boolean
   hasFinished: boolean
-  /** True once the producer has a reason to be silent: it was paused, the nodes were down, or its database has failed. */
+  /**
+   * True once the producer has a reason to be silent: it was paused, the nodes were down, or its database has failed.
+   */
   mayBeLost: boolean
   /** True if the application has changed the turn's message, which wins over the answer. */
   isOverridden: boolean

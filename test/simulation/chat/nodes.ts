@@ -1,5 +1,5 @@
-// The nodes of the chat's simulation: the real engine, which decides on retention, TTLs, purges and gaps, behind a client
-// that has only what streams and chats use. Like the real client, it keeps publishes in order, and retries them.
+// The nodes of the chat's simulation: the real engine, which decides on retention, TTLs, purges and gaps, behind a
+// client that has only what streams and chats use. Like the real client, it keeps publishes in order, and retries them.
 
 import { patternName } from '../../../src/core/channels/names.js'
 import { toPublishes } from '../../../src/core/channels/purges.js'

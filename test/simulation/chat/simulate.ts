@@ -1,5 +1,5 @@
-// One run of the chat's simulation. Three tabs, the application and faults act at random. Then the faults end, every tab
-// must show what is saved, and the chat must work again.
+// One run of the chat's simulation. Three tabs, the application and faults act at random. Then the faults end, every
+// tab must show what is saved, and the chat must work again.
 import type { UIMessage } from 'ai'
 import { getTurn, hasSameContent, isToolPart, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
 import { Prng } from '../../../src/tools/verify/prng.js'

@@ -1,5 +1,5 @@
-// Plants mistakes that would be silent at run time, and checks that the compiler finds each: a misspelt counter or gauge
-// would read 0, and an option without a limit would have no effect.
+// Plants mistakes that would be silent at run time, and checks that the compiler finds each: a misspelt counter or
+// gauge would read 0, and an option without a limit would have no effect.
 import { test } from 'tap'
 import ts from 'typescript'
 import { createTypeCheck } from '../../mutation/type-errors.js'

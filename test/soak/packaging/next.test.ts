@@ -1,5 +1,5 @@
-// Builds the guides' app for Next.js with both of its bundlers, and opens its page in a browser. One build runs beside a
-// separate node, and the other in the custom server.
+// Builds the guides' app for Next.js with both of its bundlers, and opens its page in a browser. One build runs beside
+// a separate node, and the other in the custom server.
 import { execFile, spawn } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

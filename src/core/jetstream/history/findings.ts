@@ -1,5 +1,5 @@
-// The messages that a history read has collected for its delivery. If a retention rule or `last:N` wants only the newest
-// messages of a channel, a newer message pushes an older one out.
+// The messages that a history read has collected for its delivery. If a retention rule or `last:N` wants only the
+// newest messages of a channel, a newer message pushes an older one out.
 
 import { isJoined } from '../../channels/names.js'
 import { retainsOnlyNewest } from '../../channels/retention-rules.js'

@@ -139,8 +139,8 @@ export class ForwardRead extends HistoryRead {
   }
 
   /**
-   * The position before which all channels of a new subscriber are purged, or 0. The subscriber's cursor skips to there,
-   * because an earlier cursor would get a gap for the messages that NATS has erased.
+   * The position before which all channels of a new subscriber are purged, or 0. The subscriber's cursor skips to
+   * there, because an earlier cursor would get a gap for the messages that NATS has erased.
    */
   get #purgedUpTo(): number {
     if (!this.start.query.isFresh || this.filter.hasPatterns) return 0

@@ -29,7 +29,9 @@ interface ReadProgress {
 export const progressOf = ({ reported }: ReadPosition): ReadProgress | undefined =>
   reported && { lastCount: reported.time, upTo: reported.seqs[0] }
 
-/** Collects the messages of one delivery from a JetStream stream, for all subscribers that have sent the same request. */
+/**
+ * Collects the messages of one delivery from a JetStream stream, for all subscribers that have sent the same request.
+ */
 export abstract class HistoryRead {
   readonly requests = new Map<Subscriber, Subscribe>()
   /** The log position of the newest committed message. It is refreshed whenever another subscriber joins this read. */
@@ -152,8 +154,8 @@ export abstract class HistoryRead {
   }
 
   /**
-   * Leaves the whole poll to the ring buffers if NATS no longer has older messages than they have. NATS may have deleted
-   * those messages since the read began.
+   * Leaves the whole poll to the ring buffers if NATS no longer has older messages than they have. NATS may have
+   * deleted those messages since the read began.
    */
   protected delegateAllToRings({ stream }: JetStreamPage): void {
     const start = this.tenant.log.findHistoryStart(this.request, stream.first)
@@ -181,7 +183,9 @@ export abstract class HistoryRead {
     return this.inRings === 'rest' && this.gap !== undefined && !this.#reportsPurge
   }
 
-  /** Builds the delivery from the messages found. Returns undefined if the ring buffers should serve the poll instead. */
+  /**
+   * Builds the delivery from the messages found. Returns undefined if the ring buffers should serve the poll instead.
+   */
   buildDelivery(): Delivery | undefined {
     if (this.restartsInRings) return undefined
     const values = this.#findValues()

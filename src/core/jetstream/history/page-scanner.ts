@@ -47,7 +47,9 @@ export class PageScanner {
     if (deletedUpTo > this.offset) this.offset = Math.min(deletedUpTo, upTo)
   }
 
-  /** Collects the subscriber's messages of a page, up to the log position `upTo`. Returns false if the delivery is full. */
+  /**
+   * Collects the subscriber's messages of a page, up to the log position `upTo`. Returns false if the delivery is full.
+   */
   scan(page: JetStreamPage, upTo: number): boolean {
     const { results, options } = this.context
     const startsAtTime = typeof this.next !== 'number'

@@ -1,6 +1,6 @@
-// One WebSocket, SSE connection or long poll of the client. A `MultiplexedConnection` knows how to request subscriptions on
-// its transport, and when the connection times out. `Multiplexer` decides which subscriptions the connection carries, and what
-// to do when it ends.
+// One WebSocket, SSE connection or long poll of the client. A `MultiplexedConnection` knows how to request
+// subscriptions on its transport, and when the connection times out. `Multiplexer` decides which subscriptions the
+// connection carries, and what to do when it ends.
 import { isMember, type MultiplexerEntry } from './multiplexer-entry.js'
 import type { Attempt, Exchange, ExchangeListener, Network } from './network.js'
 import type { TransportName } from './options.js'

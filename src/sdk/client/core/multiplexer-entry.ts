@@ -1,5 +1,5 @@
-// One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns the
-// node's frames into events, and reports status changes to the application. It persists across reconnects.
+// One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns
+// the node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
 import type { CarillonError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'

@@ -1,6 +1,6 @@
-// The receiving side of the client's state machine. `Multiplexer` maintains one connection for all active subscriptions,
-// passes each frame to its subscription, and decides what to do when a node refuses a request or the connection ends.
-// `ClientMachine` calls `Multiplexer` on each step.
+// The receiving side of the client's state machine. `Multiplexer` maintains one connection for all active
+// subscriptions, passes each frame to its subscription, and decides what to do when a node refuses a request or the
+// connection ends. `ClientMachine` calls `Multiplexer` on each step.
 
 import { parseJson } from '../../../shared/parse-json.js'
 import { ConnectionLiveness, multiplexerLimits } from './connection-liveness.js'

@@ -1,5 +1,5 @@
-// The revoke route: who may call it, and what holds once it has responded. test/process/tools/cli/revoke.test.ts covers the
-// command, bans and restarts.
+// The revoke route: who may call it, and what holds once it has responded. test/process/tools/cli/revoke.test.ts covers
+// the command, bans and restarts.
 import tap, { type Test, test } from 'tap'
 import { revocationLimits } from '../../../../src/core/channels/revocations.js'
 import { signToken } from '../../../../src/index.js'

@@ -17,7 +17,9 @@ const count = 30_000
 /** Keeps all nodes alive, so that none is collected during a measurement. */
 const measured: unknown[] = []
 
-/** Returns the bytes that `add` takes for each object: on the heap, and with the typed arrays. Payloads are in neither. */
+/**
+ * Returns the bytes that `add` takes for each object: on the heap, and with the typed arrays. Payloads are in neither.
+ */
 const measure = (add: (n: number) => void, calls = count, objectsPerCall = 1) => {
   const read = () => {
     // Buffers are freed only by the second collection.
