@@ -20,6 +20,8 @@ const papers = [
   'README.md',
   'ARCHITECTURE.md',
   'CONTRIBUTING.md',
+  'test/README.md',
+  'test/simulation/README.md',
   'CHANGELOG.md',
   'SECURITY.md',
   'LICENSE',

@@ -37,6 +37,7 @@ const allowed = [
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^(src|bench)\/([\w-]+\/)*README\.md$/,
+  /^test\/(simulation\/)?README\.md$/,
   /^docs\/(README\.md|openapi\.yaml)$/,
   /^docs\/(getting-started|guides|migrating|operations|integrations|reference)\/[\w-]+\.md$/,
   /^docs\/examples\/(package\.json|tsconfig\.json|carillon\.toml|start\.js|messages\.ts)$/,
