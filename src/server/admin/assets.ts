@@ -126,11 +126,11 @@ const createDocument = (name: string, title: string, body = read(`page/${name}.h
 }
 
 /** Returns a function that builds an asset at its first call, and returns the same asset from then on. */
-const once = (make: () => Asset): (() => Asset) => {
-  let made: Asset | undefined
+const once = (create: () => Asset): (() => Asset) => {
+  let created: Asset | undefined
   return () => {
-    made ??= make()
-    return made
+    created ??= create()
+    return created
   }
 }
 

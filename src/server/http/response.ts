@@ -7,11 +7,11 @@ import { type Output, wrapOutput } from '../runtime/rope.js'
 export class LastResult<Key extends object, Value> {
   #last: { readonly key: Key; readonly value: Value } | undefined
 
-  constructor(private readonly make: (key: Key) => Value) {}
+  constructor(private readonly create: (key: Key) => Value) {}
 
   get(key: Key): Value {
     if (this.#last?.key === key) return this.#last.value
-    const value = this.make(key)
+    const value = this.create(key)
     this.#last = { key, value }
     return value
   }

@@ -50,7 +50,7 @@ const plainFinder = (): Finder => {
  * Loads the WebAssembly search. Falls back to JavaScript if WebAssembly (`--jitless`), SIMD or enough address space is
  * unavailable.
  */
-const makeFinder = (): Finder => {
+const createFinder = (): Finder => {
   try {
     const { Instance, Module } = (globalThis as unknown as { readonly WebAssembly: Compiler }).WebAssembly
     const { memory, find } = new Instance(new Module(Buffer.from(compiled, 'base64'))).exports
@@ -75,7 +75,7 @@ export const walk = (bytes: Buffer, from: number, to: number): number => {
 /** Extracts the byte offset from a result of `findStringEnd`, by clearing the sign bit that flags non-ASCII bytes. */
 export const decodeIndex = (found: number): number => found & ~signBit
 
-const { memory, find } = makeFinder()
+const { memory, find } = createFinder()
 
 /**
  * The buffer into which all client sockets read. Its bytes are valid only until the next read, so use or copy them

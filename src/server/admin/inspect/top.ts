@@ -29,8 +29,8 @@ export interface TopQuery extends Filter {
   readonly wanted?: TopRows
 }
 
-const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows, T> =>
-  Object.fromEntries(topKinds.map((kind) => [kind, make(kind)])) as Record<keyof TopRows, T>
+const forEachKind = <T>(create: (kind: keyof TopRows) => T): Record<keyof TopRows, T> =>
+  Object.fromEntries(topKinds.map((kind) => [kind, create(kind)])) as Record<keyof TopRows, T>
 
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
