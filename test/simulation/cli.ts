@@ -3,7 +3,6 @@ import { parseArgs } from 'node:util'
 import { meanings } from './checkers/violation.js'
 import { runAll, type TaskResult, tasksFor } from './jobs.js'
 import { loadSubject } from './load-subject.js'
-import { mutants } from './mutants/index.js'
 import { profiles } from './settings.js'
 import type { Verdict } from './simulate.js'
 import { formatFault } from './world/faults.js'
@@ -15,7 +14,7 @@ const usage = `Runs seeded clusters in virtual time, and checks the guarantees.
   npm run simulate -- --mutant possession       a core without one of its rules, which must fail
 
   --profile NAME   ${Object.keys(profiles).join(', ')}; or all
-  --mutant NAME    ${Object.keys(mutants).join(', ')}
+  --mutant NAME    a name from test/simulation/mutants/
   --jobs N         the number of threads (one for each CPU)
   --keep-going     don't stop at the first failure
   --no-minimize    don't search for the fewest faults that cause a failure

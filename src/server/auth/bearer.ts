@@ -91,7 +91,7 @@ const withChallenge = (code: 'unauthorized' | 'forbidden', message: string, chal
  * Returns the 401 error for a request without credentials. RFC 6750, section 3.1, asks for a challenge without an error
  * code.
  */
-export const tokenNeeded = (message = 'a token is needed: Authorization: Bearer …'): ErrorWithHeaders =>
+export const tokenNeeded = (message = 'a token is needed: Authorization: Bearer TOKEN'): ErrorWithHeaders =>
   withChallenge('unauthorized', message, scheme)
 
 export const invalidToken = (message: string): ErrorWithHeaders =>

@@ -25,7 +25,9 @@ const expectBoth = async (t: Test, pair: Pair, last: string, events: readonly st
   t.strictSame(await pair.carillon.shows(last), events, `${name}: Carillon`)
 }
 
-/** Commits while both clients are offline, and keeps them offline until the messages are too old for any short window. */
+/**
+ * Commits while both clients are offline, and keeps them offline until the messages are too old for any short window.
+ */
 const commitDuringOutage = async (stage: Stage, pair: Pair, code: string, beforeReturn = async () => {}) => {
   const clients = [pair.builtIn, pair.carillon]
   for (const client of clients) client.disconnect()

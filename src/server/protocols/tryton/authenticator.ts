@@ -212,8 +212,8 @@ export class TrytondAuthenticator implements Authenticator {
 }
 
 /**
- * True if the node has ignored the request's `X-Forwarded-For`. It then gives trytond the proxy's address instead of the
- * client's, so trytond may refuse a valid session.
+ * True if the node has ignored the request's `X-Forwarded-For`. It then gives trytond the proxy's address instead of
+ * the client's, so trytond may refuse a valid session.
  */
 const isFromUntrustedProxy = ({ address, clientAddress, headers }: AuthRequest): boolean => {
   const lastHop = String(headers['x-forwarded-for'] ?? address).replace(/.*,/, '')

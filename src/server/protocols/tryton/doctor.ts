@@ -129,8 +129,8 @@ const checkProxies = async (send: SendProbe, url: string, path: string): Promise
 const listCall = JSON.stringify({ id: 0, method: 'common.db.list', params: [] })
 
 /**
- * Checks that the database exists and that trytond can open it. trytond's list of databases is filtered by host name, so
- * it is used only for Tryton 7.8, which offers no other way to tell.
+ * Checks that the database exists and that trytond can open it. trytond's list of databases is filtered by host name,
+ * so it is used only for Tryton 7.8, which offers no other way to tell.
  */
 const checkDatabase = async (
   send: SendProbe,
@@ -151,8 +151,7 @@ const checkDatabase = async (
       : await trytond.canUse(database, signal)
     return canUse ? ok(`trytond can open the database ${database}.`) : unusable
   } catch {
-    // If the request times out, report that the database cannot be opened: Tryton 8 keeps trying to connect to an
-    // unusable database for 30 s before it responds.
+    // A timeout also means that trytond cannot open the database.
     return unusable
   } finally {
     trytond.close()

@@ -29,7 +29,9 @@ const formatTrytonBody = ({ messages, gap }: Delivery): Output => {
   return body.end()
 }
 
-/** Starts the poll of a Tryton client. An invalid `lastId` counts as none, because these clients cannot show an error. */
+/**
+ * Starts the poll of a Tryton client. An invalid `lastId` counts as none, because these clients cannot show an error.
+ */
 export const beginPoll = (request: HttpRequest, authorized: Authorized, lastId: string | undefined): void => {
   const { longPollTimeoutMs, firstPollWindowMs: recentMs, chatPopupWindowMs } = request.context.options
   const terms = { limit: 1, waitMs: clampWaitMs(longPollTimeoutMs, request.identity), lenientMs: recentMs }

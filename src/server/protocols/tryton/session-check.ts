@@ -60,8 +60,8 @@ const isWrongPath = ({ status }: TrytondResponse): boolean => status === 404 || 
  * nonexistent RPC method with the session.
  * 1. The session is valid if trytond reports an unknown method, and a second call with a fake session gets 401. The
  *    second call rules out a proxy that gives every request the same error.
- * 2. The session is invalid if trytond responds with 401, or if the database does not exist. trytond's list of databases
- *    cannot tell that, because it is filtered by host name.
+ * 2. The session is invalid if trytond responds with 401, or if the database does not exist. trytond's list of
+ *    databases cannot tell that, because it is filtered by host name.
  * 3. Any other response proves nothing, and the promise rejects.
  */
 export class SessionCheck {
@@ -93,8 +93,8 @@ export class SessionCheck {
   }
 
   /**
-   * False if trytond 8 does not serve this database. It must not be asked for a session there, because it would spend
-   * 30 s trying to connect. Earlier versions fail immediately, with an error that names the cause.
+   * False if trytond 8 does not serve this database, which its REST route says. Earlier versions have no such route,
+   * and say so in their response to the session check.
    */
   async #mayExist(query: SessionQuery, signal: AbortSignal): Promise<boolean> {
     // The path of its calls tells trytond 8 from earlier versions.

@@ -132,7 +132,10 @@ export class Trytond {
     return this.#send({ path, headers: json, body: versionBody }, signal)
   }
 
-  /** Requests an RPC path without its last slash, on behalf of this origin. trytond redirects to the origin that it sees. */
+  /**
+   * Requests an RPC path without its last slash, on behalf of this origin. trytond redirects to the origin that it
+   * sees.
+   */
   requestRedirect(
     path: CallPath,
     { scheme, host }: { readonly scheme: string; readonly host: string },
