@@ -201,7 +201,7 @@ test("an embedded node's login session is checked again before each subscribe", 
 })
 
 test("a Tryton session reads only its user's own channel", async (t) => {
-  const trytond = await FakeTrytond.start(t)
+  const trytond = await FakeTrytond.start(t, 8)
   const key = 'k'.repeat(64)
   trytond.sessions.add(`5:${key}`)
   const server = new NodeClient(t, await startNode(t, { auth: `trytond=${trytond.url}` }))

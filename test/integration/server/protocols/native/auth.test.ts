@@ -12,7 +12,7 @@ const bearer = { authorization: `Bearer ${token}` }
 
 /** A node that checks every session with trytond, again and again. */
 const start = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTrytond }> => {
-  const trytond = await FakeTrytond.start(t)
+  const trytond = await FakeTrytond.start(t, 8)
   trytond.sessions.add(`5:${key}`)
   const server = new NodeClient(
     t,
