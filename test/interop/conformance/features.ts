@@ -97,7 +97,6 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     )
     const { events, subscription } = await second.subscribe(room, { joinLeave: true })
     t.match(Object.values((await subscription.presence()).clients), [{ user: at('ann') }])
-    // Only a later join is sure to be an event, because the first member list may already have the subscriber.
     place.client({ ...claims, sub: at('bo') }, elsewhere).presence(at('room'), { member: at('bo') })
     await until('the join', () => events.items.some(({ type, info }) => type === 'join' && info.user === at('bo')))
   },

@@ -38,6 +38,15 @@ export class RoomSubscription extends Subscription {
    */
   onCaughtUp(): void {
     this.reply({ result: {} })
+    if (this.#wantsChanges) this.#pushOwnJoin()
+  }
+
+  /** Announces the client's own join if the first list already has it. Otherwise a later list announces it. */
+  #pushOwnJoin(): void {
+    const id = this.pushSubscription.memberships?.[0]?.id
+    const own = new Map([...this.#lastMembers].filter(([member]) => member === id))
+    const { encoder, pushConnection } = this.owner
+    if (own.size > 0) pushConnection.write(encoder.encodeChanges(this.channel, emptyRoom.members, own))
   }
 
   /**

@@ -81,6 +81,19 @@ for (const encoding of encodings) {
   })
 }
 
+test('a client gets its own join, even if the first list of the room has it already', async (t) => {
+  const server = await start(t)
+  const room = 'presence:room'
+  const token = await tokenOf({ sub: 'ann', subscribe: [room], publish: [room] })
+  const join = (joinLeave: boolean) => new Sdk(t, server.url, 'json', { token }).subscribe(room, { joinLeave })
+  await (await join(true)).events.nth(1)
+  const [second, silent] = [await join(true), await join(false)]
+  // These replies follow any push.
+  await Promise.all([second, silent].map(({ subscription }) => subscription.presenceStats()))
+  t.match(second.events.items.slice(1), { length: 1, 0: { type: 'join', info: { user: 'ann' } } })
+  t.equal(silent.events.items.length, 1, 'only with joinLeave')
+})
+
 test('a room that is too large to list has only a count', async (t) => {
   const server = new NodeClient(t, await startNode(t, { maxPresenceMembers: 1 }))
   const join = () => new Sdk(t, server.url).subscribe('presence:room', { joinLeave: true })
