@@ -402,6 +402,14 @@ const access: readonly Story[] = [
     },
   },
   {
+    title: 'a connection token grants no channel',
+    difference: { row: 'Connection token', centrifugo: ['ann connected'], carillon: ['ann disconnected code=3507'] },
+    async run(stage) {
+      const ann = await stage.start('ann', { carillonClaims: { subscribe: undefined, publish: undefined } })
+      await ann.waitFor(/^(dis)?connected/)
+    },
+  },
+  {
     title: 'connection tokens are refreshed without an event',
     async run(stage) {
       const ann = await stage.connect('ann', { connectionTokenSeconds: [shortTokenSeconds, shortTokenSeconds] })
