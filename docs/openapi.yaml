@@ -509,7 +509,7 @@ components:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
         ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
-        message: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused, unless it equals `key`.' }
+        message: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused.' }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member to which `state` or `leave` applies. }

@@ -18,7 +18,6 @@ const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
 const text = (length: number): string => 'x'.repeat(length)
 const contents = {
   'large messages': { count: 1, item: { message: { text: text(500_000) } } },
-  'members before message_id': { count: 1, item: { message: { text: text(200_000), message_id: '' } } },
   'traces between other members': { count: 1000, item: { message: {}, traceparent, other: text(2000) } },
 }
 
@@ -26,13 +25,12 @@ for (const [name, { count, item }] of Object.entries(contents))
   test(`${name} do not fill the heap`, async (t) => {
     const rounds = sentBytes / (count * JSON.stringify(item).length)
     for (let i = Math.ceil(rounds); i >= 0; i--) {
-      const ownId = 'message_id' in item.message && { message: { ...item.message, message_id: `${i}` }, key: `${i}` }
-      await send('publish', { messages: Array(count).fill({ channel: `${name} ${i % 50}`, ...item, ...ownId }) })
+      await send('publish', { messages: Array(count).fill({ channel: `${name} ${i % 50}`, ...item }) })
     }
     const page = JSON.parse(await send('poll', { channels: [`${name} 0`], cursor: 'earliest', limit: 1, timeout: 0 }))
     const { message_id: id, ...rest } = page.messages[0].message
     t.type(id, 'string')
-    t.equal(JSON.stringify(rest), JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
+    t.equal(JSON.stringify(rest), JSON.stringify(item.message), 'it is unchanged')
   })
 
 test('names in the requests of push connections that are behind do not fill the heap', async (t) => {

@@ -89,6 +89,13 @@ class Message(NamedTuple):
     size: int
 
 
+def _to_item(message: Message) -> tuple[str, dict[str, Any], str]:
+    """Return a message's channel, content and idempotency key. Nodes refuse a message_id, so it becomes that key."""
+    content = dict(message.content)
+    key = content.pop('message_id')
+    return message.channel, content, key
+
+
 class _Sender:
     """Publishes messages in a background thread, in the order of arrival.
 
@@ -175,7 +182,7 @@ class _Sender:
     def _deliver(self, batch: list[Message]) -> None:
         """Publish a batch, and retry for up to PUBLISH_TIMEOUT_SECONDS. Log the messages that are lost or refused."""
         client = _get_client(batch[0].database)
-        items = [(message.channel, message.content, message.content['message_id']) for message in batch]
+        items = [_to_item(message) for message in batch]
         deadline = time.monotonic() + PUBLISH_TIMEOUT_SECONDS
         while True:
             try:

@@ -28,7 +28,7 @@ import { toByteString } from '../json/to-byte-string.js'
 import { readChannels } from './subscribing.js'
 import { parseTraceparent } from './traceparent.js'
 
-/** A parsed message. `ownId` is the `message_id` that the publisher put into it, which the node's id replaces. */
+/** A parsed message. `ownId` is the `message_id` that the publisher put into it. Only Tryton's may have one. */
 export interface MessagePayload extends Pick<NewMessage, 'head' | 'tail'> {
   readonly ownId: string | null | undefined
 }
@@ -224,8 +224,7 @@ export const toNewMessage = (
   const { tenant, options, sender, publisher } = context
   const { producer } = defaults
   const { head, tail, ownId } = message
-  // Tryton's bus class sends the id of each message as its idempotency key too. Only such an id may be replaced.
-  if (ownId !== undefined && ownId !== key) refuseOwnId()
+  if (ownId !== undefined) refuseOwnId()
 
   const newMessage: Mutable<NewMessage> = { tenant, channel, head, tail }
   if (publisher) newMessage.publisher = publisher

@@ -69,7 +69,8 @@ class Python {
 
 interface Item {
   readonly channel: string
-  readonly message: { readonly message_id: string; readonly [name: string]: unknown }
+  readonly message: { readonly [name: string]: unknown }
+  readonly key: string
 }
 
 const itemsOf = ({ body }: Asked): readonly Item[] => JSON.parse(body).messages
@@ -104,8 +105,12 @@ test('committed notifications are published in order with their keys', async (t)
   t.equal(await python.flush(), true)
   const items = server.asked.flatMap(itemsOf)
   t.strictSame(
-    items.map(({ message }) => message.message_id),
+    items.map(({ key }) => key),
     ids,
+  )
+  t.notOk(
+    items.some(({ message }) => 'message_id' in message),
+    'a node would refuse that field',
   )
   t.match(items[11], { channel: 'user:1', message: { type: 'notification', title: 'é 11' } })
   t.match(server.asked[0], { method: 'POST', path: '/tryton/bus/publish' })
@@ -119,7 +124,7 @@ test('notifications of a rollback are not published', async (t) => {
   await python.publish([], { again: true })
   await python.flush()
   t.strictSame(
-    server.asked.flatMap(itemsOf).map(({ message }) => message.message_id),
+    server.asked.flatMap(itemsOf).map(({ key }) => key),
     [id],
   )
 })
@@ -151,7 +156,7 @@ test('a failed publish is retried at the next server, with the same keys', async
   compare(t, tries.length, '>=', 3, 'both servers were tried, and one of them again')
   for (const each of tries)
     t.strictSame(
-      each.map(({ message }) => message.message_id),
+      each.map(({ key }) => key),
       ids,
     )
   const { length } = failing.asked

@@ -43,8 +43,6 @@ interface Carried extends Accepted {
 
 const channelOf = (prng: Prng): string => nameOf(prng, httpDefaults.maxChannelBytes, prng.pick(['', 'v:', 'one:']))
 
-const withOwnId = (key: string) => ({ message: { a: 1, message_id: key }, key })
-
 const itemOf = (prng: Prng): object => {
   const shared = (count: number) => Array.from({ length: count }, (_, i) => `one:${i}`.padEnd(256, 'x'))
   const text = (bytes: number) => ({ t: 'x'.repeat(bytes - '{"t":""}'.length) })
@@ -57,7 +55,6 @@ const itemOf = (prng: Prng): object => {
     ...(prng.chance(0.1) && { key: `carillon:${'p'.repeat(64)}:${prng.pick(['0', '9'.repeat(15), '9'.repeat(16)])}` }),
     ...(prng.chance(0.3) && { ttl: prng.pick([1e-9, 0.0015, 86_400, 86_400, 86_401]) }),
     ...(prng.chance(0.3) && { traceparent }),
-    ...(prng.chance(0.1) && withOwnId(nameOf(prng, httpDefaults.maxKeyBytes))),
   }
 }
 

@@ -63,10 +63,7 @@ test('long messages get the same response, whole, split or pipelined', async (t)
   const texts = [
     ...[500, 520, 1800, 2052, 3900, 4096, 16_384, 70_000, 300_000].map((size) => publish(size)),
     publish(5000, ',"message_id":"own"'),
-    post(
-      '/main/bus/publish',
-      `{"channel":"a","key":"own","message":{"x":"${'x'.repeat(5000)}","message_id":"own","z":"${'z'.repeat(5000)}"}}`,
-    ),
+    publish(5000, `,"z":"${'z'.repeat(5000)}"`),
     post('/main/bus/publish', `{"message":{"x":"${'é'.repeat(3000)}"},"key":"k","channel":"c","ack":"all"}`),
     post('/main/bus/publish', `{"messages":[${Array(40).fill('{"channel":"a name","message":{"x":"é"}}').join()}]}`),
     post('/main/bus/publish', `{"channel":"a","message":{"x":"${'x'.repeat(5000)}\u0001"}}`),

@@ -25,9 +25,6 @@ const long = 'x'.repeat(2100)
 const bodies: { readonly [part: string]: (n: number) => string } = {
   tail: (n) => `{"channel":"c","message":{"n":${n},"x":"${long}"}${space}}`,
   'short tail': (n) => `{"channel":"c","message":{"n":${n},"x":"${long.slice(0, 300)}"}${space}}`,
-  'what follows a head': (n) =>
-    `{"channel":"c","message":{"n":${n},"message_id":"${n}","x":"${long}"},"key":"${n}"${space}}`,
-  head: (n) => `{"channel":"c","message":{"n":${n},"x":"${long}","message_id":"h${n}"},"key":"h${n}"${space}}`,
   key: (n) => `{"channel":"c","key":"a key of some length ${n}","message":{}${space}}`,
   'channel name': (n) => `{"channel":"a name of some length ${n}","message":{}${space}}`,
   traceparent: (n) =>

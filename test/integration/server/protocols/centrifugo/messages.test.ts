@@ -17,8 +17,7 @@ for (const encoding of encodings) {
     const id = await server.publish('grüße', '{\n"text":\r\n"ä\\n"}')
     await sdk.publish('grüße', { n: 1 })
     await server.publish('grüße', {})
-    const withOwnId = { channel: 'grüße', message: { a: 1, message_id: 'own', b: 2 }, key: 'own' }
-    await expectStatus(server.post('publish', JSON.stringify(withOwnId)))
+    await server.publish('grüße', { a: 1, b: 2 })
     const messages = (await native.frames.first(5)).slice(1).map((frame) => frame['message'])
     t.strictSame(messages[0], { message_id: id, text: 'ä\n' })
     t.strictSame(
@@ -39,6 +38,7 @@ for (const encoding of encodings) {
     await t.rejects(sdk.publish('a', { text: 'x'.repeat(1024) }), { code: 106, message: /at most 1024 bytes/ })
     await t.rejects(sdk.publish('', {}), { code: 107 })
     await t.rejects(sdk.publish('a', { message_id: 'm' }), { code: 107, message: /rename/ })
+    await t.rejects(sdk.publish('a', { message_id: 'm', idempotency_key: 'm' }), { code: 107, message: /rename/ })
     await t.rejects(sdk.publish('a', { idempotency_key: 7 }), { code: 107, message: /idempotency_key/ })
     await t.rejects(sdk.publish('presence:a', {}), { code: 107 })
     t.equal(await server.count('published'), 0)

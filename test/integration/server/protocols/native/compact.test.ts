@@ -43,8 +43,6 @@ test('applications see the events of plain frames on every transport, with gaps,
     const publish = () =>
       prng.pick(publishers).publishText(prng.pick(['a:1', 'a:1', 'a:2', 'b', ['a:1', 'b']]), prng.pick(texts))
     await Promise.all(Array.from({ length: 30 }, publish))
-    // The id of this message is not its first field.
-    await prng.pick(publishers).publish('a:1', { n: 2, message_id: `${round}` }, { key: `${round}` })
     if (round % 2 === 1) proxy.cut()
     const { id } = await prng.pick(publishers).publish('a:1', { round })
     await until('all have the round', () => seen.flat().every((events) => events.at(-1)?.id === id))

@@ -171,8 +171,7 @@ test('without an id, only recent messages are shown', async (t) => {
 
 test('values of trytond are passed on as they are', async (t) => {
   const tryton = await TrytonNode.start(t)
-  const message =
-    '{"type":"message","message_id":"0d2f","at":{"__class__":"datetime","year":2026},"n":1.10,"s":"\\u00e9"}'
+  const message = '{"type":"message","at":{"__class__":"datetime","year":2026},"n":1.10,"s":"\\u00e9"}'
   const connection = await tryton.open()
   const headers = [`Authorization: Bearer ${token}`]
   const publish = `{"channel":"chat:res.user,1","message":${message},"key":"0d2f"}`
@@ -180,7 +179,7 @@ test('values of trytond are passed on as they are', async (t) => {
     (await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body,
   )
   const reply = await tryton.ask({ channels: ['chat:res.user,1'] })
-  t.equal(reply.body, `{"channel":"chat:res.user,1","message":${message.replace('"0d2f"', JSON.stringify(id))}}`)
+  t.equal(reply.body, `{"channel":"chat:res.user,1","message":${message.replace('{', `{"message_id":"${id}",`)}}`)
 })
 
 test('a notification goes to one client or to all of a user', async (t) => {

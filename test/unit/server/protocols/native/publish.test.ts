@@ -3,8 +3,10 @@ import { test } from 'tap'
 import { detachBlock } from '../../../../../src/core/log/block.js'
 import type { NewMessage } from '../../../../../src/core/log/record.js'
 import type { PublishCommand } from '../../../../../src/server/http/base-request.js'
+import { httpDefaults } from '../../../../../src/server/http/limits.js'
 import type { Route } from '../../../../../src/server/http/request.js'
 import { publish } from '../../../../../src/server/protocols/native/publish.js'
+import { readNewMessage } from '../../../../../src/server/protocols/tryton/database-bridge.js'
 import { notify } from '../../../../../src/server/protocols/tryton/routes.js'
 import { NodeError } from '../../../../../src/shared/errors.js'
 import { fc } from '../../../../support/seed.js'
@@ -35,6 +37,9 @@ const refused = (action: Route['handle'], body: string, headers?: IncomingHttpHe
   }
 }
 
+/** Only a notification of Tryton may have a `message_id` of its own. */
+const notified = (body: string): NewMessage => readNewMessage(Buffer.from(body), 'tryton', httpDefaults)
+
 const one = (message: string, more = ''): string => `{"channel":"a","message":${message}${more}}`
 
 test('a message keeps its bytes when its id is inserted', (t) => {
@@ -45,11 +50,14 @@ test('a message keeps its bytes when its id is inserted', (t) => {
     ['{ "big" : 12345678901234567890 }', '{"message_id":"ID", "big" : 12345678901234567890 }'],
     ['{"a":1,"a":2,"__proto__":{"x":1e400}}', '{"message_id":"ID","a":1,"a":2,"__proto__":{"x":1e400}}'],
     ['{"a":{"message_id":"inner"}}', '{"message_id":"ID","a":{"message_id":"inner"}}'],
+  ]
+  const ofTryton: typeof cases = [
     ['{"message_id":"m"}', '{"message_id":"ID"}'],
     ['{"a":1 , "message_id" : "m" , "b":2}', '{"a":1 , "message_id":"ID" , "b":2}'],
     ['{"\\u006dessage_id":"m","b":"\\ud800"}', '{"message_id":"ID","b":"\\ud800"}'],
   ]
-  for (const [message, shown] of cases) t.equal(filled(parsed(one(message), 'm'), 'ID'), shown)
+  for (const [message, shown] of cases) t.equal(filled(parsed(one(message)), 'ID'), shown)
+  for (const [message, shown] of ofTryton) t.equal(filled(notified(one(message)), 'ID'), shown)
   t.end()
 })
 
@@ -60,7 +68,7 @@ test('only the id is added to a message, whatever object it is', (t) => {
     fc.property(objects, ids, fc.nat(2), (object, ownId, indent) => {
       const { message_id: _, ...plain } = object
       const sent = JSON.stringify(ownId === undefined ? plain : { ...plain, message_id: ownId }, null, indent)
-      const accepted = parsed(one(sent, ownId === undefined ? '' : `,"key":${JSON.stringify(ownId)}`))
+      const accepted = ownId === undefined ? parsed(one(sent)) : notified(one(sent))
       const shown = filled(accepted, 'the id')
       t.ok(accepted.head === '' || accepted.head.endsWith('"message_id":'))
       t.strictSame(JSON.parse(shown), { ...JSON.parse(sent), message_id: 'the id' })
@@ -86,16 +94,15 @@ test('the idempotency key comes from the header or the field key', (t) => {
   t.end()
 })
 
-test("a message's own message_id is refused, unless it is the idempotency key", (t) => {
+test("a message's own message_id is refused, also if it is the idempotency key", (t) => {
   const advice = { code: 'bad_request', message: /message_id is reserved.*rename/ }
   for (const id of ['"m"', '""', '7', 'null', '{}'])
-    for (const more of ['', ',"key":"k"']) {
+    for (const more of ['', ',"key":"k"', ',"key":"m"']) {
       const item = one(`{"n":1,"message_id":${id}}`, more)
       t.throws(() => read(item), advice)
       t.throws(() => read(`{"messages":[${one('{}')},${item}]}`), { errors: [{ index: 1, ...advice }] })
     }
   t.throws(() => read(one('{"\\u006dessage_id":"m"}')), advice)
-  t.equal(parsed(one('{"message_id":"m"}', ',"key":"m"')).dedupKey?.key, 'm')
   t.end()
 })
 
@@ -166,7 +173,7 @@ test('invalid publishes are refused', (t) => {
   t.equal(refused(publish, one('{}', ',"key":"k"'), headersOf('other')), 'bad_key')
   t.equal(refused(publish, batch(2), headersOf('k')), 'bad_key', 'one key for many')
   t.equal(refused(publish, one('{}'), headersOf('k'.repeat(257))), 'bad_key')
-  t.equal(refused(publish, one('{"message_id":"é"}'), headersOf('é')), 'accepted')
+  t.equal(refused(publish, one('{}', ',"key":"é"'), headersOf('é')), 'accepted')
   t.equal(refused(publish, one('{}'), { 'idempotency-key': '\xe9' }), 'bad_key', 'a header that is not UTF-8')
   t.end()
 })
