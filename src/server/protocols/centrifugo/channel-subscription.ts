@@ -37,6 +37,8 @@ export class ChannelSubscription extends Subscription {
     const { context, logContext } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
     const missed = await runReads(this.owner, this.channel, recover({ epoch, offset }, context.options))
+    // The subscription's token may have expired or been revoked during the reads.
+    if (pushSubscription.isClosed) return
 
     let backlog = missed
     if (!missed) {
@@ -51,7 +53,6 @@ export class ChannelSubscription extends Subscription {
     }
 
     await this.owner.inTurn(() => {
-      // The subscription's token may have expired or been revoked during the reads.
       if (pushSubscription.isClosed) return
       if (backlog?.messages.length) this.owner.checkBacklog()
 

@@ -394,7 +394,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         subscriptions.remove(channel)
         this.#refuse(id, outcome)
       }
-      subscription.start(authorized, params).catch((error) => pushSubscription.end(request.toRefusal(error)))
+      subscription.start(authorized, params).catch((error) => {
+        // Ending a closed subscription again would end its successor on the same channel.
+        if (!pushSubscription.isClosed) pushSubscription.end(request.toRefusal(error))
+      })
     })
   }
 

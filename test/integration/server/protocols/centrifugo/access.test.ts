@@ -1,5 +1,6 @@
 // Authentication, permissions and limits for clients of Centrifugo's protocol.
 import { type Test, test } from 'tap'
+import type { Input, Subscribe } from '../../../../../src/core/step.js'
 import { signToken, type TokenClaims } from '../../../../../src/index.js'
 import { createErrorResponse } from '../../../../../src/server/http/errors.js'
 import { httpDefaults } from '../../../../../src/server/http/limits.js'
@@ -484,3 +485,38 @@ test('a member is listed as soon as it has subscribed', async (t) => {
     { presence_stats: { num_users: 1 } },
   ])
 })
+
+for (const ending of ['fails', 'is refused'])
+  test(`a recovery that ${ending} after its token has expired leaves the next subscription alone`, async (t) => {
+    const server = await start(t, { limits: { http: { pushCheckMs: 20 } } })
+    const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+    const { node } = server.node.http.server.context
+    const step = node.step.bind(node)
+    const delayed: Subscribe[] = []
+    let isDelaying = true
+    t.capture(node, 'step', (input: Input) => {
+      if (isDelaying && input.type === 'subscribe' && input.showsEvicted) delayed.push(input)
+      else step(input)
+    })
+
+    const grant = { sub: 'ann', subscribe: ['p'] }
+    const unrecoverable = { channel: 'p', recover: true, epoch: 'invalid', flag: 2 }
+    const first = client.call({ subscribe: { ...unrecoverable, token: await tokenOf(grant, 60) } })
+    await until('the recovery reads', () => delayed.length > 0)
+    advanceClocks(61_000)
+    t.match(await first, { error: { code: 109 } })
+    const token = await tokenOf(grant)
+    t.match(await client.call({ subscribe: { channel: 'p', token } }), { subscribe: Object })
+
+    isDelaying = false
+    const read = delayed[0] as Subscribe
+    if (ending === 'fails') step(read)
+    else Object(read.subscriber).settle({ type: 'refuse', code: 'overloaded', reason: 'a test' })
+    await client.call({ history: { channel: 'a', limit: 1, reverse: true } })
+    await administer(server, '/main/bus/publish', { channel: 'p', message: {} })
+    t.match(await client.replies.find(({ push }) => push?.channel === 'p'), { push: { pub: Object } })
+
+    // The client has not been sent error 112 for this position, so it is still due.
+    await client.call({ unsubscribe: { channel: 'p' } })
+    t.match(await client.call({ subscribe: { ...unrecoverable, token } }), { error: { code: 112 } })
+  })
