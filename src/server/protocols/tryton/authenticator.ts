@@ -88,10 +88,11 @@ export class TrytondAuthenticator implements Authenticator {
     if (headers[doctorHeader] !== undefined) return this.#refuseWithDiagnosis(caller)
     if (!hasBothCarriers(headers)) return this.#admitSession(caller, readCredentials(headers))
 
-    return this.#setup.get().then(
-      ({ readsCookie }) => this.#admitSession(caller, readCredentials(headers, readsCookie)),
-      (error) => Promise.reject(this.#recordUnavailable(caller, error)),
-    )
+    // During an outage of trytond, a cached session must still be found.
+    return this.#setup
+      .get()
+      .catch((error) => this.#setup.lastKnown ?? Promise.reject(this.#recordUnavailable(caller, error)))
+      .then(({ readsCookie }) => this.#admitSession(caller, readCredentials(headers, readsCookie)))
   }
 
   #admitSession(caller: AuthRequest, credentials: Credentials | undefined): Identity | Promise<Identity> {

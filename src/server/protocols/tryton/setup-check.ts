@@ -14,6 +14,9 @@ export interface TrytondSetup {
 /** How long the result is cached. It changes only if trytond is upgraded or configured anew. */
 const cacheMs = 10_000
 
+/** How long a failure is cached. Otherwise any client could make the node flood a trytond that is failing. */
+const failureCacheMs = 1000
+
 export const numProxiesAdvice =
   'Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.'
 
@@ -31,6 +34,8 @@ export const bindsSessions = (version: string): boolean => {
 export class SetupCheck {
   #result: Promise<TrytondSetup> | undefined
   #expiresMs = 0
+  /** The result of the latest examination that has succeeded, however old it is. */
+  lastKnown: TrytondSetup | undefined
 
   constructor(
     private readonly trytond: Trytond,
@@ -42,9 +47,14 @@ export class SetupCheck {
     if (this.#result && performance.now() < this.#expiresMs) return this.#result
     this.#expiresMs = performance.now() + cacheMs
     this.#result = this.#examine(AbortSignal.timeout(this.options.authTimeout * 1000))
-    this.#result.catch(() => {
-      this.#result = undefined
-    })
+    this.#result.then(
+      (setup) => {
+        this.lastKnown = setup
+      },
+      () => {
+        this.#expiresMs = performance.now() + failureCacheMs
+      },
+    )
     return this.#result
   }
 

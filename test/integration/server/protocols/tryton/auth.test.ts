@@ -1,8 +1,10 @@
 // Clients are authenticated by their sessions at trytond.
+
 import { type Test, test } from 'tap'
 import { type AuthLimits, authDefaults, limitsFor } from '../../../../../src/server/config/limits.js'
 import { defaults, type Options } from '../../../../../src/server/config/options.js'
 import { createAuthenticator } from '../../../../../src/server/node/node.js'
+import { doctorHeader } from '../../../../../src/server/protocols/tryton/doctor.js'
 import type { Report } from '../../../../../src/shared/report.js'
 import { withDefaults } from '../../../../support/limits.js'
 import { codeOf, type RawConnection, type Reply } from '../../../../support/raw-connection.js'
@@ -87,10 +89,51 @@ test('clients share one examination of trytond, and a failed one is repeated', a
   trytond.failure = 502
   t.equal((await ask(server, headers)).status, 503)
   trytond.failure = undefined
-  t.equal((await ask(server, headers)).status, 401)
+  await until('the examination is repeated', async () => (await ask(server, headers)).status === 401)
   const { length } = trytond.asked
   t.equal((await ask(server, headers)).status, 401)
   t.equal(trytond.asked.length, length)
+})
+
+/** Stops `performance.now`, by which the examination of trytond expires. Returns a function that advances it. */
+const stopClock = (t: Test): ((ms: number) => void) => {
+  let nowMs = performance.now()
+  t.intercept(performance, 'now', { value: () => nowMs })
+  return (ms) => {
+    nowMs += ms
+  }
+}
+
+test('clients without a session cannot make a node flood a failing trytond', async (t) => {
+  const { server, trytond } = await start(t)
+  stopClock(t)
+  trytond.failure = 503
+  await ask(server, [`${doctorHeader}: 1`])
+  const { length } = trytond.asked
+  for (let i = 0; i < 5; i++) t.equal((await ask(server, [`${doctorHeader}: 1`])).status, 401)
+  t.equal(trytond.asked.length, length)
+})
+
+test('a cached session with a cookie beside its header is served while trytond fails', async (t) => {
+  const { server, trytond } = await start(t)
+  const advance = stopClock(t)
+  trytond.sessions.add(`5:${key}`)
+  const headers = [session(), `Cookie: tryton_session=other:6:${key}`]
+  await channelsOf(server, headers)
+  advance(11_000)
+  trytond.failure = 503
+  const connection = await server.open()
+  let isRefused = false
+  const replied = connection
+    .send('POST', '/tryton/bus', body, headers)
+    .reply()
+    .then(({ status }) => {
+      isRefused = status !== 200
+    })
+  await until('the poll waits or is refused', () => isRefused || server.node.polls.length === 2)
+  server.node.answer({ messages: [], cursor: 'c' })
+  await replied
+  t.notOk(isRefused)
 })
 
 test('the log says once that trytond ignores the addresses of clients, where it refuses a session', async (t) => {
