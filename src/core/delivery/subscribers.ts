@@ -472,11 +472,11 @@ export class Subscribers {
 
   /** Ends the fraction `share` of all polls and push subscriptions, because the node is stopping. */
   end(share = 1): void {
-    const takeShare = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
+    const selectShare = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
       all.slice(0, Math.ceil(all.length * share))
-    this.#endPolls(takeShare(this.#waiting.allPolls()))
+    this.#endPolls(selectShare(this.#waiting.allPolls()))
 
-    const pushed = takeShare(this.#waiting.allPushSubscriptions())
+    const pushed = selectShare(this.#waiting.allPushSubscriptions())
     const current = pushed.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
     for (const subscription of pushed) this.#end(subscription)
     if (current.length > 0) this.#results.sendPage(current, this.builder.buildEmpty())
