@@ -28,9 +28,7 @@ export const reportLevels = {
   log_connected: 'info',
   /** A reload has removed a cluster secret or CA, so peers must authenticate again. */
   peer_trust_removed: 'info',
-  /**
-   * A peer does not respond, or hangs up while connecting. That is normal in a rollout. If it lasts, check the network.
-   */
+  /** A peer does not respond, or hangs up while connecting. That is normal in a rollout. If it lasts, check the network. */
   peer_unreachable: 'info',
   /** The configuration was reloaded. The level is `warn` if `needs_restart` lists an option. */
   reloaded: 'info',
