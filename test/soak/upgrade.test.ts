@@ -1,6 +1,7 @@
 // Upgrades a cluster under load from an earlier commit to this build, and back. If the two builds share no protocol,
 // they must refuse each other instead. `CARILLON_UPGRADE_FROM` names the commit, or the folder of a built checkout. The
 // default is the last release, or else the commit that recorded the frames of this protocol.
+
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,6 +9,7 @@ import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import tap, { type Test, test } from 'tap'
 import { type Protocols, protocols } from '../../src/server/cluster/wire/versions.js'
+import { missing } from '../../src/shared/missing.js'
 import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { carillon, fromRoot, root } from '../support/paths.js'
 import { ask, expectStatus, hangUp } from '../support/request.js'
@@ -47,7 +49,9 @@ const buildCommit = (commit: string): string => {
 const from = process.env['CARILLON_UPGRADE_FROM'] ?? findDefaultCommit()
 const folder = existsSync(join(from, 'dist')) ? resolve(from) : buildCommit(from)
 const earlier = join(folder, 'dist/bin/carillon.js')
-const versions = pathToFileURL(join(folder, 'dist/src/server/cluster/wire/versions.js'))
+// Builds up to 1.0.0-rc.4 have this module in another folder.
+const candidates = ['server/cluster', 'backend'].map((each) => join(folder, 'dist/src', each, 'wire/versions.js'))
+const versions = pathToFileURL(candidates.find((path) => existsSync(path)) ?? missing())
 const earlierProtocols: Protocols = (await import(versions.href)).protocols
 
 const launch = async (t: Test, program: string): Promise<ProcessCluster> => {
