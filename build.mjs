@@ -96,11 +96,11 @@ const requirePackages = {
 }
 
 /**
- * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Code that needs a
- * file of the package therefore finds it with `server/runtime/package-files.ts`, and not by its own depth in dist/.
+ * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Its parts lie as deep
+ * in dist/ as the folders of src/server/, so the relative path by which a node finds its pages stays right.
  */
 const bundleExecutable = async () => {
-  const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]-[hash]', sourcemap: 'linked', sourcesContent: false }
+  const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]/[hash]', sourcemap: 'linked', sourcesContent: false }
   const options = {
     bundle: true,
     splitting: true,

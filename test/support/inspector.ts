@@ -44,7 +44,7 @@ export class Inspector {
    * stack trace, and keeps about 9 MiB from then on, which looks like a leak if it happens between two readings.
    */
   async decodeSourceMaps(): Promise<void> {
-    for (const name of readdirSync(fromRoot('dist/bin/parts'))) {
+    for (const name of readdirSync(fromRoot('dist/bin/parts'), { recursive: true, encoding: 'utf8' })) {
       const path = JSON.stringify(fromRoot('dist/bin/parts', name))
       const expression = `void process.getBuiltinModule('node:module').findSourceMap(${path})`
       await this.#call('Runtime.evaluate', { expression })

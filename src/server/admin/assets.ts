@@ -5,7 +5,6 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { gzipSync } from 'node:zlib'
 import type { ByteString } from '../../shared/byte-string.js'
 import { headerList } from '../http/response.js'
-import { resolveInDist } from '../runtime/package-files.js'
 
 /** A response of an admin route. */
 export interface AdminResponse {
@@ -108,8 +107,8 @@ export class Asset {
   }
 }
 
-/** Reads a file that the build has put into `dist`. */
-const read = (name: string): string => readFileSync(resolveInDist(name), 'utf8')
+/** Reads a file that the build has put into `dist`. An application's bundler understands only this form of a path. */
+const read = (name: string): string => readFileSync(new URL(`../../../${name}`, import.meta.url), 'utf8')
 
 /** Builds the named HTML page with its script and style inlined, so that the page loads no other files. */
 const createDocument = (name: string, title: string, body = read(`page/${name}.html`)): Asset => {

@@ -1,4 +1,5 @@
-// Finds the files that the build has put into `dist`.
+// Finds the files that the build has put into `dist`, for the commands. It does not work in code that an application
+// bundles, such as an embedded node in Next.js.
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 
