@@ -531,6 +531,7 @@ components:
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
         sequence: { type: integer, minimum: 0, description: The sequence number of the first message without an idempotency key. Further such messages are numbered consecutively. }
         acked_below: { type: integer, minimum: 0, description: 'The producer will not retry any sequence number below this value. Default: `sequence`.' }
+        tokens: { $ref: '#/components/schemas/Tokens' }
     PublishedOne:
       type: object
       additionalProperties: false
@@ -580,6 +581,11 @@ components:
         late: { const: true, description: The message comes from the other side of a healed partition. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
+    Tokens:
+      description: Subscription tokens of the same user, which add channels to those of the connection's token. They apply to this subscription or publish only.
+      type: array
+      items: { type: string, maxLength: 1400 }
+      maxItems: 256
     SubscriptionNumber: { type: integer, minimum: 0, description: 'A number that the client chooses for a subscription. The frames of that subscription include it.' }
     Subscription:
       type: object
@@ -593,6 +599,7 @@ components:
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
+        tokens: { $ref: '#/components/schemas/Tokens' }
     Subscriptions:
       type: object
       required: [subscriptions]
@@ -679,6 +686,7 @@ components:
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
+        tokens: { $ref: '#/components/schemas/Tokens' }
     UnsubscribeFrame:
       type: object
       required: [type, subscription]

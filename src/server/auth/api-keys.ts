@@ -16,7 +16,7 @@ const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base
 
 /** The API key of a trusted backend, with the permissions that its line in the key file grants. */
 export class ApiKey extends Permissions {
-  readonly isServer = true
+  override readonly isServer = true
   readonly digest: Buffer
 
   constructor(

@@ -22,6 +22,7 @@ import {
 } from './access/authenticator.js'
 import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
+import { Grants } from './access/grants.js'
 import type { PublishRate } from './access/publish-rate.js'
 import type { ClientLogContext } from './client-events.js'
 import type { InboundQuota } from './connections/body.js'
@@ -59,6 +60,8 @@ export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => ByteStr
 /** A publish request in the form that the core expects, plus the function that formats its response. */
 export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
   readonly format: PublishFormat
+  /** The permissions of the request's subscription tokens, if it has any. */
+  readonly grant?: Identity | undefined
 }
 
 /**
@@ -68,11 +71,14 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pr
 const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
   error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
 
+const createWrongGrantError = (): NodeError =>
+  new NodeError('forbidden', "a subscription token must be a token with the sub of the connection's user")
+
 /** The number of channels that the log of per-user events names for one gap. */
 const maxReportedChannels = 3
 
-/** The channels and room memberships that a subscriber has been granted. */
-export type Authorized = Pick<Subscribe, 'channels' | 'memberships'>
+/** The channels and room memberships that a subscriber has been granted, and the subscription's own tokens if it has any. */
+export type Authorized = Pick<Subscribe, 'channels' | 'memberships'> & { readonly grant?: Identity | undefined }
 
 /**
  * A request over HTTP or on a WebSocket, with its client's identity and permissions. With access control, each decision
@@ -203,21 +209,56 @@ export abstract class BaseRequest implements ResultHandler {
    * NodeError unless the token is valid for the client's user and tenant.
    */
   async admitSubscription(token: string): Promise<Identity | undefined> {
-    const { tenant, clientAddress } = this
-    const { address } = this.connection
-    const headers = { authorization: `Bearer ${token}` }
-    const caller = { permission: 'subscribe', tenant, headers, address, clientAddress } as const
     try {
-      const grant = await this.context.authenticator?.admit(caller)
-      if (!grant) return undefined
-      // Refuse a login session, which is not self-contained. Its permissions can change at any time, but the node
-      // checks only the session of a whole connection again, and not that of a single subscription.
-      if (grant.user !== this.identity.user || !grant.isSelfContained)
-        throw new NodeError('forbidden', "a subscription token must be a token with the sub of the connection's user")
-      return grant
+      const grant = await this.#admitToken(token)
+      return grant && this.#checkGrant(grant)
     } catch (error) {
       return this.deny('subscribe', error)
     }
+  }
+
+  /**
+   * Returns the permissions that subscription tokens add to the client's own, or undefined if there are no tokens or no
+   * access control. Throws NodeError unless each token is valid for the client's user and tenant.
+   *
+   * This never waits, so that requests keep their order. A token whose signing key must be fetched first is refused as
+   * `auth_unavailable`, and passes when the client retries.
+   */
+  admitGrants(action: 'subscribe' | 'publish', tokens: readonly string[] | undefined): Identity | undefined {
+    if (!tokens?.length || !this.context.authenticator) return undefined
+    try {
+      if (!this.identity.isSelfContained) throw createWrongGrantError()
+      const grants = tokens.map((token) => {
+        const grant = this.#admitToken(token)
+        if (grant && !(grant instanceof Promise)) return this.#checkGrant(grant)
+        grant?.catch(() => {})
+        throw new NodeError('auth_unavailable', 'the key that has signed a subscription token is not known yet')
+      })
+      const tokenBytes = tokens.reduce((sum, { length }) => sum + length, 0)
+      return new Grants(grants, tokenBytes, this)
+    } catch (error) {
+      return this.deny(action, error)
+    }
+  }
+
+  /** Verifies a subscription token. Throws or rejects with a NodeError if it is too long or invalid. */
+  #admitToken(token: string): Identity | Promise<Identity> | undefined {
+    const { tenant, clientAddress, context } = this
+    const { maxSubscriptionTokenBytes } = context.options
+    if (Buffer.byteLength(token) > maxSubscriptionTokenBytes)
+      refuse(`a subscription token is at most ${maxSubscriptionTokenBytes} bytes: grant only its own channel`)
+    const { address } = this.connection
+    const headers = { authorization: `Bearer ${token}` }
+    return context.authenticator?.admit({ permission: 'connect', tenant, headers, address, clientAddress })
+  }
+
+  /**
+   * Refuses the token of another user. It also refuses a login session, which is not self-contained: its permissions can
+   * change at any time, but the node checks only the session of a whole connection again.
+   */
+  #checkGrant(grant: Identity): Identity {
+    if (grant.user !== this.identity.user || !grant.isSelfContained) throw createWrongGrantError()
+    return grant
   }
 
   /**
@@ -262,9 +303,9 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minReplicas, format }: PublishCommand): void {
+  publish({ messages, ack, minReplicas, format, grant }: PublishCommand): void {
     const { authenticator, publishRate, node, options } = this.context
-    if (authenticator) this.#authorizePublish(messages)
+    if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
     node.step({ type: 'publish', publisher: this, messages, ack, minReplicas, principal: this.memoryPrincipal })
@@ -272,9 +313,9 @@ export abstract class BaseRequest implements ResultHandler {
 
   /**
    * Throws NodeError unless the client may publish these messages. A message that updates the client's state in a
-   * presence room, or leaves that room, needs the same permissions as joining the room.
+   * presence room needs the same permissions as joining the room.
    */
-  #authorizePublish(messages: Publish['messages']): void {
+  #authorizePublish(messages: Publish['messages'], identity: Identity): void {
     // Handle a publish with a single message separately. It is the usual case, and collecting its channels with
     // `flatMap` and a Set would cost several times as much as the permission check itself.
     const onlyMessage = messages.length === 1 ? messages[0] : undefined
@@ -282,13 +323,12 @@ export abstract class BaseRequest implements ResultHandler {
 
     // The channel name of a presence update combines the room with the member. The permission applies to the room.
     const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
-    const members = isPresence ? names.map(splitPresenceName) : undefined
-    const targets = members?.map(([room]) => room) ?? names
+    const targets = isPresence ? names.map((name) => splitPresenceName(name)[0]) : names
     const channels = onlyMessage && !isPresence ? targets : [...new Set(targets)]
 
     try {
-      for (const [, member] of members ?? []) checkUser(this.identity, member)
-      for (const channel of channels) this.identity.checkPublish?.(channel)
+      if (isPresence) for (const message of messages) checkMayPublish(identity, message)
+      else for (const channel of channels) identity.checkPublish?.(channel)
     } catch (error) {
       this.deny('publish', error, channels)
     }
@@ -375,12 +415,16 @@ const checkUser = (identity: Identity, member: string): void => {
     throw new NodeError('forbidden', 'member must be the user of the token: its claim sub')
 }
 
-/** Throws NodeError unless a client may publish this message, or this update of a presence room's member. */
+/**
+ * Throws NodeError unless a client may publish this message, or this update of a presence room's member. A user needs no
+ * permission to leave a room, because the page that had the permission may be gone.
+ */
 export const checkMayPublish = (identity: Identity, { tenant, channel }: Publish['messages'][number]): void => {
   if (kindOf(tenant) === 'leases') {
-    const [room, member] = splitPresenceName(channel)
+    const [room, member, , kind] = splitPresenceName(channel)
     checkUser(identity, member)
-    identity.checkPublish?.(room)
+    const isOwnLeave = kind === 'left' && !isUnnamed(identity)
+    if (!isOwnLeave) identity.checkPublish?.(room)
   } else {
     for (const name of namesIn(channel)) identity.checkPublish?.(name)
   }

@@ -92,7 +92,7 @@ export class Directory {
 
     // Subtract one check period (`pushCheckMs`) from the ping interval. Pings are sent only during the periodic check
     // of all push connections, so they could otherwise be up to one period late.
-    const dueAfterMs = intervalMs - this.options.pushCheckMs
+    const dueAfterMs = Math.max(0, intervalMs - this.options.pushCheckMs)
     return new DirectoryWatch(isShown ? this : undefined, dueAfterMs, send, intervalMs < usualPingMs)
   }
 }

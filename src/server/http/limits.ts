@@ -230,8 +230,10 @@ export const httpDefaults = {
    * `maxSubscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
    */
   maxReconnectBytes: 8 * 2 ** 20,
-  /** The maximum size in bytes of a Centrifugo client's token for one subscription. */
+  /** The maximum size in bytes of a subscription token. */
   maxSubscriptionTokenBytes: 1400,
+  /** The most subscription tokens of one subscription or publish. Each channel is looked up in all of them. */
+  maxSubscriptionTokens: 256,
   /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */
   refusedTokenMs: 1000,
   /**

@@ -147,6 +147,9 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
       return
     }
 
+    // The subscription waits no longer than its own tokens are valid.
+    const untilMs = part.authorized.grant?.untilMs
+    const validMs = untilMs === undefined ? waitMs : Math.max(0, Math.floor(untilMs - performance.now()))
     part.hasWaited = false
     request.context.node.step({
       type: 'subscribe',
@@ -156,7 +159,7 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
       memberships: part.authorized.memberships,
       from: part.from,
       limit: terms.limit,
-      waitMs,
+      waitMs: Math.min(waitMs, validMs),
       lenientMs: terms.lenientMs,
       bytes: terms.bytes,
       showsProvenance: terms.showsProvenance,
@@ -270,7 +273,7 @@ class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
   constructor(
     private readonly poll: LongPoll<Request>,
     readonly subscribeRequest: Request,
-    readonly headBytes: number,
+    private readonly requestBytes: number,
     { waitMs, lenientMs }: PollTerms,
   ) {
     const { from } = subscribeRequest
@@ -280,6 +283,11 @@ class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
     const isTailing = lenientMs !== undefined || (waitMs > 0 && hasCursor)
     this.needsBarrier = from !== 'now' && !isTailing
     this.principal = poll.request.memoryPrincipal
+  }
+
+  /** What the memory quota charges for the request's head and for the subscription's tokens. */
+  get headBytes(): number {
+    return this.requestBytes + (this.authorized?.grant?.heapBytes ?? 0)
   }
 
   get subscription(): object | undefined {

@@ -297,7 +297,8 @@ export class HttpServer {
     ): Promise<void> => {
       const request = 'request' in client ? client.request : client
       try {
-        await authenticator?.confirm?.(client.identity, request.tenant)
+        for (const identity of client.identity.parts ?? [client.identity])
+          await authenticator?.confirm?.(identity, request.tenant)
       } catch (error) {
         if (!(error instanceof NodeError)) counters.reportInternalError(error)
         request.reportAccess('connected', undefined, error)

@@ -7,6 +7,7 @@ import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { parseJson } from '../../shared/parse-json.js'
 import type { Identity } from '../http/access/authenticator.js'
+import { Grants } from '../http/access/grants.js'
 import { type Authorized, type BaseRequest, isUnnamed } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, isValidName } from '../http/names.js'
@@ -40,6 +41,8 @@ export interface SubscribeRequest {
   readonly presence_session?: string | undefined
   /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
+  /** The subscription tokens, which add to the permissions of the connection. */
+  readonly tokens?: readonly string[] | undefined
   /** See `PushSubscription.grant`. */
   readonly grant?: Identity | undefined
 }
@@ -49,6 +52,14 @@ export const readObjectText = (reader: JsonReader, name: string): string => {
   if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
   return Buffer.from(reader.raw(), 'latin1').toString()
 }
+
+/** Parses the field `tokens`, a list of subscription tokens. */
+export const readTokens = (reader: JsonReader, { maxSubscriptionTokens }: HttpOptions): readonly string[] =>
+  readList(reader, 'tokens', (index) =>
+    index < maxSubscriptionTokens
+      ? readString(reader, 'a token')
+      : refuse(`at most ${maxSubscriptionTokens} tokens: split the subscription or the batch`),
+  )
 
 export const subscribeReaders = {
   patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
@@ -84,18 +95,21 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
 
 /**
  * Encodes a member of a presence room as JSON for the room's member list. If access control is on, the member's profile
- * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
+ * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile. The profile
+ * in the room's own token (`grant`) takes precedence, because it may have the user's role in that room.
  */
 const encodeMember = (
   id: string,
   requestedInfo: string | undefined,
   { identity, context }: BaseRequest,
+  grant: Identity | undefined,
 ): ByteString => {
   const { maxInfoBytes } = context.options
-  if (requestedInfo !== undefined && identity.info === undefined && !isUnnamed(identity))
+  const claimedInfo = grant?.info ?? identity.info
+  if (requestedInfo !== undefined && claimedInfo === undefined && !isUnnamed(identity))
     throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
 
-  const text = identity.info === undefined ? requestedInfo : JSON.stringify(identity.info)
+  const text = claimedInfo === undefined ? requestedInfo : JSON.stringify(claimedInfo)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= maxInfoBytes ? parseJson(text) : undefined
   const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
@@ -109,7 +123,7 @@ const encodeMember = (
  */
 const createMemberships = (
   request: BaseRequest,
-  { channels = [], member, presence_session: presenceSession, info }: SubscribeRequest,
+  { channels = [], member, presence_session: presenceSession, info, grant }: SubscribeRequest,
 ): readonly Membership[] | undefined => {
   if (member === undefined) {
     if (info === undefined && presenceSession === undefined) return undefined
@@ -118,10 +132,13 @@ const createMemberships = (
   }
 
   checkMember(member, presenceSession, request.context.options)
-  const entry = encodeMember(member, info, request)
   const rooms = channels.filter(isPresenceName)
   if (rooms.length === 0) refuse('member needs a channel that begins with presence:')
-  return rooms.map((channel) => ({ channel, id: member, presenceSession, entry }))
+  const ownEntry = grant ? undefined : encodeMember(member, info, request, undefined)
+  return rooms.map((channel) => {
+    const roomGrant = grant instanceof Grants ? grant.select('publish', channel) : grant
+    return { channel, id: member, presenceSession, entry: ownEntry ?? encodeMember(member, info, request, roomGrant) }
+  })
 }
 
 /**
@@ -132,7 +149,7 @@ export const authorize = (request: BaseRequest, subscribeRequest: SubscribeReque
   const memberships = createMemberships(request, subscribeRequest)
   const names = resolveNames(subscribeRequest, request.context.options)
   const channels = request.authorizeChannels(names, memberships, subscribeRequest.grant)
-  return { channels, memberships }
+  return { channels, memberships, grant: subscribeRequest.grant }
 }
 
 /**

@@ -54,7 +54,8 @@ export class SubscriptionSet<Key> {
     const authorized = this.#quota.acquire(subscribeRequest)
     const subscription = this.pushConnection.addSubscription(transport)
     subscription.channels = authorized.channels
-    subscription.grant = subscribeRequest.grant
+    subscription.grant = authorized.grant
+    subscription.grantBytes = authorized.grant?.heapBytes ?? 0
     this.#all.set(key, subscription)
     return { subscription, authorized }
   }
@@ -117,7 +118,8 @@ export class SubscriptionQuota {
     if (isFull || totalChannels > options.maxChannelsPerConnection) throw tooMany(options)
 
     const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
-    const authorized = authorize(this.request, { ...subscribeRequest, channels })
+    const grant = subscribeRequest.grant ?? this.request.admitGrants('subscribe', subscribeRequest.tokens)
+    const authorized = authorize(this.request, { ...subscribeRequest, channels, grant })
     this.#subscriptions++
     this.#channels += authorized.channels.length
     return authorized

@@ -40,6 +40,13 @@ export interface Identity {
    * then given one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
    */
   readonly readsPatterns?: boolean
+  /** The channels that the credential's claims list. Use the methods above and below to check a permission. */
+  readonly subscribe?: { matches(channel: string): boolean }
+  readonly publish?: { matches(channel: string): boolean }
+  /** If this identity combines several credentials, the identity of each. See `Grants`. */
+  readonly parts?: readonly Identity[]
+  /** The memory that this identity takes beyond that of its connection, in bytes. */
+  readonly heapBytes?: number
   /** What other members of a presence room see about this client, such as a display name. */
   readonly info?: unknown
   /**

@@ -121,6 +121,8 @@ export class PushSubscription implements ResultHandler {
   skippedBytes = 0
   /** The permissions of a subscription that has a token of its own. They apply in place of the connection's. */
   grant: Identity | undefined
+  /** The memory of `grant`. It is fixed when the subscription opens, so that the same amount is charged and released. */
+  grantBytes = 0
   /**
    * The principal whose quota this subscription counts against. It is saved here, because a token refresh or a
    * configuration reload may change the request's principal, and the quota must be returned to the original principal.
@@ -166,9 +168,9 @@ export class PushSubscription implements ResultHandler {
     return this.#connection.primary === this
   }
 
-  /** The size of the request's head, for the memory quota. Only the primary subscription is charged for the head. */
+  /** What the memory quota charges for credentials: the request's head to the primary subscription, and tokens to others. */
   get headBytes(): number {
-    return this.#isPrimary ? this.request.headBytes : 0
+    return this.#isPrimary ? this.request.headBytes : this.grantBytes
   }
 
   /** True if the client has received all messages so far. */

@@ -329,7 +329,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     let refusal: ErrorResponse | undefined
     try {
       if (subscription?.grant) {
-        const grant = await this.#admitSubscription(token)
+        const grant = await this.request.admitSubscription(token)
         this.request.authorizeChannels(subscription.channels, subscription.memberships, grant)
         subscription.grant = grant
       }
@@ -341,16 +341,6 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
     if (!refusal || toReplyError(refusal).temporary) return
     if (subscription && !subscription.isClosed) subscription.end(refusal)
-  }
-
-  /**
-   * Returns the permissions of a subscription's token. Throws or rejects with a NodeError if it is too long or invalid.
-   */
-  #admitSubscription(token: string): Promise<Identity | undefined> {
-    const { maxSubscriptionTokenBytes } = this.request.context.options
-    if (Buffer.byteLength(token) > maxSubscriptionTokenBytes)
-      refuse(`a subscription token is at most ${maxSubscriptionTokenBytes} bytes: grant only its own channel`)
-    return this.request.admitSubscription(token)
   }
 
   /**
@@ -366,7 +356,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       return this.#write({ id, error: { code: errorCodes.alreadySubscribed, message: 'already subscribed' } })
 
     this.#resubscribing.delete(channel)
-    const grant = params.token ? await this.#admitSubscription(params.token) : undefined
+    const grant = params.token ? await request.admitSubscription(params.token) : undefined
     if (this.pushConnection.isClosed) return
 
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))

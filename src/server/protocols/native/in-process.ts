@@ -126,7 +126,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
     const { type, subscription } = JSON.parse(text)
     const reader = new JsonReader(Buffer.from(text), context.options)
     try {
-      if (type === 'subscribe') subscriptions.add(readSubscribeRequest(reader))
+      if (type === 'subscribe') subscriptions.add(readSubscribeRequest(reader, context.options))
       else subscriptions.remove(subscription)
     } catch (error) {
       pushConnection.write(frames.encodeFrame('error', subscription, request.toRefusal(error).body))

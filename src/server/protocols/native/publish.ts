@@ -5,6 +5,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { kindOf } from '../../../core/channels/names.js'
 import type { NewMessage } from '../../../core/log/record.js'
 import { type MessageError, NodeError } from '../../../shared/errors.js'
+import type { Identity } from '../../http/access/authenticator.js'
 import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
 import { Fields, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
@@ -21,6 +22,7 @@ import {
   readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
+import { readTokens } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
@@ -83,11 +85,7 @@ const readItems = (reader: JsonReader, publishContext: PublishContext): readonly
  * Validates each message of a refused batch separately, and returns the errors, so that the client can resend all valid
  * messages in its next request.
  */
-const findErrors = (
-  items: readonly BatchItem[],
-  publishContext: PublishContext,
-  { identity }: BaseRequest,
-): MessageError[] =>
+const findErrors = (items: readonly BatchItem[], publishContext: PublishContext, identity: Identity): MessageError[] =>
   items.flatMap((item, index) => {
     try {
       checkMayPublish(identity, toMessage(item, publishContext, {}))
@@ -122,6 +120,7 @@ export const publishFields = new Fields({
   acked_below: (reader: JsonReader) => readInteger(reader, 'acked_below', numbers),
   ack: readAck,
   min_replicas: readMinReplicas,
+  tokens: (reader: JsonReader, { options }: PublishContext) => readTokens(reader, options),
 })
 
 /** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
@@ -143,19 +142,21 @@ export const publish = (
 ): void => {
   const publishContext = createPublishContext(request)
   const item = publishFields.readBody(body, publishContext)
+  const grant = request.admitGrants('publish', item.tokens)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publishContext) }
   const key = readHeaderKey(headers)
   if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
     refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
 
-  const parsed = { request, item, publishContext, defaults, key }
+  const parsed = { request, grant, item, publishContext, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
   else publishOne(parsed)
 }
 
 interface ParsedPublish {
   readonly request: BaseRequest
+  readonly grant: Identity | undefined
   readonly item: ReturnType<typeof publishFields.readBody>
   readonly publishContext: PublishContext
   readonly defaults: PublishDefaults
@@ -213,14 +214,14 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
     const channelCount = items.reduce((sum, each) => sum + countChannels(each), 0)
     const isAboutContent = error instanceof NodeError && !error.limit
     if (isAboutContent && channelCount <= maxMessagesPerRequest)
-      error.errors = findErrors(items, publishContext, request)
+      error.errors = findErrors(items, publishContext, parsed.grant ?? request.identity)
     throw error
   }
 }
 
 /** Passes the messages to the core, with the request's options for acknowledgement. */
-const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
+const send = ({ request, grant, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
   const { ack = 'all', min_replicas: minReplicas = 1 } = item
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
-  request.publish({ messages, ack, minReplicas, format: isPresence ? withVersions(format) : format })
+  request.publish({ messages, ack, minReplicas, grant, format: isPresence ? withVersions(format) : format })
 }

@@ -18,7 +18,7 @@ import { Fields, isNull, readInteger, readList, readString, refuse } from '../..
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
-import { encodeMessageEnd, encodeMessageStart, subscribeReaders } from '../subscribing.js'
+import { encodeMessageEnd, encodeMessageStart, readTokens, subscribeReaders } from '../subscribing.js'
 import { SubscriptionQuota, SubscriptionSet, tooMany, type UnvalidatedSubscribeRequest } from '../subscription-set.js'
 import { encodeCompactHead, type Previous } from './compact.js'
 
@@ -45,6 +45,7 @@ export const subscribeRequestFields = new Fields({
   subscription: readSubscriptionId,
   channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
   from: readFrom,
+  tokens: readTokens,
   ...subscribeReaders,
 })
 
@@ -271,15 +272,15 @@ const toSubscribeRequest = ({
  * Parses one subscription of a request. If a field is invalid, the result has that error as `fault`, so that only this
  * subscription is refused. Throws NodeError only if the text is not JSON or lacks the subscription's number.
  */
-export const readSubscribeRequest = (reader: JsonReader): NumberedSubscribeRequest =>
+export const readSubscribeRequest = (reader: JsonReader, options: HttpOptions): NumberedSubscribeRequest =>
   reader.attempt(
-    () => toSubscribeRequest(subscribeRequestFields.read(reader, 'a subscription', undefined)),
+    () => toSubscribeRequest(subscribeRequestFields.read(reader, 'a subscription', options)),
     (fault) => ({ ...toSubscribeRequest(numberField.read(reader, 'a subscription', undefined)), fault }),
   )
 
 /** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
 export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly NumberedSubscribeRequest[] => {
-  const all = readList(reader, 'subscriptions', () => readSubscribeRequest(reader))
+  const all = readList(reader, 'subscriptions', () => readSubscribeRequest(reader, options))
   // A request with too many subscriptions normally gets an error for each excess subscription only. Refuse the whole
   // request if it has more than twice the allowed number.
   if (all.length > 2 * options.maxSubscriptionsPerConnection) throw tooMany(options)

@@ -219,7 +219,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   #addSubscription(data: Buffer): void {
     this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
-    this.subscriptions.add(readSubscribeRequest(this.#read(data)))
+    this.subscriptions.add(readSubscribeRequest(this.#read(data), this.request.context.options))
   }
 
   #removeSubscription(subscription: number): void {

@@ -48,10 +48,11 @@ test('claims of the wrong form are refused, and explained', async (t) => {
   for (const sub of ['api-key', 'api-key:shop', 'no-sub:1']) await t.rejects(admit(await signed({ sub })), /reserved/)
 })
 
-test('a token may connect if it has the permission to publish or to subscribe', async (t) => {
+test('a user may connect without any permission, but a token without a user needs one', async (t) => {
   const { admit } = withTokens()
-  await t.resolves(admit(await signed({ subscribe: [], publish: 'a' })))
-  await t.rejects(admit(await signed({ subscribe: [] })), { code: 'forbidden' })
+  await t.resolves(admit(await signed({ subscribe: [] })))
+  await t.resolves(admit(await signed({ sub: undefined, subscribe: [], publish: 'a' })))
+  await t.rejects(admit(await signed({ sub: undefined, subscribe: [] })), { code: 'forbidden' })
 })
 
 test('the refusal of a genuine token names its user', async (t) => {
@@ -179,8 +180,9 @@ test('a session has only its own permissions, and is valid only while they stay 
   const session = { ...ann }
   const { admit } = withSessions(() => session)
   const known = await admit()
-  await t.rejects(admit({ permission: 'publish' }), { code: 'forbidden' })
-  await t.rejects(admit({ permission: 'publish', known }), { code: 'forbidden' })
+  await t.rejects(admit({ permission: 'purge' }), { code: 'forbidden' })
+  const publisher = await admit({ permission: 'publish', known })
+  t.throws(() => publisher.checkPublish?.('news'), { code: 'forbidden' })
   await t.resolves(admit({ known }))
   session.subscribe = 'news'
   await t.rejects(admit({ known }), /permissions of the session have changed/)
