@@ -53,11 +53,6 @@ export const coreDefaults = {
   /** How long the status shows a node that has stopped cleanly. */
   leftMs: 180_000,
   /**
-   * After the peers have acknowledged a frame, how long this node collects new records before it sends the next frame.
-   * An idle node sends a new record without this delay.
-   */
-  coalesceMs: 1.5,
-  /**
    * The longest time that a node delays replicating new records while it waits for its peers to acknowledge earlier
    * ones.
    */

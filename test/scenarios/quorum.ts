@@ -27,6 +27,22 @@ const stopCleanly = (node: ScriptedNode): void => {
   node.net.kill(node)
 }
 
+export const readyOnlyInNewView = scenario(
+  'nodes that have all lost the majority are ready again only in a new view',
+  () => {
+    const net = new ScriptedNetwork()
+    const nodes = net.start(['a', 'b'], majority)
+    const [a, b] = nodes as Three
+    const before = a.status.view.id
+    net.cut(a, b)
+    net.until(() => nodes.every(({ engine }) => !engine.ready))
+    net.heal(a, b)
+    net.pass(noticeMs)
+    const wrong = nodes.find(({ engine, status }) => !engine.ready || status.view.id === before)
+    return wrong && `${wrong.name} is ${wrong.state} in the view ${wrong.status.view.id}, which was ${before}`
+  },
+)
+
 /** c is cut off while a and b acknowledge a message. Then b crashes, and its next incarnation reaches only c. */
 const hideMessageFromC = () => {
   const net = new ScriptedNetwork()

@@ -561,7 +561,7 @@ const coreOf = (profile: Profile, prng: Prng): Partial<CoreOptions> => ({
   bootstrapMs: prng.logUniform(300, 2000),
   heartbeatMs: prng.pick([100, 250, 250]),
   suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
-  coalesceMs: prng.pick([0, 2, 2, 5]),
+  gatherMs: prng.pick([2, 10, 10, 25]),
   retransmitMs: prng.pick([50, 100, 100]),
   proposeMs: prng.pick([400, 1000, 1000]),
   publishTimeoutMs: prng.pick([1500, 4000, 10_000]),

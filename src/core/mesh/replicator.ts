@@ -45,8 +45,8 @@ const maxRecords = 2000
 
 /**
  * Sends this node's records to the other members, and batches them adaptively, like Nagle's algorithm. When idle, a
- * record is sent immediately. Under load, records are held until the previous frame is acknowledged, and then briefly
- * longer to collect more, so frames grow with the load. Unacknowledged records are retransmitted one frame at a time.
+ * record is sent immediately. Under load, records are held until the previous frame is acknowledged, so frames grow
+ * with the load. Unacknowledged records are retransmitted one frame at a time.
  */
 export class Replicator {
   readonly #members: ReplicationProgress[]
@@ -56,16 +56,8 @@ export class Replicator {
    */
   #owesAckVector = true
   #flushedMs = Number.NEGATIVE_INFINITY
-  /** When a member last acknowledged records of this node. */
-  #confirmedMs = Number.NEGATIVE_INFINITY
-  /**
-   * An estimate of how many records the next frame will have. With fewer records waiting, the frame is delayed briefly.
-   */
-  #expected = 0
   /** The sequence number of the last record that was sent to all members. */
   #sent: number
-  /** The number of new records that the last flush sent. */
-  #sentTogether = 0
 
   /** Starts to track every other member of `view`. `origin` is this node's own log. */
   constructor(
@@ -94,38 +86,19 @@ export class Replicator {
     this.#owesAckVector = true
   }
 
-  /** The time at which `flush` should be called next. */
+  /**
+   * The time at which `flush` should be called next, where 0 means immediately. Other members need the ack vector to
+   * commit, so it never waits. New records wait while the previous frame is unacknowledged.
+   */
   get nextMs(): number {
-    return this.#members.length === 0 ? Number.POSITIVE_INFINITY : Math.min(this.#ackVectorMs, this.#recordsMs)
+    if (this.#members.length === 0) return Number.POSITIVE_INFINITY
+    if (this.#owesAckVector) return 0
+    if (this.origin.received === this.#sent) return Number.POSITIVE_INFINITY
+    return this.#isConfirmed ? 0 : this.#flushedMs + this.options.gatherMs
   }
 
   get #isConfirmed(): boolean {
     return this.#members.every(({ sent, confirmed }) => confirmed >= sent)
-  }
-
-  /**
-   * When this node's ack vector must be sent. Other members need the vector to commit, so it is sent immediately,
-   * unless this node has unacknowledged records of its own and will soon send a frame anyway.
-   */
-  get #ackVectorMs(): number {
-    if (!this.#owesAckVector) return Number.POSITIVE_INFINITY
-    return this.#isConfirmed ? 0 : this.#flushedMs + this.options.coalesceMs / 2
-  }
-
-  /**
-   * When the unsent records must be sent. They wait for more records while the previous frame is unacknowledged, or
-   * while fewer are waiting than expected. 0 means immediately.
-   */
-  get #recordsMs(): number {
-    const waiting = this.#waiting
-    if (waiting === 0) return Number.POSITIVE_INFINITY
-    if (!this.#isConfirmed) return this.#flushedMs + this.options.gatherMs
-    return waiting < this.#expected ? this.#confirmedMs + this.options.coalesceMs : 0
-  }
-
-  /** The number of this node's records that have not been sent yet. */
-  get #waiting(): number {
-    return this.origin.received - this.#sent
   }
 
   /**
@@ -136,7 +109,6 @@ export class Replicator {
     if (nowMs < this.nextMs) return
     this.#owesAckVector = false
     this.#flushedMs = nowMs
-    if (this.#waiting > 0) this.#sentTogether = this.#waiting
     this.#sent = this.origin.received
     for (const [sent, members] of this.#groupBySent()) {
       let from = sent
@@ -192,10 +164,6 @@ export class Replicator {
     member.retryMs = this.options.retransmitMs
     member.resentMs = nowMs
     member.rerouted = false
-    this.#confirmedMs = nowMs
-    // Estimate the size of the next frame. The publishers whose records were just acknowledged are likely to publish
-    // again immediately, so the frame waits briefly for that many more records.
-    this.#expected = this.#waiting + this.#sentTogether
   }
 
   /**

@@ -64,7 +64,7 @@ export const meshMutants: Mutants = {
     edits: [
       ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
-    caughtBy: ['swarm', 3, 'unreported gap'],
+    caughtBy: ['swarm', 3, 'causality'],
   },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
@@ -599,7 +599,7 @@ export const meshMutants: Mutants = {
   readyInNewView: {
     file: 'core/mesh/view-change.ts',
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
-    caughtBy: ['majority', 2845, 'stale read'],
+    caughtBy: 'readyOnlyInNewView',
   },
   /** R10: a node without a majority excludes nobody for being stalled, and readmits those that it has excluded. */
   noExclusionWithoutMajority: {

@@ -7,7 +7,7 @@ import type { RecordBatch } from '../../../../src/core/peer-messages.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 
 const [self, other] = [nodeId(1), nodeId(2)]
-const [coalesceMs, gatherMs] = [10, 40]
+const gatherMs = 40
 
 interface Line {
   readonly outbox: Replicator
@@ -20,7 +20,7 @@ interface Line {
 const start = (): Line => {
   const origin = new OriginLog(self, new RecordStore())
   const view = { id: { ballot: 1, proposer: self }, members: [self, other] }
-  const outbox = new Replicator(view, origin, 0, { ...coreDefaults, coalesceMs, gatherMs }, 0)
+  const outbox = new Replicator(view, origin, 0, { ...coreDefaults, gatherMs }, 0)
   const at = (ms: number): number[] => {
     const sent: RecordBatch[] = []
     outbox.flush([origin.received, 0], ms, (_, batch) => sent.push(batch))
@@ -56,33 +56,25 @@ test('records wait for the confirmation of the last frame, but not for long', (t
   t.end()
 })
 
-test('after a confirmation, records wait for the next ones of the same publishers', (t) => {
+test('the records that have waited are sent as soon as the last frame is confirmed', (t) => {
   const { outbox, add, at } = start()
   add(3)
   at(1)
   add(2)
   outbox.confirm(other, 3, 5)
-  t.equal(outbox.nextMs, 5 + coalesceMs)
-  add(2)
-  t.strictSame(at(5), [])
-  add(1)
-  t.strictSame(at(5), [5])
-  outbox.confirm(other, 8, 6)
-  add(1)
-  t.strictSame(at(6 + coalesceMs), [1], 'no longer than this')
+  t.strictSame(at(5), [2])
   t.end()
 })
 
-test('an acknowledgement is sent immediately, or a little later if this node awaits one, too', (t) => {
+test('an acknowledgement is sent immediately, also if this node awaits one', (t) => {
   const { outbox, add, at } = start()
   outbox.scheduleAck()
   t.strictSame(at(1), [0])
   add(1)
   at(2)
-  outbox.scheduleAck()
-  t.equal(outbox.nextMs, 2 + coalesceMs / 2)
   add(2)
-  t.strictSame(at(2 + coalesceMs / 2), [2], 'new records go with it')
+  outbox.scheduleAck()
+  t.strictSame(at(2), [2], 'new records go with it')
   t.end()
 })
 
