@@ -115,7 +115,8 @@ paths:
         '101':
           description: >-
             A WebSocket with the subprotocol `carillon.v1` and JSON in text frames.
-            The schemas `SubscribeFrame` to `ErrorFrame` describe the frames.
+            The schemas `SubscribeFrame` to `ErrorFrame` describe the frames. The client may offer the extension
+            `permessage-deflate`.
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 

@@ -47,6 +47,7 @@ const counters = {
   moved: 'sum',
   streams_opened: 'sum',
   streams_slow: 'sum',
+  compression_saved_bytes: 'sum',
   auth_checks: 'sum',
   auth_failures: 'sum',
 } as const satisfies Record<string, Aggregation>

@@ -78,7 +78,10 @@ const send = async (genes: Genes): Promise<void> => {
   if (route === 'events') await post(`${path}/events`, { subscriptions: createSubscriptions(genes) }, streamMs)
   if (route !== 'socket') return
   const headers = { authorization: `Bearer ${token}` }
-  const socket = new WebSocket(`${url.replace('http', 'ws')}${path}/socket`, { headers }).on('error', () => {})
+  const socket = new WebSocket(`${url.replace('http', 'ws')}${path}/socket`, { headers, perMessageDeflate: false }).on(
+    'error',
+    () => {},
+  )
   if (await once(socket, 'open').catch(() => undefined))
     for (const each of createSubscriptions(genes)) socket.send(JSON.stringify({ type: 'subscribe', ...each }))
   await sleep(streamMs)

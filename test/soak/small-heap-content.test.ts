@@ -38,7 +38,10 @@ test('names in the requests of push connections that are behind do not fill the 
   const backlog = Array.from({ length: 50 }, (_, i) => `"large messages ${i}"`)
   const request = `{"type":"subscribe","subscription":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`
   for (let sent = 0; sent < sentBytes; sent += request.length) {
-    const socket = new WebSocket(`ws://${host}:${port}/main/bus/socket`).on('error', () => {})
+    const socket = new WebSocket(`ws://${host}:${port}/main/bus/socket`, { perMessageDeflate: false }).on(
+      'error',
+      () => {},
+    )
     t.teardown(() => socket.terminate())
     await once(socket, 'open')
     socket.send(request)

@@ -101,7 +101,7 @@ export class Sdk {
   }
 }
 
-/** A WebSocket at Centrifugo's path. It parses replies only if they are JSON. */
+/** A WebSocket at Centrifugo's path. It parses replies only if they are JSON, and compresses only on request. */
 export class PlainClient {
   readonly socket: WebSocket
   readonly replies = new Inbox<Json>()
@@ -109,7 +109,7 @@ export class PlainClient {
   #nextId = 1
 
   constructor(t: Teardown, url: string, protocols: readonly string[] = [], options: ClientOptions = {}, query = '') {
-    this.socket = new WebSocket(endpointOf(url) + query, [...protocols], options)
+    this.socket = new WebSocket(endpointOf(url) + query, [...protocols], { perMessageDeflate: false, ...options })
     this.socket.on('message', (data, isBinary) => this.replies.put(isBinary ? data : JSON.parse(String(data))))
     this.socket.on('error', () => {})
     this.closed = new Promise((resolve) => this.socket.on('close', (code, why) => resolve({ code, reason: `${why}` })))

@@ -22,7 +22,7 @@ export interface CrowdClient {
 const createClient = (kind: string): CrowdClient => ({ kind, seen: [], moves: 0, isReady: false, close() {} })
 
 const open = createNetworkIo({
-  openSocket: (url, protocols) => new WebSocket(url, protocols),
+  openSocket: (url, protocols) => new WebSocket(url, protocols, { perMessageDeflate: false }),
   describeFailure: describeNetworkError,
 })
 

@@ -1,5 +1,5 @@
 import { connect, type Socket } from 'node:net'
-import { WebSocket } from 'ws'
+import { type ClientOptions, WebSocket } from 'ws'
 
 export interface JsonFrame {
   readonly type: string
@@ -139,7 +139,7 @@ export class EventReader {
   }
 }
 
-/** A plain WebSocket client. */
+/** A plain WebSocket client. It offers compression only on request, so that the sizes in a test are those on the wire. */
 export class SocketReader {
   readonly ws: WebSocket
   readonly frames = new Inbox<JsonFrame>()
@@ -151,10 +151,13 @@ export class SocketReader {
   constructor(
     port: number,
     target: string,
-    options: { protocols?: string[]; headers?: { [name: string]: string } } = {},
+    options: { protocols?: string[]; headers?: { [name: string]: string } } & Pick<
+      ClientOptions,
+      'perMessageDeflate'
+    > = {},
   ) {
-    const { protocols = ['carillon.v1'], headers = {} } = options
-    this.ws = new WebSocket(`ws://127.0.0.1:${port}${target}`, protocols, { headers })
+    const { protocols = ['carillon.v1'], headers = {}, perMessageDeflate = false } = options
+    this.ws = new WebSocket(`ws://127.0.0.1:${port}${target}`, protocols, { headers, perMessageDeflate })
     this.ws.on('message', (data) => this.frames.put(JSON.parse(data.toString())))
     this.ws.on('error', () => {})
     this.opened = new Promise((resolve) => this.ws.on('open', resolve))

@@ -1,4 +1,5 @@
 import { connect, type Socket } from 'node:net'
+import { Inflater } from './inflater.js'
 
 export interface Frame {
   readonly opcode: number
@@ -43,6 +44,7 @@ export class RawSocket {
   readonly frames: Frame[] = []
   readonly #socket: Socket
   #bytes = Buffer.alloc(0)
+  readonly #inflater = new Inflater()
   #open = false
   #wake = (): void => {}
 
@@ -58,7 +60,7 @@ export class RawSocket {
     )
     const lines = ['GET /main/bus/socket HTTP/1.1', 'Host: t', 'Upgrade: websocket', 'Connection: Upgrade']
     const key = ['Sec-WebSocket-Version: 13', 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==']
-    // Extra headers of Autobahn's client, which must change nothing.
+    // Like Autobahn's client and every browser, it offers compression.
     const more = ['Sec-WebSocket-Extensions: permessage-deflate']
     this.#socket.write(`${[...lines, ...key, ...more].join('\r\n')}\r\n\r\n`)
   }
@@ -112,7 +114,9 @@ export class RawSocket {
     if (short === 126) length = bytes.readUInt16BE(2)
     if (short === 127) length = Number(bytes.readBigUInt64BE(2))
     if (bytes.length < at + length) return false
-    this.frames.push({ opcode: (bytes[0] ?? 0) & 0x0f, data: bytes.subarray(at, at + length) })
+    const [first = 0] = bytes
+    const payload = bytes.subarray(at, at + length)
+    this.frames.push({ opcode: first & 0x0f, data: first & 0x40 ? this.#inflater.inflate(payload) : payload })
     this.#bytes = bytes.subarray(at + length)
     return true
   }

@@ -150,6 +150,7 @@ export const families: readonly Family[] = [
   counted('carillon_messages_committed_total', 'committed', 'Messages committed here, whichever node accepted them.'),
   { type: 'counter', name: 'carillon_messages_delivered_total', labels: ['transport'], read: delivered,
     help: 'Deliveries to subscribers of this node.' },
+  counted('carillon_compression_saved_bytes_total', 'compression_saved_bytes', 'Bytes that WebSocket compression has saved in deliveries to subscribers.'),
   { type: 'gauge', name: 'carillon_subscribers', labels: ['transport'], read: subscribers,
     help: 'Waiting polls and streaming connections at this node.' },
   measured('carillon_subscriber_skew', 'skew', "Largest difference between a node's subscribers and its fair share, as a fraction of that share."),

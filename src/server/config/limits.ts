@@ -176,6 +176,7 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     longPollTimeout: { http: { longPollTimeoutMs: toMs(options.longPollTimeout) } },
     maxStreamingConnections: { http: { maxStreamingConnections: options.maxStreamingConnections } },
     heartbeatInterval: { http: { heartbeatIntervalMs: toMs(options.heartbeatInterval) } },
+    compression: { http: { compression: options.compression === 'on' } },
 
     maxConnections: {
       core: { maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections) },

@@ -216,6 +216,8 @@ const subscribing = {
     help: 'Maximum number of streaming connections (WebSocket and SSE).' },
   heartbeatInterval: { kind: 'seconds', default: http.heartbeatIntervalMs / 1000, min: 1, max: 3600,
     help: 'Interval between heartbeats on an idle streaming connection.' },
+  compression: { kind: 'choice', default: 'on', choices: ['on', 'off'],
+    help: 'Compress WebSocket messages of 512 bytes or more for clients that support it (permessage-deflate).' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option

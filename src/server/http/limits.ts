@@ -28,7 +28,7 @@ export const httpDefaults = {
   maxRequestMemoryBytes: 16 * 2 ** 20,
   /**
    * The maximum total size of unread responses on all connections. Above this limit, the clients with the most unread
-   * bytes are disconnected.
+   * bytes are disconnected. What WebSocket compression keeps is a part of this memory.
    */
   maxOutboundTotalBytes: 256 * 2 ** 20,
   /**
@@ -252,6 +252,13 @@ export const httpDefaults = {
   resubscribeMs: 5000,
   /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
   maxFragments: 4096,
+  /** Whether WebSocket clients may negotiate `permessage-deflate`. */
+  compression: true,
+  /**
+   * How many bytes are compressed in a second, which takes about a fifth of a core. A message counts once for all
+   * subscribers that share its frame. Further messages are sent without compression.
+   */
+  maxCompressedBytesPerSecond: 8 * 2 ** 20,
   /**
    * When an SSE connection ends, its client is told to reconnect after a random delay between this time and twice this
    * time.

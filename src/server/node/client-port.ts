@@ -139,11 +139,12 @@ export class ClientPort {
 
   /** Returns the memory that the client port holds. */
   measureMemory(): PortMemory {
-    const { connections, context } = this.server
+    const { connections, context, pushRegistry } = this.server
     // `unsent` can exceed its limit, because it counts the shared buffer of a broadcast once for each subscriber.
+    const unsentBytes = Math.min(connections.unsent.used, context.options.maxOutboundTotalBytes)
     return {
       userBytes: connections.memory.userBytes,
-      transitBytes: context.inbound.bytes + Math.min(connections.unsent.used, context.options.maxOutboundTotalBytes),
+      transitBytes: context.inbound.bytes + unsentBytes + pushRegistry.compressor.bytes,
     }
   }
 

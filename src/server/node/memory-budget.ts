@@ -29,7 +29,7 @@ const runtime = { bytes: 192 * mib, share: 0.6 }
 /**
  * The fixed shares, as fractions of the memory that Node.js leaves.
  * - `inbound`: request bodies that are still arriving.
- * - `outbound`: responses that clients have not read.
+ * - `outbound`: responses that clients have not read, and the dictionaries of WebSocket compression.
  * - `unacknowledged`: published messages that the cluster or JetStream has not accepted yet.
  * - `heavySubscriber`: the subscriptions of one user.
  * - `heavyPublisher`: the channels and dedup keys of one user, while the memory for messages is full.
@@ -84,7 +84,7 @@ export interface BudgetOptions extends ProcessMemory {
 export interface PortMemory {
   /** See `ConnectionMemory.userBytes`. */
   readonly userBytes: number
-  /** The request bodies that are still arriving, and the responses that clients have not read. */
+  /** The request bodies that are still arriving, the responses that clients have not read, and what compression keeps. */
   readonly transitBytes: number
 }
 

@@ -11,6 +11,8 @@ import { PushConnection } from '../http/push/connection.js'
 import type { PushRegistry } from '../http/push/registry.js'
 import type { EndReason, TransportCounts } from '../http/push/subscription.js'
 import type { HttpRequest } from '../http/request.js'
+import { CompressionContext } from '../http/websocket/compressor.js'
+import { negotiateCompression } from '../http/websocket/extensions.js'
 import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
 import { createFrameParser } from '../http/websocket/upgrade.js'
 
@@ -62,6 +64,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   readonly counts: TransportCounts
   readonly pushConnection: PushConnection
   readonly reader: FrameReader
+  readonly compression: CompressionContext | undefined
   protected subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket to which the node has not responded yet. */
   #publishing = 0
@@ -88,6 +91,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   ) {
     this.pushRegistry = pushRegistry
     this.counts = counts
+    const agreement = negotiateCompression(request)
+    this.compression = agreement && new CompressionContext(pushRegistry.compressor, agreement.hasContextTakeover)
     this.pushConnection = new PushConnection(pushRegistry, request, this)
     this.reader = new FrameReader(request, parser, this)
     request.connection.protocol = this.reader
@@ -114,6 +119,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     const { connection } = this.request
     if (!this.#isResponsive && !connection.isWaitingForNode) connection.destroy()
     this.#isResponsive = false
+    this.compression?.releaseIfIdle()
     this.ping()
   }
 

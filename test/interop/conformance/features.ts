@@ -1,6 +1,7 @@
 // The table of public features, each as an application uses it. `conformance.test.ts` runs every row on every kind of
 // node and transport, all at the same time. A row may depend on `isJetStream` only for a difference that
 // docs/integrations/jetstream.md lists. A feature that needs nodes with other options goes into `backend-features.ts`.
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { signToken, type TokenClaims } from '../../../src/index.js'
@@ -99,6 +100,24 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(Object.values((await subscription.presence()).clients), [{ user: at('ann') }])
     place.client({ ...claims, sub: at('bo') }, elsewhere).presence(at('room'), { member: at('bo') })
     await until('the join', () => events.items.some(({ type, info }) => type === 'join' && info.user === at('bo')))
+  },
+
+  'a WebSocket that offers compression sends and receives compressed messages': async (t, { at, way }) => {
+    const token = await signToken({ sub: at('ann'), publish: at('*'), subscribe: at('*') }, jwtSecret)
+    const options = { headers: { Authorization: `Bearer ${token}` }, perMessageDeflate: true }
+    const reader = new SocketReader(Number(new URL(way.url).port), '/main/bus/socket', options)
+    t.teardown(() => reader.close())
+    const [{ socket }] = await once(reader.ws, 'upgrade')
+    await reader.send({ type: 'subscribe', subscription: 1, channels: [at('a')] })
+    await reader.frames.nth(0)
+
+    const text = numbers(2000).join()
+    for (const n of numbers(5)) {
+      await reader.send({ type: 'publish', id: n, channel: at('a'), message: { n, text } })
+      const frame = await reader.frames.find(({ message }) => (message as { n?: number } | undefined)?.n === n)
+      t.match(frame, { message: { text } })
+    }
+    t.ok(socket.bytesRead < text.length, 'all messages together take fewer bytes than one')
   },
 
   'a resumable stream is read whole while it is written and afterwards, and can be cancelled': async (t, place) => {

@@ -36,6 +36,8 @@ export interface Command extends SubscribeOptions {
   readonly url?: string
   /** The URL below which the app fetches `token` and `state`. An empty token means that the user is signed out. */
   readonly backend?: string
+  /** In the first command of an app: makes centrifuge-go offer compression, as the other SDKs do by default. */
+  readonly compression?: true
   readonly channel?: string
   readonly data?: object
   readonly limit?: number

@@ -12,6 +12,7 @@ import { readsTooSlowly } from '../client-events.js'
 import type { Directory, DirectoryWatch } from '../directory.js'
 import { createErrorResponse, describeRefusal } from '../errors.js'
 import type { HttpRequest } from '../request.js'
+import type { CompressionContext } from '../websocket/compressor.js'
 import {
   allSent,
   type EndReason,
@@ -27,6 +28,8 @@ export interface ConnectionTransport {
   readonly counts: TransportCounts
   /** True if the client is known to reconnect and continue from its cursors when the node ends the connection. */
   readonly resumes?: boolean
+  /** Defined for a WebSocket whose client has negotiated compression. */
+  readonly compression?: CompressionContext | undefined
   /** Tells the client why the connection ends, and closes it. */
   end(why: EndReason): void
   /** Checks whether the client is still connected. */
@@ -105,6 +108,10 @@ export class PushConnection {
 
   get counts(): TransportCounts {
     return this.transport.counts
+  }
+
+  get compression(): CompressionContext | undefined {
+    return this.transport.compression
   }
 
   /** The open subscriptions that `addSubscription` has created. */
@@ -225,6 +232,7 @@ export class PushConnection {
     for (const subscription of this.addedSubscriptions) subscription.close()
     this.#registry.remove(this)
     this.primary?.close()
+    this.compression?.release()
 
     const { node } = this.#registry
     const willReconnect = request.connection.isLeaving || !node.serves

@@ -13,6 +13,7 @@ import { createErrorResponse, toErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import { isUnready, type NodeHandle } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
+import { Compressor } from '../websocket/compressor.js'
 import { PushConnection } from './connection.js'
 import type { PushSubscription, TransportCounts } from './subscription.js'
 import { allSent } from './subscription.js'
@@ -62,6 +63,7 @@ export class PushRegistry {
   nowMs = Math.floor(performance.now())
   /** The metrics counters of each transport, by the transport's name. */
   readonly counts = new Map<string, TransportCounts>()
+  readonly compressor: Compressor
   #opened = 0
   #slow = 0
   readonly #connections = new Set<PushConnection>()
@@ -90,6 +92,7 @@ export class PushRegistry {
   constructor(private readonly context: PortContext) {
     this.node = context.node
     this.options = context.options
+    this.compressor = new Compressor(context.options)
     this.#quota = new Quota(context.options.maxStreamingConnections, context.options)
   }
 
@@ -119,7 +122,11 @@ export class PushRegistry {
   }
 
   counters(): CounterValues {
-    return { streams_opened: this.#opened, streams_slow: this.#slow }
+    return {
+      streams_opened: this.#opened,
+      streams_slow: this.#slow,
+      compression_saved_bytes: this.compressor.savedBytes,
+    }
   }
 
   /** How many more push connections the node can accept, whichever tenant opens them. */
@@ -222,7 +229,8 @@ export class PushRegistry {
    * buffer for each of them. Small deliveries never wait, so that slow readers cannot stall the other clients.
    */
   postponeIfFull(subscription: PushSubscription, { messages }: Delivery): boolean {
-    if (this.context.connections.unsentCopyBytes < this.options.maxOutboundTotalBytes) return false
+    const usedBytes = this.context.connections.unsentCopyBytes + this.compressor.bytes
+    if (usedBytes < this.options.maxOutboundTotalBytes) return false
     const bytes = messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
     if (bytes <= smallUnsentBytes) return false
     this.#postponed.add(subscription)

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
 import type { Delivery, Effect, From, Membership } from '../../../core/step.js'
-import { type Output, toWritable } from '../../runtime/rope.js'
+import { type Output, Rope, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
 import { createErrorResponse, type ErrorResponse } from '../errors.js'
@@ -13,12 +13,19 @@ import type { HttpOptions } from '../limits.js'
 import type { NodeHandle, ResultHandler } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
 import { formatFrom } from '../start-position.js'
+import type { CompressionContext } from '../websocket/compressor.js'
 
 /** The value of `unsentSinceMs` while the socket has sent everything. It is later than every time. */
 export const allSent = Number.POSITIVE_INFINITY
 
 /** Why the node ends a push connection or a subscription: an error, or a client that reads too slowly. */
 export type EndReason = ErrorResponse | 'slow'
+
+/** WebSocket frames whose bytes depend on the connection's compression. */
+export interface CompressibleOutput {
+  /** Returns the bytes, and advances the connection's dictionary. So the caller must write them, before any others. */
+  encodeFor(compression: CompressionContext | undefined): Output
+}
 
 /**
  * Encodes messages and heartbeats for one transport, such as SSE or WebSocket. A batch of messages (a `Delivery`) that
@@ -29,7 +36,7 @@ export interface Format {
    * Encodes a batch of messages, preceded by a gap event if the subscriber has missed some. `at` is the subscriber's
    * cursor before this batch.
    */
-  encodeDelivery(delivery: Delivery, at: string): Output
+  encodeDelivery(delivery: Delivery, at: string): Output | CompressibleOutput
   /** Encodes a heartbeat. `moved` is true if the cursor differs from the last cursor that the subscriber was sent. */
   encodeHeartbeat(cursor: string, moved: boolean): Output
 }
@@ -69,6 +76,7 @@ interface OwningConnection {
   readonly request: HttpRequest
   readonly counts: TransportCounts
   readonly primary: PushSubscription | undefined
+  readonly compression?: CompressionContext | undefined
   readonly isClosed: boolean
   onRoomJoined(): void
   removeSubscription(subscription: PushSubscription): void
@@ -392,9 +400,11 @@ export class PushSubscription implements ResultHandler {
   }
 
   /** Writes like `PushConnection.write`, but normally without reading any field of the connection. */
-  #write(body: Output): void {
+  #write(output: Output | CompressibleOutput): void {
     const { socket } = this
     if (this.isClosed) return
+    const isEncoded = typeof output === 'string' || output instanceof Rope
+    const body = isEncoded ? output : output.encodeFor(this.#connection.compression)
     this.writtenMs = this.#scheduler.nowMs
     const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
     if (body.length > 0) socket.write(toWritable(body), 'latin1')

@@ -15,6 +15,7 @@ import { missing } from '../../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import type { PushConnection } from '../push/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../request.js'
+import { inflate, inflateStart } from './deflate.js'
 import { MessagePreview, maskBytes } from './preview.js'
 
 /** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
@@ -24,6 +25,12 @@ const wholePong = 0x8a
 /** The bits of the first header byte that mark the last frame of a message, and a control frame such as a ping. */
 const finalBit = 0x80
 const controlBit = 0x08
+/** The bit that marks the first frame of a compressed message (RFC 7692, section 6). */
+const compressedBit = 0x40
+
+/** The close codes for a message whose data is invalid, and for one that is too large (RFC 6455, section 7.4.1). */
+const invalidData = 1007
+const tooLarge = 1009
 
 /** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `maxShort`. */
 const maskBit = 0x80
@@ -36,8 +43,8 @@ const maxMedium = 0xffff
 /**
  * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
  */
-export const encodeFrameHead = (bytes: number, isBinary = false): ByteString => {
-  const firstByte = isBinary ? wholeBinary : wholeText
+export const encodeFrameHead = (bytes: number, isBinary = false, isCompressed = false): ByteString => {
+  const firstByte = (isBinary ? wholeBinary : wholeText) | (isCompressed ? compressedBit : 0)
   if (bytes <= maxShort) return String.fromCharCode(firstByte, bytes)
   if (bytes <= maxMedium) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
   // A long header has two bytes, followed by the length in eight bytes.
@@ -64,6 +71,13 @@ const maxFreeBuffers = 4
 /** While a message is being handled, this many bytes are not charged to the client's memory quota. */
 const maxFreeBusyBytes = 2048
 
+/** A complete WebSocket message as it has arrived. */
+interface ReceivedMessage {
+  readonly payload: Buffer
+  readonly isBinary: boolean
+  readonly isCompressed: boolean
+}
+
 /** The callbacks through which a `FrameReader` reports to the protocol that runs on its WebSocket. */
 export interface FrameListener {
   /**
@@ -77,6 +91,8 @@ export interface FrameListener {
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   onLimitExceeded(error: unknown): void
   readonly pushConnection: PushConnection
+  /** Defined if the client has negotiated compression, and so may compress its messages. */
+  readonly compression: object | undefined
   /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
   readonly deadlineMs?: number | undefined
   /** The current size limit of a message in bytes, if it is below the port's `maxClientFrameBytes`. */
@@ -150,6 +166,8 @@ export class FrameReader implements ConnectionHandler {
   #missing: number | undefined
   /** True between the first and the last fragment of a message. */
   #isFragmented = false
+  /** The type of the incomplete message if it is compressed. The `ws` library is told that it is plain binary data. */
+  #compressedType: 'text' | 'binary' | undefined
   /** The number of bytes of the incomplete message that the `ws` library is buffering. */
   #bufferedBytes = 0
   /** The size that the headers of the incomplete message's frames have announced. */
@@ -203,7 +221,15 @@ export class FrameReader implements ConnectionHandler {
     this.#link = link
     this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
       link.ws = ws
-      ws.on('message', (data, isBinary) => this.#dispatch(data as Buffer, isBinary))
+      ws.on('message', (data, isBinary) => {
+        const type = this.#compressedType
+        this.#compressedType = undefined
+        this.#dispatch({
+          payload: data as Buffer,
+          isBinary: isBinary && type !== 'text',
+          isCompressed: type !== undefined,
+        })
+      })
       // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
       // a close frame, which must be the last frame on the socket.
       ws.on('error', () => this.listener.pushConnection.close())
@@ -217,7 +243,9 @@ export class FrameReader implements ConnectionHandler {
    * returns the frame's length in bytes. Returns undefined for any other input.
    */
   #readPlain(input: Buffer): number | undefined {
-    const [firstByte, secondByte = 0] = input
+    const [markedByte = 0, secondByte = 0] = input
+    const isCompressed = this.#startsCompressed(markedByte)
+    const firstByte = isCompressed ? markedByte - compressedBit : markedByte
     const isMessage = firstByte === wholeText || firstByte === wholeBinary
     if (!isMessage && firstByte !== wholePong) return undefined
 
@@ -237,10 +265,21 @@ export class FrameReader implements ConnectionHandler {
     for (let i = 0; i < length; i++)
       data[i] = (input[payloadStart + i] as number) ^ (input[maskStart + (i & 3)] as number)
 
+    const isBinary = firstByte === wholeBinary
     if (firstByte === wholePong) this.listener.onPong()
-    else if (firstByte === wholeBinary || isUtf8(data)) this.#dispatch(data, firstByte === wholeBinary)
+    else if (isBinary || isCompressed || isUtf8(data)) this.#dispatch({ payload: data, isBinary, isCompressed })
     else return undefined
     return payloadStart + length
+  }
+
+  /**
+   * True if a frame with this first byte starts a compressed message. On any other frame, and without the extension,
+   * `compressedBit` is a protocol error, which `ws` reports.
+   */
+  #startsCompressed(firstByte: number): boolean {
+    const unmarked = (firstByte | finalBit) ^ compressedBit
+    const isMarkedMessage = unmarked === wholeText || unmarked === wholeBinary
+    return isMarkedMessage && this.listener.compression !== undefined
   }
 
   /**
@@ -259,6 +298,7 @@ export class FrameReader implements ConnectionHandler {
    * unconsumed byte.
    */
   #feed(bytes: Buffer, at: number, size: number): number {
+    const isFrameStart = this.#head.length === 0
     // Collect header bytes until the header's length field is complete. It tells how many bytes of the frame follow.
     let end = at
     while (this.#missing === undefined && end < size) {
@@ -293,9 +333,22 @@ export class FrameReader implements ConnectionHandler {
       this.#deadlineMs ??= this.#timeLimit()
     }
 
-    this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
+    const part = Buffer.from(bytes.subarray(at, end))
+    if (isFrameStart) this.#hideCompression(part)
+    this.#openLink().emit('data', part)
     if (this.#preview?.text.length === previewBytes) void this.#showPreview(this.#preview)
     return end
+  }
+
+  /**
+   * Rewrites the first byte of a compressed message, so that the `ws` library collects it as binary data. The library
+   * would otherwise keep a decompressor for the connection, and inflate outside the work queue.
+   */
+  #hideCompression(frameStart: Buffer): void {
+    const [firstByte = 0] = frameStart
+    if (!this.#startsCompressed(firstByte)) return
+    this.#compressedType = (firstByte | finalBit) === (wholeText | compressedBit) ? 'text' : 'binary'
+    frameStart[0] = firstByte & finalBit ? wholeBinary : wholeBinary - finalBit
   }
 
   /**
@@ -305,7 +358,9 @@ export class FrameReader implements ConnectionHandler {
   async #showPreview({ text }: MessagePreview): Promise<void> {
     const { connection } = this.request
     connection.pause()
-    const mayContinue = await this.listener.preview?.(Buffer.from(text, 'latin1'))
+    const received = Buffer.from(text, 'latin1')
+    const start = this.#compressedType ? inflateStart(received, received.length) : received
+    const mayContinue = await this.listener.preview?.(start)
     this.#preview = undefined
     if (!this.isOpen) connection.end()
     else if (mayContinue) connection.resume()
@@ -337,18 +392,18 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /** Passes a complete message to the listener: immediately if the node has time, or else through the work queue. */
-  #dispatch(data: Buffer, isBinary: boolean): void {
+  #dispatch(message: ReceivedMessage): void {
     const { request } = this
     const { connection, context } = request
-    if (request.tryNow(() => this.#handle(data, isBinary, false))) return
+    if (request.tryNow(() => this.#handle(message, false))) return
 
     // Count an empty message as one byte, because 0 means that no message is waiting.
-    this.#waitingBytes = Math.max(1, data.length)
+    this.#waitingBytes = Math.max(1, message.payload.length)
     connection.pause()
     const pass = (isLate = false): void => {
       // Pass the queued WebSocket message to the listener. Skip it if the client has exceeded a limit in the meantime,
       // which resets `#waitingBytes` to 0.
-      if (this.#waitingBytes > 0) this.#handle(data, isBinary, isLate)
+      if (this.#waitingBytes > 0) this.#handle(message, isLate)
       this.#waitingBytes = 0
       this.charge()
       connection.resume()
@@ -361,12 +416,60 @@ export class FrameReader implements ConnectionHandler {
   /**
    * Passes a message to the listener. If the listener handles it asynchronously, reading pauses until it has finished.
    */
-  #handle(data: Buffer, isBinary: boolean, isLate: boolean): void {
-    const pending = this.listener.onMessage(data, isBinary, isLate)
+  #handle(message: ReceivedMessage, isLate: boolean): void {
+    const data = message.isCompressed ? this.#inflate(message) : message.payload
+    if (!data) return
+    const pending = this.listener.onMessage(data, message.isBinary, isLate)
     if (!pending || !this.isOpen) return
-    this.#busyBytes = data.length
-    this.request.connection.pause()
+    this.#pauseFor(data.length)
     void pending.then(() => this.#finish())
+  }
+
+  /**
+   * Inflates a message. That happens only in the client's turn, so the work queue charges the client for the time, and
+   * a queued message stays small. Returns undefined if the message is refused, or must first be previewed.
+   */
+  #inflate(message: ReceivedMessage): Buffer | undefined {
+    const { maxBytes = this.request.context.options.maxClientFrameBytes, previewBytes = maxBytes } = this.listener
+    const data = inflate(message.payload, Math.min(previewBytes, maxBytes))
+    if (data === 'too_large' && previewBytes < maxBytes) void this.#previewCompressed(message, previewBytes)
+    else if (data === 'too_large') this.#fail(tooLarge, `a message is at most ${maxBytes} bytes`)
+    else if (data === 'invalid') this.#fail(invalidData, 'a compressed message is not valid DEFLATE data')
+    else if (!message.isBinary && !isUtf8(data)) this.#fail(invalidData, 'a text message is not valid UTF-8')
+    else if (this.#admits(data.length)) return data
+    return undefined
+  }
+
+  /** Returns true if the client's memory quota has room for an inflated message. Otherwise ends the connection. */
+  #admits(bytes: number): boolean {
+    if (bytes <= maxFreeBusyBytes) return true
+    this.#waitingBytes = bytes
+    this.charge()
+    const isAdmitted = this.#waitingBytes > 0
+    this.#waitingBytes = 0
+    return isAdmitted
+  }
+
+  /** Shows the start of a message that is long only when inflated, and handles the message if the listener allows it. */
+  async #previewCompressed(message: ReceivedMessage, previewBytes: number): Promise<void> {
+    this.#pauseFor(message.payload.length + previewBytes)
+    const mayContinue = await this.listener.preview?.(inflateStart(message.payload, previewBytes))
+    this.#finish()
+    if (mayContinue && this.isOpen) this.#dispatch(message)
+    this.charge()
+  }
+
+  /** Fails the connection (RFC 6455, section 7.1.7): sends a close frame, and reads nothing more. */
+  #fail(code: number, reason: string): void {
+    this.listener.pushConnection.close()
+    this.close(code, reason)
+    this.request.connection.end()
+  }
+
+  /** Pauses reading until `#finish` is called, while the listener holds this many bytes. */
+  #pauseFor(bytes: number): void {
+    this.#busyBytes = bytes
+    this.request.connection.pause()
   }
 
   /** Resumes reading after the listener has handled a message asynchronously. */

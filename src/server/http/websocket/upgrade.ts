@@ -6,13 +6,14 @@ import { refuse } from '../../json/fields.js'
 import { isSameOrigin } from '../access/cors.js'
 import type { HttpOptions } from '../limits.js'
 import type { HttpRequest } from '../request.js'
+import { type Agreement, negotiateCompression } from './extensions.js'
 
 /** How long the node waits for a client to respond to a close frame, before it destroys the socket. */
 const closeMs = 2000
 
 /**
- * Creates the object with which the `ws` library parses frames. Compression is turned off, because it would cost memory
- * for each client and time for each message.
+ * Creates the object with which the `ws` library parses frames. Its own compression is turned off, because it keeps
+ * a compressor and a decompressor for each client.
  */
 export const createFrameParser = ({ maxClientFrameBytes, maxFragments }: HttpOptions): WebSocketServer => {
   const options: ServerOptions & { readonly closeTimeout: number } = {
@@ -66,13 +67,18 @@ export const chooseSubprotocol = ({ headers }: HttpRequest, supported: readonly 
 }
 
 /** Returns the response that completes the handshake (RFC 6455, section 4.2.2). */
-export const formatUpgrade = (request: HttpRequest, subprotocols: readonly string[]): string => {
+export const formatUpgrade = (
+  request: HttpRequest,
+  subprotocols: readonly string[],
+  compression?: Agreement,
+): string => {
   // The specification prescribes this hash of the client's key and a fixed GUID.
   const accept = hash('sha1', `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`, 'base64')
   const chosen = chooseSubprotocol(request, subprotocols)
   const protocol = chosen ? `Sec-WebSocket-Protocol: ${chosen}\r\n` : ''
+  const extension = compression ? `Sec-WebSocket-Extensions: ${compression.response}\r\n` : ''
   const head = 'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n'
-  return `${head}Sec-WebSocket-Accept: ${accept}\r\n${protocol}\r\n`
+  return `${head}Sec-WebSocket-Accept: ${accept}\r\n${protocol}${extension}\r\n`
 }
 
 /** Completes the handshake, and calls `begin`, which must replace the connection's handler. */
@@ -81,7 +87,7 @@ export const upgrade = (request: HttpRequest, subprotocols: readonly string[], b
   // Cork the socket, so that the upgrade response and the first frame are sent in one packet.
   connection.socket.cork()
   try {
-    connection.socket.write(formatUpgrade(request, subprotocols), 'latin1')
+    connection.socket.write(formatUpgrade(request, subprotocols, negotiateCompression(request)), 'latin1')
     begin()
     connection.proceed()
   } finally {

@@ -3,6 +3,7 @@ import { type Retention, retainsOnlyNewest } from '../../../core/channels/retent
 import type { Delivery } from '../../../core/step.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Authorized } from '../../http/base-request.js'
+import type { CompressibleOutput } from '../../http/push/subscription.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
@@ -76,7 +77,7 @@ export class ChannelSubscription extends Subscription {
    * Encodes a delivery as pushes. The protocol has no gap event, so after a gap the client is told to subscribe again,
    * and the reply says whether it has lost messages.
    */
-  encodeDelivery(delivery: Delivery): Output {
+  encodeDelivery(delivery: Delivery): Output | CompressibleOutput {
     if (!delivery.gap) return this.owner.encoder.publications.get(delivery)
 
     // These messages are not sent. Cancel their count in the metrics, which `PushSubscription` is about to add.

@@ -3,6 +3,7 @@
 import { LRUCache } from 'lru-cache'
 import type { DeliveredMessage, Delivery } from '../../../core/step.js'
 import { LastResult } from '../../http/response.js'
+import { FrameBatch, isCompressible } from '../../http/websocket/frame-batch.js'
 import { encodeFrame } from '../../http/websocket/frames.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import type { Codec } from './codec.js'
@@ -48,6 +49,10 @@ export const toPublication = (message: DeliveredMessage) => {
 
 const noAttributes = {}
 
+const toPush = (message: DeliveredMessage): object => ({
+  push: { channel: message.channel, pub: toPublication(message) },
+})
+
 const toJsonBytes = (value: unknown): Buffer | undefined =>
   value === undefined ? undefined : Buffer.from(JSON.stringify(value))
 
@@ -59,9 +64,13 @@ export const toMemberEntry = ({ id, info, state }: { id: string; info: unknown; 
 
 export class Encoder {
   /** The pushes for the messages of a delivery. */
-  readonly publications = new LastResult(({ messages }: Delivery) => {
-    const pushes = messages.map((message) => ({ push: { channel: message.channel, pub: toPublication(message) } }))
-    return this.encode(pushes)
+  readonly publications = new LastResult((delivery: Delivery) => {
+    if (!isCompressible(delivery)) return this.encode(delivery.messages.map(toPush))
+    const { codec } = this
+    const format = codec.isBinary ? 'centrifuge-protobuf' : 'centrifuge-json'
+    const batch = new FrameBatch(codec.isBinary)
+    for (const message of delivery.messages) batch.addMessage(message, format, '', codec.encode(toPush(message)))
+    return batch
   })
   /**
    * The latest result of `encodeChanges`, with its arguments as `key`. It is cached, because the subscribers of a room

@@ -5,7 +5,13 @@ import type { Delivery } from '../../../core/step.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { PushConnection } from '../../http/push/connection.js'
-import type { Format, PushSubscription, SubscriptionTransport, TransportCounts } from '../../http/push/subscription.js'
+import type {
+  CompressibleOutput,
+  Format,
+  PushSubscription,
+  SubscriptionTransport,
+  TransportCounts,
+} from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { FrameReader } from '../../http/websocket/frames.js'
 import type { Output } from '../../runtime/rope.js'
@@ -54,7 +60,7 @@ export abstract class Subscription implements SubscriptionTransport, Format {
 
   /** Starts the deliveries. Rejects with a NodeError. */
   abstract start(authorized: Authorized, params: Params): Promise<void>
-  abstract encodeDelivery(delivery: Delivery): Output
+  abstract encodeDelivery(delivery: Delivery): Output | CompressibleOutput
   abstract onStarted(cursor: string): void
   abstract onCaughtUp(): void
 

@@ -14,6 +14,7 @@ import type { Format, SubscriptionTransport } from '../../http/push/subscription
 import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
 import { formatFrom, parseFrom } from '../../http/start-position.js'
+import { FrameBatch, isCompressible } from '../../http/websocket/frame-batch.js'
 import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
@@ -57,6 +58,8 @@ export interface Framing {
   add(builder: RopeBuilder, before: ByteString, middle: ByteString, after: ByteString): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
   wrap(frames: Output): Output
+  /** True if the frames are WebSocket messages, which a `FrameBatch` can compress. */
+  readonly canCompress?: boolean
 }
 
 /**
@@ -81,7 +84,7 @@ export class Frames {
   #cached: {
     readonly previousId: string | undefined
     readonly subscription: number | undefined
-    readonly body: Output
+    readonly body: Output | FrameBatch
   }[] = []
   #compact: Frames | undefined
 
@@ -136,7 +139,12 @@ export class Frames {
    * ones. `at` is the subscriber's cursor before the delivery, and `previous` the message to which compact frames may
    * refer.
    */
-  #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string, previous?: Previous): Output {
+  #encodeDelivery(
+    subscription: number | undefined,
+    delivery: Delivery,
+    at: string,
+    previous?: Previous,
+  ): Output | FrameBatch {
     if (this.#delivery !== delivery) {
       const last = this.isCompact ? delivery.messages.at(-1) : undefined
       this.#delivery = delivery
@@ -150,8 +158,9 @@ export class Frames {
     }
 
     const builder = new RopeBuilder()
-    addDelivery(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
-    const body = this.framing.wrap(builder.end())
+    const batch = this.framing.canCompress && isCompressible(delivery) ? new FrameBatch() : undefined
+    addDelivery(batch ?? this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
+    const body = batch ?? this.framing.wrap(builder.end())
     // A gap frame has the subscriber's own cursor, so it cannot be shared.
     if (!delivery.gap && this.#cached.length < maxCached) this.#cached.push({ subscription, previousId, body })
     return body
@@ -295,9 +304,12 @@ const encodeFrameStart = (type: string, subscription: number | undefined): ByteS
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
 
 /** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
-const addFrame = (framing: Framing, builder: RopeBuilder, start: ByteString, object: ByteString): void =>
+const addFrame = (framing: Framing | FrameBatch, builder: RopeBuilder, start: ByteString, object: ByteString): void => {
   // Drop the opening brace of `object`. If it has no properties, drop the comma at the end of `start`, too.
-  framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
+  const before = object === '{}' ? start.slice(0, -1) : start
+  if (framing instanceof FrameBatch) framing.add(before + object.slice(1))
+  else framing.add(builder, before, '', object.slice(1))
+}
 
 const encodeJson = (members: object): ByteString => toByteString(JSON.stringify(members))
 
@@ -307,7 +319,7 @@ const encodeJson = (members: object): ByteString => toByteString(JSON.stringify(
  * right after the `gap` frame is told about the gap again.
  */
 const addDelivery = (
-  framing: Framing,
+  framing: Framing | FrameBatch,
   builder: RopeBuilder,
   subscription: number | undefined,
   delivery: Delivery,
@@ -323,7 +335,13 @@ const addDelivery = (
   const start = encodeFrameStart('message', subscription)
   for (const message of messages) {
     const head = compact && encodeCompactHead(subscription, message, compact.previous)
-    framing.add(builder, head || start + encodeMessageStart(message), message.tail, encodeMessageEnd(message))
+    // Only `prefix` has the subscription's number, so all subscribers can share the compressed form of the rest.
+    const prefix = head || start
+    const fields = head ? '' : encodeMessageStart(message)
+    const end = encodeMessageEnd(message)
+    if (framing instanceof FrameBatch)
+      framing.addMessage(message, head ? 'compact' : 'plain', prefix, fields + message.tail + end)
+    else framing.add(builder, prefix + fields, message.tail, end)
     if (compact) compact.previous = message
   }
 }

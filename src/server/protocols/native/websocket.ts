@@ -93,6 +93,7 @@ const frames = new Frames({
     builder.add(after)
   },
   wrap: (body) => body,
+  canCompress: true,
 })
 
 /** A ping without a payload (RFC 6455, section 5.5.2). */

@@ -86,7 +86,8 @@ for (const encoding of encodings)
   test(`${encoding}: each command gets one reply, or the socket closes with "bad request"`, async (t) => {
     const server = new NodeClient(t, await startNode(t, { retentionCount: 20 }))
     await fuzz(t, { short: 80, long: 1500 }, async (prng) => {
-      const client = new PlainClient({ teardown() {} }, server.url, [`centrifuge-${encoding}`])
+      const perMessageDeflate = prng.chance(0.5) && { threshold: 0 }
+      const client = new PlainClient({ teardown() {} }, server.url, [`centrifuge-${encoding}`], { perMessageDeflate })
       const drawn = Array.from({ length: prng.integer(1, 12) }, () => drawCommand(prng))
       const commands = [
         { method: 'connect', params: [] },

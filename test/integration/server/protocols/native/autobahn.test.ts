@@ -1,7 +1,9 @@
 // The cases of the Autobahn test suite (fuzzingclient) that concern a server, under its numbers. The suite expects an
 // echo. Here a valid publish gets a response, any other text is closed with 4400, and binary with 1003. Sections 12 and
-// 13 test compression, which the node never accepts. Section 9 tests sizes, section 10 fragments.
+// 13 test compression. Section 9 tests sizes, section 10 fragments.
+import { deflateRawSync } from 'node:zlib'
 import { test } from 'tap'
+import { compressedRsv, deflated } from '../../../../support/inflater.js'
 import { NodeClient } from '../../../../support/node-client.js'
 import { closing, frame, RawSocket } from '../../../../support/raw-socket.js'
 import { startNode } from '../../../../support/test-nodes.js'
@@ -183,7 +185,42 @@ const sizes: readonly Case[] = [
   ],
 ]
 
-for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes })) {
+const marked = { rsv: compressedRsv }
+const compressed = (data: string | Buffer, level?: number): Buffer => frame(1, deflated(data, level), marked)
+const blocks = deflated(sized(90))
+const firstBlocks = frame(1, blocks.subarray(0, 20), { ...marked, fin: false })
+const lastBlocks = frame(0, blocks.subarray(20))
+
+const compression: readonly Case[] = [
+  ...[80, 4096, 131_072, 2 ** 21].map(
+    (size): Case => [`12.1 a text of ${size} bytes`, [compressed(sized(size))], published],
+  ),
+  ['a stored block of more than 64 KiB', [compressed(sized(70_000), 0)], published],
+  ['a final block', [frame(1, Buffer.concat([deflateRawSync(sized(80)), Buffer.of(0)]), marked)], published],
+  ['fragments with a ping between them', [firstBlocks, ping('x'), lastBlocks], { responses: 1, pongs: ['x'] }],
+  [
+    'plain and compressed texts in turn',
+    [firstBlocks, lastBlocks, text, compressed(sized(80)), text],
+    { responses: 4 },
+  ],
+  ['an empty text', [compressed('')], { code: 4400 }],
+  ['binary', [frame(2, blocks, marked)], { code: 1003 }],
+  ['data that is no DEFLATE', [frame(1, Buffer.of(0xff, 0xff), marked), text, ping()], notText],
+  ['a text that is no UTF-8', [compressed(holding(0xc0, 0xaf)), text], notText],
+  // This is the second message of RFC 7692, section 7.2.3.2.
+  [
+    'a reference to an earlier message',
+    [text, frame(1, Buffer.from('f200110000', 'hex'), marked)],
+    { responses: 1, code: 1007 },
+  ],
+  ['a text that inflates beyond the limit', [compressed(sized(2 ** 21 + 1)), text], { code: 1009 }],
+  ['RSV 4 in a continuation', [firstBlocks, frame(0, blocks.subarray(20), marked)], broken],
+  ['RSV 4 in a ping', [frame(9, '', marked)], broken],
+  ['RSV 4 in a pong', [frame(10, '', marked)], broken],
+  ['a compressed text within a text', [first, compressed(sized(80))], broken],
+]
+
+for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes, compression })) {
   test(`the node passes the Autobahn cases for ${title}`, async (t) => {
     const server = new NodeClient(
       t,

@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import type { Prng } from '../../../../../src/tools/verify/prng.js'
 import { fuzz, must } from '../../../../support/fuzz.js'
+import { compressedRsv, deflated } from '../../../../support/inflater.js'
 import { mutated, pieces } from '../../../../support/mutate.js'
 import { NodeClient } from '../../../../support/node-client.js'
 import type { JsonFrame, SocketReader } from '../../../../support/push-clients.js'
@@ -67,20 +68,22 @@ const oddRequest = (prng: Prng): string => {
   return `{${prng.sample(members, 1, members.length).join(',')}}`
 }
 
-/** A text as one frame, or in fragments with control frames between them. */
+/** A text, compressed or not, as one frame or in fragments with control frames between them. */
 const framed = (text: string, prng: Prng): Buffer => {
-  const bytes = Buffer.from(text)
-  if (prng.chance(0.7)) return frame(opcode.text, bytes)
+  const rsv = prng.pick([0, compressedRsv])
+  const bytes = rsv === 0 ? Buffer.from(text) : deflated(text, prng.below(10))
+  if (prng.chance(0.7)) return frame(opcode.text, bytes, { rsv })
   const parts = pieces(bytes, prng)
   const frames = parts.flatMap((part, i) => {
-    const own = frame(i === 0 ? opcode.text : 0, part, { fin: i === parts.length - 1 })
+    const own = frame(i === 0 ? opcode.text : 0, part, { fin: i === parts.length - 1, rsv: i === 0 ? rsv : 0 })
     return prng.chance(0.2) ? [frame(opcode.ping, 'between'), own] : [own]
   })
   return Buffer.concat(frames)
 }
 
 const oddFrame = (prng: Prng): Buffer => {
-  const kind = prng.below(10)
+  const kind = prng.below(11)
+  if (kind === 10) return frame(opcode.text, deflated(' '.repeat(prng.below(200_000))), { rsv: compressedRsv })
   if (kind < 5) return framed(oddRequest(prng), prng)
   if (kind === 5) return frame(prng.below(16), 'x'.repeat(prng.below(200)), { fin: prng.chance(0.7) })
   if (kind === 6) return frame(opcode.text, 'x', { length: BigInt(Math.floor(prng.logUniform(1, 2 ** 62))) })
@@ -191,7 +194,8 @@ const planOf = (prng: Prng, name: string): Plan => {
     if (kind === 0) texts.push(`{"type":"subscribe","subscription":${id},"channels":["b","c"]}`)
     else if (kind === 1) texts.push(`{"subscription":${id},"type":"unsubscribe"}`)
     else {
-      texts.push(`{"type":"publish","id":${id},"channel":"a ${name}","message":{"n":${id}},"key":"${name} ${id}"}`)
+      const message = JSON.stringify({ n: id, text: name.repeat(prng.below(400)) })
+      texts.push(`{"type":"publish","id":${id},"channel":"a ${name}","message":${message},"key":"${name} ${id}"}`)
       published.push(id)
     }
   }

@@ -18,6 +18,7 @@ import (
 type Command struct {
 	App, Type, URL, Backend, Channel       string
 	GetToken, GetState, JoinLeave, Reverse bool
+	Compression                            bool
 	Limit                                  int32
 	Data                                   json.RawMessage
 }
@@ -49,6 +50,7 @@ func newApp(command Command) *App {
 	app := &App{id: command.App, backend: command.Backend}
 	client := centrifuge.NewJsonClient(command.URL, centrifuge.Config{
 		GetToken:          func(centrifuge.ConnectionTokenEvent) (string, error) { return app.fetchToken("") },
+		EnableCompression: command.Compression,
 		ReadTimeout:       time.Minute,
 		WriteTimeout:      time.Minute,
 		HandshakeTimeout:  time.Minute,

@@ -1,0 +1,71 @@
+// Compresses and inflates the payload of one WebSocket message (RFC 7692, section 7.2). Nothing here keeps any state.
+import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
+import type { ByteString } from '../../../shared/byte-string.js'
+
+/** How far back DEFLATE can refer (RFC 1951, section 2). */
+export const windowBytes = 32 * 1024
+
+/** The last of zlib's fast levels. The slower default level saves only another 6 % of a typical JSON message. */
+const level = 3
+
+/** A flush ends with these bytes. The sender removes them from each message, and the receiver appends them again. */
+const flushMark = Buffer.from([0x00, 0x00, 0xff, 0xff])
+const finishFlush = constants.Z_SYNC_FLUSH
+
+/**
+ * Compresses `text` for a receiver that has last inflated `dictionary`, and then `prefixBytes` further bytes. The
+ * result does not depend on what those bytes are: they are represented by NUL characters, which never occur in JSON,
+ * so nothing can refer to them. Only JSON may therefore have a prefix.
+ */
+export const deflate = (text: ByteString, dictionary?: ByteString, prefixBytes = 0): ByteString => {
+  const window = dictionary && { dictionary: Buffer.from(dictionary + '\0'.repeat(prefixBytes), 'latin1') }
+  const blocks = deflateRawSync(Buffer.from(text, 'latin1'), { level, finishFlush, ...window })
+  return blocks.toString('latin1', 0, blocks.length - flushMark.length)
+}
+
+/**
+ * Returns a block that holds a short text without compression (RFC 1951, section 3.2.4), and that the result of
+ * `deflate` may follow. Its header has the block's type, the length, and the length's complement.
+ */
+export const encodeStoredBlock = (text: ByteString): ByteString => {
+  if (text === '') return ''
+  const low = text.length & 0xff
+  const high = text.length >> 8
+  return String.fromCharCode(0, low, high, low ^ 0xff, high ^ 0xff) + text
+}
+
+/** Inflates blocks. zlib stops as soon as its output exceeds `maxBytes`. */
+const inflateBlocks = (blocks: Buffer, maxBytes: number): Buffer | 'too_large' | 'invalid' => {
+  // The result is a part of one chunk, and keeps all of it in memory. So a short message gets a small chunk.
+  const chunkSize = Math.min(constants.Z_MIN_CHUNK + 8 * blocks.length, windowBytes)
+  try {
+    return inflateRawSync(blocks, { finishFlush, chunkSize, maxOutputLength: maxBytes })
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE' ? 'too_large' : 'invalid'
+  }
+}
+
+/** Inflates the payload of a client's message, unless it is invalid or expands to more than `maxBytes`. */
+export const inflate = (payload: Buffer, maxBytes: number): Buffer | 'too_large' | 'invalid' =>
+  inflateBlocks(Buffer.concat([payload, flushMark]), maxBytes)
+
+/**
+ * Returns as much of the start of a compressed message as is valid and fits into `maxBytes`. The payload may be
+ * incomplete. zlib returns nothing if its output exceeds the limit, so this searches for the longest input that fits.
+ */
+export const inflateStart = (payload: Buffer, maxBytes: number): Buffer => {
+  let start: Buffer = Buffer.alloc(0)
+  let fitting = 0
+  let excessive = payload.length + 1
+  while (excessive - fitting > 1) {
+    const length = (fitting + excessive) >> 1
+    const inflated = inflateBlocks(payload.subarray(0, length), maxBytes)
+    if (typeof inflated === 'string') {
+      excessive = length
+    } else {
+      fitting = length
+      start = inflated
+    }
+  }
+  return start
+}

@@ -1,0 +1,123 @@
+// The WebSocket frames of one delivery, which many subscribers share, each with or without compression.
+import type { DeliveredMessage, Delivery } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
+import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import type { CompressibleOutput } from '../push/subscription.js'
+import { type CompressionContext, Content, compressionLimits, type Dictionary } from './compressor.js'
+import { encodeStoredBlock } from './deflate.js'
+import { encodeFrameHead } from './frames.js'
+
+/** One WebSocket message: `prefix`, followed by the text of `content` if it is long enough to be compressed. */
+interface Item {
+  readonly prefix: ByteString
+  readonly content?: Content
+}
+
+/** The frames for all connections that have the same dictionary. */
+interface Encoding {
+  readonly frames: Output
+  /** The content of the last compressed frame, if any frame is compressed. */
+  readonly last: Content | undefined
+  readonly savedBytes: number
+}
+
+/** How many encodings of one batch are cached. A further one is built again for each subscriber, from cached blocks. */
+const maxEncodings = 8
+
+/** True if a message is long enough to be compressed. */
+const isLong = ({ head, tail }: DeliveredMessage): boolean => head.length + tail.length >= compressionLimits.minBytes
+
+/** True if a delivery needs a `FrameBatch`. The frames of all other deliveries are the same for every connection. */
+export const isCompressible = ({ messages }: Delivery): boolean => messages.some(isLong)
+
+/** The contents of each message. It has one for each format of frames, which all subscription numbers share. */
+const contentsByMessage = new WeakMap<DeliveredMessage, Map<string, Content>>()
+
+const getOrCreateContent = (message: DeliveredMessage, format: string, text: ByteString): Content => {
+  const contents = contentsByMessage.get(message) ?? new Map<string, Content>()
+  const content = contents.get(format) ?? new Content(message.channel, text)
+  contents.set(format, content)
+  contentsByMessage.set(message, contents)
+  return content
+}
+
+export class FrameBatch implements CompressibleOutput {
+  readonly #items: Item[] = []
+  #plain: Output | undefined
+  /** The encodings by the digest of their dictionary. See `#toKey`. */
+  readonly #encodings = new Map<string, Encoding>()
+
+  constructor(private readonly isBinary = false) {}
+
+  /** Appends a WebSocket message that is never compressed. */
+  add(text: ByteString): void {
+    this.#items.push({ prefix: text })
+  }
+
+  /**
+   * Appends the WebSocket message that delivers `message`. It consists of `prefix`, which may differ between
+   * subscribers, and `text`, which must be the same in all calls with this message and this name of a `format`.
+   */
+  addMessage(message: DeliveredMessage, format: string, prefix: ByteString, text: ByteString): void {
+    if (isLong(message)) this.#items.push({ prefix, content: getOrCreateContent(message, format, text) })
+    else this.add(prefix + text)
+  }
+
+  encodeFor(context: CompressionContext | undefined): Output {
+    if (!context) {
+      this.#plain ??= this.#encode(undefined).frames
+      return this.#plain
+    }
+
+    const key = this.#toKey(context)
+    const encoding = this.#encodings.get(key) ?? this.#encode(context)
+    if (this.#encodings.size < maxEncodings) this.#encodings.set(key, encoding)
+    if (encoding.last) context.advance(encoding.last, encoding.savedBytes)
+    return encoding.frames
+  }
+
+  /** Returns a text that is the same for two connections only if the same frames are valid for both. */
+  #toKey(context: CompressionContext): string {
+    return context.hasTakeover ? (this.#findDictionary(context)?.digest ?? 'no dictionary') : 'no takeover'
+  }
+
+  /** Returns the connection's dictionary if it is from the channel of the first long message. */
+  #findDictionary({ dictionary }: CompressionContext): Dictionary | undefined {
+    const channel = this.#items.find(({ content }) => content)?.content?.channel
+    return dictionary?.channel === channel ? dictionary : undefined
+  }
+
+  /** Builds the frames. Each compressed message is the dictionary of the next one. */
+  #encode(context: CompressionContext | undefined): Encoding {
+    const builder = new RopeBuilder()
+    let dictionary = context && this.#findDictionary(context)
+    let last: Content | undefined
+    let savedBytes = 0
+
+    for (const { prefix, content } of this.#items) {
+      const text = content?.text ?? ''
+      const plainStart = encodeFrameHead(prefix.length + text.length, this.isBinary) + prefix
+      const blocks = content && context?.compressor.compress(content, dictionary, prefix.length)
+      const start = blocks ? this.#encodeCompressedStart(prefix, blocks) : ''
+      const saving = blocks ? plainStart.length + text.length - start.length - blocks.length : 0
+      if (!blocks || saving <= 0) {
+        builder.add(plainStart)
+        builder.add(text)
+        continue
+      }
+
+      builder.add(start)
+      builder.add(blocks)
+      savedBytes += saving
+      last = content
+      dictionary = context?.hasTakeover ? content : undefined
+    }
+    return { frames: builder.end(), last, savedBytes }
+  }
+
+  /** Returns what precedes the shared blocks in a compressed frame: its header, and the prefix in a block of its own. */
+  #encodeCompressedStart(prefix: ByteString, blocks: ByteString): ByteString {
+    const stored = encodeStoredBlock(prefix)
+    return encodeFrameHead(stored.length + blocks.length, this.isBinary, true) + stored
+  }
+}
