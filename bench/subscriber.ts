@@ -195,7 +195,7 @@ export class MinimalSubscriber implements BenchSubscriber {
 }
 
 /** The lifetime of the subscribers' tokens, which exceeds the maximum duration of a load step. */
-const tokenSeconds = 2 * 86_400
+const tokenSeconds = 86_400
 
 /**
  * Signs a token for a new user, with the issuer and audience that the environment variables configure for the nodes.

@@ -181,7 +181,7 @@ paths:
 
   /{tenant}/bus/revoke:
     post:
-      summary: Revoke a user's access to this tenant, or to all tenants if the tenant is *
+      summary: Remove users from channels, or revoke their whole access, in this tenant or in all tenants if it is *
       description: Requires the revoke permission for this tenant, or the admin permission.
       parameters:
         - $ref: '#/components/parameters/tenant'
@@ -348,6 +348,7 @@ paths:
       parameters:
         - { name: user, in: query, schema: { type: string }, description: Filter by user. }
         - { name: tenant, in: query, schema: { type: string }, description: List only the revocations that apply to this tenant. }
+        - { name: channel, in: query, schema: { type: string }, description: List only the removals from exactly this channel or pattern. }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 10000, default: 1000 } }
       responses:
         '200':
@@ -855,6 +856,7 @@ components:
             message: { type: string }
             limit: { type: string, description: The limit that was reached. }
             banned: { const: true, description: 'The user is banned, so a new token is refused too.' }
+            channels: { type: array, items: { type: string }, description: All channels and patterns of a subscription that are `forbidden`. }
             errors:
               description: The errors of the individual messages of a batch that were refused.
               type: array
@@ -867,6 +869,7 @@ components:
                   code: { type: string }
                   message: { type: string }
                   status: { type: integer }
+                  retry_after: { $ref: '#/components/schemas/Error/properties/retry_after' }
         outcome:
           enum: [unknown, partial]
           description: >-
@@ -876,7 +879,7 @@ components:
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         replicas: { $ref: '#/components/schemas/Replicas' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
-        retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`.' }
+        retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`. With `unauthorized` or `forbidden`, a revocation covers the token, but not one that is issued this much later.' }
     Ticket:
       type: object
       additionalProperties: false
@@ -1016,10 +1019,21 @@ components:
         key: { type: string, description: 'An idempotency key of 1 to 256 bytes. Within the retention time, a retry with the same key removes no later messages.' }
     Revoke:
       type: object
-      required: [user]
+      description: >-
+        Name either `user` or `users`. Without `channels` and `patterns`, all channels are revoked.
+        A request takes at most 1,000 users, counting a user once for each channel and pattern.
       properties:
         user: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] }
-        ban: { type: string, description: 'When the ban ends: an ISO 8601 timestamp with a time zone, or `forever`. The value `lift` ends a ban, and revokes no tokens.' }
+        users: { type: array, minItems: 1, items: { $ref: '#/components/schemas/Revoke/properties/user' } }
+        channels:
+          description: 'A name such as `doc:7` also stands for `doc:7:*`, `presence:doc:7` and `presence:doc:7:*`.'
+          type: array
+          items: { $ref: '#/components/schemas/Name' }
+        patterns:
+          description: Each pattern must end in its only `*`. It also stands for the rooms of its channels.
+          type: array
+          items: { $ref: '#/components/schemas/Name' }
+        ban: { type: string, description: 'When the ban ends: an ISO 8601 timestamp with a time zone, or `forever`. The value `lift` ends a ban, and revokes no tokens. Not with `channels` or `patterns`.' }
         key: { type: string, description: 'An idempotency key of 1 to 256 bytes. Within the retention time, a retry with the same key changes nothing, and so cannot undo a later call.' }
     Revoked:
       type: object
@@ -1047,5 +1061,7 @@ components:
               kind: { enum: [tokens, ban] }
               user: { type: string }
               tenant: { type: string }
-              time: { type: string, description: A revocation of the kind `tokens` refuses all tokens that were issued before this time. }
-              until: { type: string, description: When the ban ends. Absent if the ban lasts until it is lifted. }
+              channel: { type: string, description: 'The channel that the user is removed from. Without this field and `pattern`, all channels are revoked.' }
+              pattern: { type: string, description: The pattern that the user is removed from. }
+              time: { type: string, description: A revocation of the kind `tokens` covers the tokens that are dated up to a second after this time. }
+              until: { type: string, description: When the revocation or ban ends. Absent if a ban lasts until it is lifted. }

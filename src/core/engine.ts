@@ -442,6 +442,11 @@ export class Engine {
     return this.#usage.revocations
   }
 
+  /** See `ReplicatedLog.checkedWallMs`. It is the time of the last step. */
+  get checkedWallMs(): number | undefined {
+    return this.#log.checkedWallMs
+  }
+
   /** Returns the purge markers of the tenant's message store, or undefined if the tenant is not open at this node. */
   purgesOf(tenant: string): Purges | undefined {
     return this.#log.storeOf(tenant)?.channels.purges

@@ -22,6 +22,8 @@ export interface ReplicatedLog {
   readonly staging?: { readonly records: RecordStore }
   /** The last values that the state file saves and restores. Undefined unless this node is a member of the mesh. */
   readonly durable: SavedState | undefined
+  /** The wall clock, corrected if it is behind that of most members. Only a member knows the clocks of others. */
+  readonly checkedWallMs?: number
   /** Why the node is not ready, or undefined if it is ready. */
   readonly unready: string | undefined
   /**

@@ -75,6 +75,8 @@ export interface MessageError {
   readonly index: number
   readonly code: Code
   readonly message: string
+  /** If a revocation has caused the refusal, the number of seconds after which a new token is not covered by it. */
+  readonly retry_after?: number | undefined
 }
 
 /** Optional details of an error, which are passed on to the client. */
@@ -83,6 +85,8 @@ export interface ErrorDetails {
   /** The number of seconds after which a retry may succeed. It becomes the header `Retry-After`. */
   readonly retryAfterSeconds?: number | undefined
   readonly errors?: readonly MessageError[] | undefined
+  /** The channels and patterns of a subscription that the client may not read or join. */
+  readonly channels?: readonly string[] | undefined
 }
 
 /** An error code with which the core refuses a request. */
@@ -171,8 +175,9 @@ export const joinRefusals = (refusals: readonly (Refusal | undefined)[]): Refusa
 export class NodeError extends Error {
   override readonly name = 'NodeError'
   readonly limit: Limit | undefined
-  readonly retryAfterSeconds: number | undefined
+  retryAfterSeconds: number | undefined
   declare errors?: readonly MessageError[]
+  declare channels?: readonly string[]
   constructor(
     readonly code: Code,
     message: string,

@@ -112,13 +112,15 @@ export interface RevocationList {
    */
   readonly total: number
   /**
-   * The matching revocations of access. A revocation of the kind `tokens` refuses the tokens that were issued before
-   * `time`. A ban without `until` lasts until it is lifted.
+   * The matching revocations of access. A revocation of the kind `tokens` refuses the tokens that are dated up to a
+   * second after `time`: for its `channel` or `pattern`, or else for all channels. A ban without `until` lasts until it is lifted.
    */
   readonly revocations: readonly {
     readonly kind: 'tokens' | 'ban'
     readonly user: string
     readonly tenant: string
+    readonly channel?: string
+    readonly pattern?: string
     readonly time: string
     readonly until?: string | undefined
   }[]

@@ -47,7 +47,8 @@ class LeanUser {
     private readonly plan: UsersPlan,
     private readonly onOnline: () => void,
   ) {
-    const token = sign({ sub: `${id}`, subscribe: [`user.${id}`], exp: 4e9 }, Buffer.from(plan.secret), {})
+    const exp = Math.floor(Date.now() / 1000) + 86_400
+    const token = sign({ sub: `${id}`, subscribe: [`user.${id}`], exp }, Buffer.from(plan.secret), {})
     this.#token = Buffer.from(token).toString('base64url')
     this.#random = new Prng(`${seed} user ${id}`)
     this.#connect(id)

@@ -37,7 +37,8 @@ interface Setup {
 
 const secret = 'a secret for tokens that only the tests know'
 export const apiKey = 'an-api-key-that-only-the-tests-know'
-const tokenOf = (sub: string): string => sign({ sub, subscribe: '*', publish: '*', exp: 4e9 }, Buffer.from(secret), {})
+const tokenOf = (sub: string): string =>
+  sign({ sub, subscribe: '*', publish: '*', exp: Math.floor(Date.now() / 1000) + 86_400 }, Buffer.from(secret), {})
 
 /** Resolves when the socket has emitted this event, or has closed. */
 const settled = (socket: Socket, event: string): Promise<Socket> =>

@@ -5,7 +5,7 @@ import type { MergedFloor } from '../log/floors.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isMarkerName, isPatternName, isPresenceName, kindOf, plainName, targetOf } from './names.js'
-import { maxLifetimeMsOf } from './revocations.js'
+import { revocationLimits } from './revocations.js'
 
 /**
  * Which messages a channel retains:
@@ -135,7 +135,7 @@ export class RetentionRules {
    */
   of(tenant: string, name: string): Retention {
     if (kindOf(tenant) === 'leases') return this.#lease
-    if (kindOf(tenant) === 'revocations') return this.#ofLastValue(maxLifetimeMsOf(name))
+    if (kindOf(tenant) === 'revocations') return this.#ofLastValue(revocationLimits.maxDurationMs)
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name)) {
       const ages = this.allOf(tenant, name).map(({ ageMs }) => ageMs)

@@ -1,63 +1,123 @@
-// Tracks which users are banned or have had their tokens revoked. Each revocation is stored as a last value in a hidden
-// tenant, so it is replicated to every node and survives rolling restarts like any other last value. This file indexes
-// the revocations by user.
+// Tracks which users are banned, revoked, or removed from channels, and decides which credentials that covers. Each
+// revocation is stored as a last value in a hidden tenant, so it is replicated to every node and survives rolling
+// restarts like any other last value. This file indexes the revocations by user.
 
 import type { Refusal } from '../../shared/errors.js'
 import { SharedLimit } from '../../shared/quota.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
-import { revocationTenant } from './names.js'
+import { Glob } from './glob.js'
+import { isPatternName, isPresenceName, patternName, plainName, presencePrefix, revocationTenant } from './names.js'
 
 /** The placeholder tenant name that marks a revocation as applying to all tenants. */
 export const allTenants = '*'
 
 const yearMs = 365 * 86_400_000
 
-/**
- * Limits for token revocations and bans.
- * - `keptMs`: the longest time for which each kind is in effect and retained.
- * - `endedBanMs`: how long the record of a ban stays after the ban has expired or was lifted.
- * - `count`, `perByte`: how many a node may hold, as an absolute count and per byte of `maxMemory`.
- */
+/** The limits of revocations and bans. */
 export const revocationLimits = {
-  keptMs: { tokens: yearMs, ban: 100 * yearMs },
+  /** How far the clock of a token's signer may be ahead. A revocation covers tokens that are dated this much later. */
+  maxSkewMs: 1000,
+  /** The range of the time for which a client is told to wait before it gets a new token. */
+  minRetryMs: 50,
+  maxRetryMs: 2000,
+  /** The longest time for which a revocation or a ban is in effect. */
+  maxDurationMs: 100 * yearMs,
+  /** How long the record of a ban stays after the ban has expired or was lifted. */
   endedBanMs: yearMs,
-  count: 100_000,
-  perByte: 1 / 16_384,
+  /** How many revocations a node may hold, as an absolute count and per byte of `maxMemory`. */
+  count: 250_000,
+  perByte: 1 / 2560,
+  /** A revocation counts once for each started group of this many characters in its tenant, user and channel. */
+  charactersPerCount: 256,
+  /**
+   * The most removals of one user with which a requested pattern is compared. Beyond that, each of them is assumed to
+   * match, so that the pattern needs a token that is newer than all of them.
+   */
+  maxCompared: 1000,
 }
 
 /**
- * A token revocation or a ban. The two kinds are stored as separate last values, so that revoking tokens at one node
- * cannot overwrite a ban made at another node.
+ * A revocation of tokens, or a ban. The two kinds are stored as separate last values, so that revoking tokens at one
+ * node cannot overwrite a ban made at another node.
  */
 export interface Revocation {
   readonly kind: 'tokens' | 'ban'
   readonly tenant: string
   readonly user: string
   /**
-   * When the revocation was made, in milliseconds since 1970. A revocation of kind `tokens` rejects all tokens that
-   * were issued before this time.
+   * What the user is removed from, or undefined for all channels. A revocation with a target is called a *removal*.
+   * - A channel such as `doc:7` also stands for `doc:7:*`.
+   * - A `patternName` must end in its only `*`.
+   *
+   * Each of these channels also stands for its presence room.
    */
+  readonly target?: string | undefined
+  /** When the revocation was made, in milliseconds since 1970. */
   readonly atMs: number
-  /** When the revocation expires, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
+  /** When the revocation ends, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
   readonly untilMs: number
   /**
    * Who made the revocation, or undefined if an admin made it. The revocation counts towards this caller's quota. A
    * revocation with a caller does not affect the user's admin access to the cluster.
    */
-  readonly caller?: string
+  readonly caller?: string | undefined
 }
 
-/** `key` is the idempotency key of the revocation's record, if it had one. */
-type StoredRevocation = Revocation & { readonly rowId: number; readonly key: string | undefined }
+export interface StoredRevocation extends Revocation {
+  readonly rowId: number
+  /** The idempotency key of the revocation's record, if it had one. */
+  readonly key: string | undefined
+  /** The value of `Revocations.version` just after the revocation arrived at this node. */
+  readonly version: number
+}
+
+/** The age of a token or a login session. A token without `iat` has neither field, so every revocation covers it. */
+export interface Credential {
+  /** The claim `iat` of a token, in milliseconds since 1970. */
+  readonly issuedMs?: number | undefined
+  /** For a login session, the value of `Revocations.version` when this node began to ask the application about it. */
+  readonly checkedVersion?: number | undefined
+}
+
+/** True if the credential may have been granted before the revocation was made. */
+export const covers = ({ atMs, version }: StoredRevocation, { issuedMs, checkedVersion }: Credential): boolean => {
+  if (checkedVersion !== undefined) return checkedVersion < version
+  return issuedMs === undefined || issuedMs <= atMs + revocationLimits.maxSkewMs
+}
 
 /**
- * Returns the message that stores a revocation. Its channel names the kind, tenant and user, and its payload has the
- * times.
+ * Returns how long a client should wait before it replaces a covered credential, or undefined if that cannot help. A
+ * token that is issued that much later is not covered, and neither is a login session that is checked again.
  */
-export const toMessage = ({ kind, tenant, user, atMs, untilMs, caller }: Revocation): NewMessage => ({
+export const computeRetryMs = ({ atMs }: Revocation, { issuedMs, checkedVersion }: Credential): number | undefined => {
+  const { maxSkewMs, minRetryMs, maxRetryMs } = revocationLimits
+  if (checkedVersion !== undefined) return minRetryMs
+  if (issuedMs === undefined) return undefined
+  const waitMs = Math.ceil(atMs + maxSkewMs - issuedMs)
+  return Math.min(maxRetryMs, Math.max(minRetryMs, waitMs))
+}
+
+/** The longest lifetime of a token that any node accepts, and the largest `--jwt-leeway`. */
+export interface TokenLimits {
+  readonly lifetimeMs: number
+  readonly leewayMs: number
+}
+
+/**
+ * Returns when all tokens have expired that a revocation of this time covers. The leeway counts twice, because it also
+ * applies to the lifetime of a token without `iat`.
+ */
+export const computeEndMs = (atMs: number, { lifetimeMs, leewayMs }: TokenLimits): number =>
+  Math.ceil(atMs + revocationLimits.maxSkewMs + lifetimeMs + 2 * leewayMs)
+
+/**
+ * Returns the message that stores a revocation. Its channel names the kind, tenant, user and target, and its payload
+ * has the times.
+ */
+export const toMessage = ({ kind, tenant, user, target, atMs, untilMs, caller }: Revocation): NewMessage => ({
   tenant: revocationTenant,
-  channel: [kind, tenant, user].join('\0'),
+  channel: (target === undefined ? [kind, tenant, user] : [kind, tenant, user, target]).join('\0'),
   head: '',
   tail: `"atMs":${atMs},"untilMs":${untilMs}}`,
   ...(caller && { publisher: caller }),
@@ -67,46 +127,150 @@ type StoredMessage = Pick<NewMessage, 'tenant' | 'channel' | 'tail' | 'publisher
 
 /** Reads a revocation from its stored message. This is the inverse of `toMessage`. */
 const parse = ({ channel, tail, publisher }: StoredMessage): Revocation => {
-  const [kind, tenant = '', user = ''] = channel.split('\0')
+  const [kind, tenant = '', user = '', target] = channel.split('\0')
   const [atMs = 0, untilMs = 0] = tail.toString().match(/\d+/g)?.map(Number) ?? []
   return {
-    kind: kind === 'ban' ? kind : 'tokens',
+    kind: kind === 'ban' ? 'ban' : 'tokens',
     tenant,
     user,
+    target,
     atMs,
     untilMs,
-    ...(publisher && { caller: publisher }),
+    caller: publisher || undefined,
   }
 }
 
-/** Returns the longest time for which a revocation in this internal channel is retained. */
-export const maxLifetimeMsOf = (channel: string): number =>
-  channel.startsWith('ban') ? revocationLimits.keptMs.ban : revocationLimits.keptMs.tokens
+/**
+ * Returns the rank of a last value in its channel. A higher rank wins over a later position in the total order. Of two
+ * revocations, the one that covers more tokens must win, in whichever order they arrive. All other values, including
+ * bans, have the rank 0.
+ */
+export const rankOf = (value: StoredMessage): number => {
+  if (value.tenant !== revocationTenant) return 0
+  const { kind, atMs } = parse(value)
+  return kind === 'tokens' ? atMs : 0
+}
 
 /**
- * Returns how long the record of a ban or of its lifting is retained, or undefined for any other message.
+ * Returns how long the record of a revocation or a ban is retained, or undefined for any other message.
  *
- * The record holds the user's id, so it must not stay for much longer than the ban. It cannot go immediately either: it
+ * The record holds the user's id, so it must not stay for long after its end. That of a ban cannot go immediately: it
  * overrides an earlier, longer ban that a stopped node may still have in its state file.
  */
-export const computeBanLifetimeMs = (message: StoredMessage): number | undefined => {
+export const computeLifetimeMs = (message: StoredMessage): number | undefined => {
   if (message.tenant !== revocationTenant) return undefined
   const { kind, atMs, untilMs } = parse(message)
-  if (kind !== 'ban') return undefined
   const durationMs = Math.max(0, untilMs - atMs)
-  return Math.min(durationMs + revocationLimits.endedBanMs, revocationLimits.keptMs.ban)
+  const afterwardsMs = kind === 'ban' ? revocationLimits.endedBanMs : 0
+  return Math.min(durationMs + afterwardsMs, revocationLimits.maxDurationMs)
+}
+
+/** Returns how often a revocation with this internal channel counts towards the quota. */
+const weightOf = ({ channel }: Pick<NewMessage, 'channel'>): number =>
+  Math.ceil(channel.length / revocationLimits.charactersPerCount)
+
+/** True if a requested pattern can match a channel that a removal with this target covers. */
+const mayMatch = (pattern: string, glob: Glob, target: string): boolean => {
+  const isPattern = isPatternName(target)
+  const hasStar = glob.prefix !== pattern
+  return ['', presencePrefix].some((room) => {
+    if (!isPattern && glob.matches(room + target)) return true
+    const prefix = room + (isPattern ? plainName(target).slice(0, -1) : `${target}:`)
+    return glob.prefix.startsWith(prefix) || (hasStar && prefix.startsWith(glob.prefix))
+  })
+}
+
+const none: readonly StoredRevocation[] = []
+
+/** Returns the revocation that was made last, which is the one that a new token must outdate. */
+const latestOf = (revocations: readonly StoredRevocation[]): StoredRevocation | undefined =>
+  revocations.reduce<StoredRevocation | undefined>((a, b) => (a && a.atMs >= b.atMs ? a : b), undefined)
+
+/** The revocations and bans of one user, in all tenants. */
+class UserRevocations {
+  /** The bans, and the revocations for all channels. */
+  whole = none
+  /** The removals by target. A list has one for each tenant, and briefly also the record that is being replaced. */
+  removals: Map<string, readonly StoredRevocation[]> | undefined
+  /** The length of the text before the `*`, for each pattern that the user has been removed from. */
+  prefixLengths: Set<number> | undefined
+  /** The removal with the latest time that this user has had. No other covers a token that this one does not. */
+  latestRemoval: StoredRevocation | undefined
+  /** The highest `version` that any of these revocations has had. */
+  version = 0
+
+  get isEmpty(): boolean {
+    return this.whole.length === 0 && !this.removals?.size
+  }
+
+  *[Symbol.iterator](): Generator<StoredRevocation> {
+    yield* this.whole
+    for (const removals of this.removals?.values() ?? []) yield* removals
+  }
+
+  get(target: string | undefined): readonly StoredRevocation[] {
+    return target === undefined ? this.whole : (this.removals?.get(target) ?? none)
+  }
+
+  set(target: string | undefined, revocations: readonly StoredRevocation[]): void {
+    if (target === undefined) this.whole = revocations
+    else if (revocations.length === 0) this.removals?.delete(target)
+    else {
+      this.removals ??= new Map()
+      this.removals.set(target, revocations)
+    }
+  }
+
+  add(revocation: StoredRevocation): void {
+    const { target, atMs, version } = revocation
+    this.set(target, this.get(target).concat(revocation))
+    this.version = Math.max(this.version, version)
+    if (target === undefined) return
+
+    if (atMs >= (this.latestRemoval?.atMs ?? 0)) this.latestRemoval = revocation
+    if (!isPatternName(target)) return
+    this.prefixLengths ??= new Set()
+    this.prefixLengths.add(plainName(target).length - 1)
+  }
+
+  /** Returns the removals whose target stands for this channel. The work depends only on the channel's length. */
+  listForChannel(channel: string): StoredRevocation[] {
+    const found = [...this.get(channel)]
+    for (let end = channel.indexOf(':'); end >= 0; end = channel.indexOf(':', end + 1))
+      found.push(...this.get(channel.slice(0, end)))
+    for (const length of this.prefixLengths ?? []) {
+      if (length <= channel.length) found.push(...this.get(patternName(`${channel.slice(0, length)}*`)))
+    }
+    return found
+  }
+
+  /** Returns the removals whose target stands for any channel that this pattern can match. */
+  listForPattern(pattern: string): StoredRevocation[] {
+    const glob = new Glob(pattern)
+    return [...(this.removals ?? [])].flatMap(([target, removals]) =>
+      mayMatch(pattern, glob, target) ? removals : none,
+    )
+  }
 }
 
 const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'revocations',
-  reason: 'the quota of this caller for revocations is full: use --revoked-tokens, or raise the heap size of the nodes',
+  reason:
+    'the quota of this caller for revocations is full: lower --max-token-lifetime so that they end sooner, or raise the heap size of the nodes',
 }
 
+/** Identifies the last value of a revocation: a later one with the same fields replaces it. */
+export type RevocationKey = Pick<Revocation, 'kind' | 'tenant' | 'user' | 'target'>
+
 export class Revocations {
-  readonly byUser = new Map<string, readonly StoredRevocation[]>()
+  readonly byUser = new Map<string, UserRevocations>()
   /** The users that have a new revocation. The shell checks their connections, and empties this set. */
   readonly changed = new Set<string>()
+  /** Counts the new revocations that have arrived at this node. It dates login sessions, which need no clock then. */
+  version = 0
+  /** The number of stored revocations and bans. */
+  count = 0
   /**
    * Counts the revocations of each caller, and those of admins by tenant. So one backend cannot prevent the revocations
    * of others, even if its permission covers many tenants.
@@ -129,68 +293,127 @@ export class Revocations {
     const [, tenant] = first.channel.split('\0')
     const owner = first.publisher || tenant
     if (owner === undefined) return undefined
-    return added.length > this.quota.capacityFor(owner) ? full : undefined
+    const weight = added.reduce((sum, each) => sum + weightOf(each), 0)
+    return weight > this.quota.capacityFor(owner) ? full : undefined
   }
 
-  /** Adds the revocation that `entry` stores to `byUser`. */
-  add(entry: Entry): void {
-    const revocation = { ...parse(entry), rowId: entry.rowId, key: entry.dedupKey?.key }
-    const { user } = revocation
-    this.quota.add(revocation.caller ?? revocation.tenant, 1)
-    if (!this.has(revocation)) this.changed.add(user)
-    this.byUser.set(user, [...this.#othersOf(user, entry), revocation])
+  /** Indexes the revocation that `entry` stores. The record that it replaces is removed afterwards. */
+  add(entry: StoredMessage & Pick<Entry, 'rowId' | 'dedupKey'>): void {
+    const parsed = parse(entry)
+    const { kind, tenant, user, target, atMs, untilMs, caller } = parsed
+    this.count++
+    this.quota.add(caller ?? tenant, weightOf(entry))
+
+    // A record is copied when the node that accepted it has died. The copy must disconnect nobody.
+    const stored = this.current(parsed)
+    const isCopy = stored?.atMs === atMs && stored.untilMs === untilMs
+    if (!isCopy) {
+      this.version++
+      this.changed.add(user)
+    }
+
+    const version = isCopy ? stored.version : this.version
+    const key = kind === 'ban' ? entry.dedupKey?.key : undefined
+    const ofUser = this.byUser.get(user) ?? new UserRevocations()
+    ofUser.add({ kind, tenant, user, target, atMs, untilMs, caller, rowId: entry.rowId, key, version })
+    this.byUser.set(user, ofUser)
   }
 
-  /** Removes the revocation that `entry` stores from `byUser`. */
-  remove(entry: Entry): void {
-    const { user, caller, tenant } = parse(entry)
-    this.quota.add(caller ?? tenant, -1)
-    const others = this.#othersOf(user, entry)
-    if (others.length > 0) this.byUser.set(user, others)
-    else this.byUser.delete(user)
+  /** Undoes `add`. */
+  remove(entry: StoredMessage & Pick<Entry, 'rowId'>): void {
+    const { user, caller, tenant, target } = parse(entry)
+    this.count--
+    this.quota.add(caller ?? tenant, -weightOf(entry))
+
+    const ofUser = this.byUser.get(user)
+    if (!ofUser) return
+    const others = ofUser.get(target).filter(({ rowId }) => rowId !== entry.rowId)
+    // `filter` reserves space for more items, which a copy does not.
+    ofUser.set(target, others.slice())
+    if (ofUser.isEmpty) this.byUser.delete(user)
   }
 
-  /** Returns a user's revocations, except the one that `entry` stores. */
-  #othersOf(user: string, entry: Entry): StoredRevocation[] {
-    return (this.byUser.get(user) ?? []).filter(({ rowId }) => rowId !== entry.rowId)
+  /** Returns the stored revocation that a new one with this key would replace. */
+  current({ user, kind, tenant, target }: RevocationKey): StoredRevocation | undefined {
+    const candidates = this.byUser.get(user)?.get(target)
+    return candidates?.find((each) => each.kind === kind && each.tenant === tenant)
   }
 
-  /** Returns the stored revocation that has the same user, kind and tenant as the given one. */
-  current({ user, kind, tenant }: Revocation): StoredRevocation | undefined {
-    return this.byUser.get(user)?.find((each) => each.kind === kind && each.tenant === tenant)
+  /**
+   * Returns the revocation of all tokens that have been issued by `wallMs`. It is later than the one that it replaces,
+   * and ends no earlier, so that neither a slow clock nor a shorter lifetime can make a token valid again.
+   */
+  create({ tenant, user, target }: Omit<RevocationKey, 'kind'>, wallMs: number, limits: TokenLimits): Revocation {
+    const key = { kind: 'tokens', tenant, user, target } as const
+    const stored = this.current(key)
+    const atMs = Math.max(Math.ceil(wallMs), (stored?.atMs ?? 0) + 1)
+    const untilMs = Math.max(computeEndMs(atMs, limits), stored?.untilMs ?? 0)
+    return { ...key, atMs, untilMs }
   }
 
-  /** True if this node has exactly this revocation, or a newer revocation that has replaced it. */
+  /** True if this node has this revocation, or a newer revocation that has replaced it. */
   has(revocation: Revocation): boolean {
-    const { atMs, untilMs } = revocation
+    const { kind, atMs, untilMs } = revocation
     const stored = this.current(revocation)
     if (!stored) return false
-    const isSame = stored.atMs === atMs && stored.untilMs === untilMs
+    const isSame = stored.atMs === atMs && (kind === 'tokens' || stored.untilMs === untilMs)
     return isSame || stored.atMs > atMs
   }
 
   /**
-   * Returns the ban or token revocation, if any, that applies to this user in a tenant selected by `isWanted`.
-   * `issuedMs` is the issue time of the user's token, or undefined if the token has no `iat` claim. A token without
-   * `iat` counts as issued before the revocation, until an operator lifts the user's ban.
+   * Returns the ban, or else the revocation for all channels, that applies to this credential in a tenant selected by
+   * `isWanted`. An operator who lifts a user's ban also readmits the user's tokens without `iat`.
    */
   find(
     user: string,
     isWanted: (tenant: string, isConfined?: boolean) => boolean,
-    issuedMs: number | undefined,
+    credential: Credential,
     wallMs: number,
   ): Revocation | undefined {
-    const ofUser = this.byUser.get(user) ?? []
-    const isLifted = ({ tenant, atMs }: Revocation): boolean =>
-      ofUser.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
+    const ofUser = this.byUser.get(user)?.whole ?? none
+    if (ofUser.length === 0) return undefined
     const active = ofUser.filter(({ tenant, untilMs, caller }) => {
       if (untilMs <= wallMs) return false
       return tenant === allTenants || isWanted(tenant, Boolean(caller))
     })
-
     const ban = active.find(({ kind }) => kind === 'ban')
     if (ban) return ban
-    if (issuedMs === undefined) return active.find((revocation) => !isLifted(revocation))
-    return active.find(({ atMs }) => issuedMs < atMs)
+
+    const isUndated = credential.issuedMs === undefined && credential.checkedVersion === undefined
+    const isLifted = ({ tenant, atMs }: Revocation): boolean =>
+      ofUser.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
+    return latestOf(active.filter((each) => covers(each, credential) && !(isUndated && isLifted(each))))
+  }
+
+  /**
+   * Returns the ban or revocation that keeps this credential from a channel. For a `patternName`, it returns one that
+   * keeps it from any channel that the pattern can match.
+   */
+  findForChannel(
+    user: string,
+    tenant: string,
+    channel: string,
+    credential: Credential,
+    wallMs: number,
+  ): Revocation | undefined {
+    const whole = this.find(user, (name) => name === tenant, credential, wallMs)
+    if (whole) return whole
+
+    // The usual case is a credential that is newer than all removals of its user.
+    const ofUser = this.byUser.get(user)
+    if (!ofUser?.latestRemoval) return undefined
+    const latest = { ...ofUser.latestRemoval, version: ofUser.version }
+    if (!covers(latest, credential)) return undefined
+
+    let candidates: StoredRevocation[]
+    if (isPatternName(channel)) {
+      if ((ofUser.removals?.size ?? 0) > revocationLimits.maxCompared) return latest
+      candidates = ofUser.listForPattern(plainName(channel))
+    } else {
+      candidates = ofUser.listForChannel(channel)
+      if (isPresenceName(channel)) candidates.push(...ofUser.listForChannel(channel.slice(presencePrefix.length)))
+    }
+    const isActive = (each: Revocation): boolean => each.untilMs > wallMs && [tenant, allTenants].includes(each.tenant)
+    return latestOf(candidates.filter((each) => isActive(each) && covers(each, credential)))
   }
 }

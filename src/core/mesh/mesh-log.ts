@@ -140,6 +140,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.durable.isRestoring && !super.refusal && !this.viewChange.busy && !this.expectsCluster
   }
 
+  get checkedWallMs(): number {
+    return this.clocks.checkedWallMs
+  }
+
   get latestMs(): number {
     return this.clocks.latestMs
   }

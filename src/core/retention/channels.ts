@@ -7,6 +7,7 @@ import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/ch
 import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
 import { retainsOnlyNewest } from '../channels/retention-rules.js'
+import { rankOf } from '../channels/revocations.js'
 import { detachString } from '../log/block.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
@@ -292,7 +293,8 @@ export class Channels extends ChannelRegistry {
    */
   #retainLatest(channel: Channel): void {
     const { ring } = channel
-    const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byOrderPosition)
+    const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry)
+    entries.sort((a, b) => rankOf(a) - rankOf(b) || byOrderPosition(a, b))
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lastValue !== undefined
     // An ordinary message evicts the channel's last value (a message retained as the channel's current state), if there

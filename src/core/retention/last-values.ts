@@ -12,7 +12,7 @@ import { NameIndex } from '../channels/name-index.js'
 import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
 import type { Marker, Purges } from '../channels/purges.js'
 import { longestValueLifetimeMs, type Retention, valueLifetimeOf } from '../channels/retention-rules.js'
-import { computeBanLifetimeMs } from '../channels/revocations.js'
+import { computeLifetimeMs, rankOf } from '../channels/revocations.js'
 import { recordOverhead, splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
@@ -260,10 +260,13 @@ export class LastValues {
    * True if the last value at `position` would be new to its channel at this node. It is not new if the channel
    * already has that value or a later message, or was purged after `position`.
    */
-  lacks({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, position: OrderPosition): boolean {
+  lacks(value: Pick<NewMessage, 'tenant' | 'channel' | 'tail'>, position: OrderPosition): boolean {
+    const { tenant, channel } = value
     if (this.#purges.findCovering(tenant, channel, position.time)) return false
     const last = this.#channels.find(tenant, channel)?.ring.last
-    return !last || compareOrderPositions(orderPositionOf(last), position) < 0
+    if (!last) return true
+    const order = rankOf(last) - rankOf(value) || compareOrderPositions(orderPositionOf(last), position)
+    return order < 0
   }
 
   /**
@@ -297,8 +300,8 @@ const computeExpiryMs = (
   replaced: Entry | undefined,
 ): number => {
   const acceptedMs = Math.ceil(clockMs)
-  const banMs = computeBanLifetimeMs(value)
-  if (banMs !== undefined) return acceptedMs + banMs
+  const revocationMs = computeLifetimeMs(value)
+  if (revocationMs !== undefined) return acceptedMs + revocationMs
 
   // The new value must not expire before the value that it replaces, even if this node's retention rule has a shorter
   // age. Otherwise a node that was disconnected could bring the replaced value back.

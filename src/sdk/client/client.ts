@@ -80,8 +80,15 @@ export interface History<Events = BusEvent> {
 
 export interface RevokeOptions {
   /**
+   * The channels to remove the users from. A name such as `doc:7` also stands for `doc:7:*`, `presence:doc:7` and
+   * `presence:doc:7:*`. Without `channels` and `patterns`, all channels are revoked. An empty list is refused.
+   */
+  readonly channels?: string | readonly string[] | undefined
+  /** Removes the users from the channels that match, and from their rooms. A pattern must end in its only `*`. */
+  readonly patterns?: string | readonly string[] | undefined
+  /**
    * If given, the user is also banned until this time: nodes refuse even tokens that are issued after the revocation.
-   * `liftBan` ends the ban early.
+   * `liftBan` ends the ban early. A ban cannot be limited to channels.
    */
   readonly ban?: Date | 'forever' | undefined
   /** How long the request is retried before it is rejected, in milliseconds. Default: 30 s. */
@@ -90,7 +97,7 @@ export interface RevokeOptions {
 
 /**
  * The result of `revoke` or `liftBan`. `answered` names the nodes and workers that have confirmed the change. `missing`
- * names the nodes and workers that have not, which receive the change when they are reachable again.
+ * names those that have not, and may still be serving clients. They receive the change when they are reachable again.
  */
 export interface Revoked {
   readonly answered: readonly string[]
@@ -474,25 +481,33 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Revokes all tokens issued to a user so far, and closes the user's connections. The revocation applies to the
-   * client's tenant on all nodes. `user` is the `sub` claim of the user's tokens. Requires the `revoke` permission.
-   * Rejects with the same errors as `publish`, and is safe to retry after any error.
+   * Removes users from channels, on all nodes, in the client's tenant. `users` is the `sub` claim of one user's tokens,
+   * or a list of them. Their tokens that were issued so far no longer permit these channels, and their other
+   * subscriptions go on. Without channels, the tokens are revoked entirely, and the users' connections close.
+   *
+   * One call takes at most 1,000 users, counting a user once for each channel and pattern. Requires the `revoke`
+   * permission. Rejects with the same errors as `publish`, and is safe to retry after any error.
    */
-  revoke(user: string | number, options: RevokeOptions = {}): Promise<Revoked> {
-    return this.#revoke({ user, ban: options.ban }, options, ['ban', 'timeoutMs'])
+  async revoke(users: string | number | readonly (string | number)[], options: RevokeOptions = {}): Promise<Revoked> {
+    checkOptions('revoke', options, ['channels', 'patterns', 'ban', 'timeoutMs'])
+    const { channels, patterns, ban, timeoutMs } = options
+    const fields = {
+      ...(Array.isArray(users) ? { users: [...users] } : { user: users }),
+      channels: channels === undefined ? undefined : checkNames('channel', channels),
+      patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
+      ban,
+    }
+    return await this.#revoke(fields, timeoutMs)
   }
 
   /** Lifts a user's ban in the client's tenant. Tokens that were revoked stay revoked. */
-  liftBan(user: string | number, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
-    return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
+  async liftBan(user: string | number, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
+    checkOptions('revoke', options, ['timeoutMs'])
+    return await this.#revoke({ user, ban: 'lift' }, options.timeoutMs)
   }
 
-  async #revoke(fields: ApiRequest['fields'], options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
-    checkOptions('revoke', options, known)
-    return await this.#call(
-      { route: '/revoke', fields, expects: 'answered', waitMs: confirmationMs },
-      options.timeoutMs,
-    )
+  #revoke(fields: ApiRequest['fields'], timeoutMs: number | undefined): Promise<Revoked> {
+    return this.#call({ route: '/revoke', fields, expects: 'answered', waitMs: confirmationMs }, timeoutMs)
   }
 
   /**

@@ -22,9 +22,10 @@ export const confirmationLimits = {
   maxRunning: { revocation: surveyLimits.maxOpen * 0.75, purge: surveyLimits.maxOpen * 0.25 },
   /** How many confirmations of each kind may be running or waiting. A backend may send hundreds together. */
   maxQueued: 10_000,
-  /** How often, and at what interval, a process checks whether a change has been replicated to it. */
-  maxChecks: 100,
-  checkIntervalMs: 20,
+  /** How long a process waits for a change to be replicated to it. */
+  arrivalMs: 2000,
+  /** The interval at which it checks. That begins at 1 ms, because the change is usually about to arrive, and doubles. */
+  maxCheckIntervalMs: 20,
 }
 
 /**
@@ -69,12 +70,14 @@ export const publishChange = (
     node.step({ type: 'publish', publisher: { settle }, messages, ack: 'all', minReplicas: 1, principal })
   })
 
-/**
- * Waits until `isDone` returns true, but at most for the checks of `confirmationLimits`. Resolves with its last result.
- */
+/** Waits until `isDone` returns true, but at most for `arrivalMs`. Resolves with its last result. */
 export const waitUntil = async (isDone: () => boolean): Promise<boolean> => {
-  const { maxChecks, checkIntervalMs } = confirmationLimits
-  for (let i = 0; i < maxChecks && !isDone(); i++) await sleep(checkIntervalMs)
+  const { arrivalMs, maxCheckIntervalMs } = confirmationLimits
+  let intervalMs = 1
+  for (let waitedMs = 0; waitedMs < arrivalMs && !isDone(); waitedMs += intervalMs) {
+    await sleep(intervalMs)
+    intervalMs = Math.min(2 * intervalMs, maxCheckIntervalMs)
+  }
   return isDone()
 }
 

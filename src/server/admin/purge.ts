@@ -55,7 +55,7 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
     if (isPresenceName(name)) refuse('a presence room cannot be purged: revoke the user, who then leaves the room')
     // A pattern is checked like a channel name. That is enough: a permission that matches the text `user:42:*` also
     // matches every channel that begins with `user:42:`.
-    request.identity.checkPublish?.(name)
+    request.identity.checkPublish?.(name, request.tenant)
   }
   return names
 }

@@ -1,8 +1,8 @@
-// The routes that revoke a user's tokens or ban the user, and that list these revocations. `server/auth/api-keys.ts`
-// enforces the revocations.
+// The routes that remove users from channels, revoke their tokens or ban them, and that list these revocations.
+// `core/channels/revocations.ts` decides what a revocation covers, and `server/auth/` enforces that.
 
 import { hash } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { isPatternName, patternName, plainName } from '../../core/channels/names.js'
 import {
   allTenants,
   type Revocation,
@@ -11,16 +11,17 @@ import {
   toMessage,
 } from '../../core/channels/revocations.js'
 import type { NewMessage } from '../../core/log/record.js'
-import type { Coverage, RevocationList } from '../../shared/inspection.js'
+import type { RevocationList } from '../../shared/inspection.js'
+import { missing } from '../../shared/missing.js'
 import { Permissions } from '../auth/permissions.js'
 import { parseTime } from '../auth/revoked-tokens.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { createErrorResponse } from '../http/errors.js'
-import { checkKey, checkUser, readUser } from '../http/names.js'
+import { checkChannel, checkKey, readUser } from '../http/names.js'
 import type { NodeHandle } from '../http/node-handle.js'
 import type { HttpRequest, Route } from '../http/request.js'
 import type { HttpServer } from '../http/server.js'
-import { Fields, readString, refuse } from '../json/fields.js'
+import { Fields, readList, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import {
   ConfirmationQueue,
@@ -32,22 +33,53 @@ import {
 import type { Filter } from './inspect/clients.js'
 import type { Surveys } from './inspect/surveys.js'
 
-/**
- * The longest time that a response waits for this node's clock to catch up with that of the token issuer. It covers the
- * default `--jwt-leeway`, and is shorter than the client libraries' timeout.
- */
-const maxSkewWaitMs = 12_000
+/** The most revocations in one request: its users, multiplied by its channels and patterns. */
+export const maxRevocationsPerRequest = 1000
 
-const fields = new Fields<{ user: string; ban: string; key: string }, undefined>({
+const fields = new Fields({
   user: readUser,
-  ban: (reader) => readString(reader, 'ban'),
-  key: (reader) => readString(reader, 'key'),
+  users: (reader: JsonReader) => readList(reader, 'users', () => readUser(reader)),
+  channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
+  patterns: (reader: JsonReader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
+  ban: (reader: JsonReader) => readString(reader, 'ban'),
+  key: (reader: JsonReader) => readString(reader, 'key'),
 })
+
+type RevokeFields = ReturnType<typeof fields.readBody>
+
+/** Returns the users of a request, without repetitions. */
+const checkUsers = ({ user, users }: RevokeFields): readonly string[] => {
+  if (user !== undefined && users) refuse('give either user or users')
+  const all = user === undefined ? [...new Set(users)] : [user]
+  if (all.length === 0) refuse('name a user: give user, or users with at least one')
+  const hasApiKey = all.some((each) => /^api-key(:|$)/.test(each))
+  if (hasApiKey) refuse('this user is an API key: remove the key from --api-key-file instead')
+  return all
+}
+
+/** Returns the `target` of each revocation that the request makes for one user. */
+const checkTargets = (
+  { channels, patterns, ban }: RevokeFields,
+  request: HttpRequest,
+): readonly Revocation['target'][] => {
+  if (!channels && !patterns) return [undefined]
+  if (ban !== undefined) refuse('a ban applies to all channels: leave out ban, or channels and patterns')
+  // A channel is taken literally. So a wildcard there would remove nothing, and the removal would still be confirmed.
+  if (channels?.some((name) => name.includes('*'))) refuse('a channel must not contain *: pass it as a pattern')
+  if (patterns?.some((pattern) => !/^[^*]*\*$/.test(pattern)))
+    refuse('a pattern to revoke must end in its only *, such as project:7:*')
+
+  const targets = new Set([...(channels ?? []), ...(patterns ?? []).map(patternName)])
+  for (const name of [channels ?? [], patterns ?? []].flat()) checkChannel(name, request.context.options)
+  // An empty list is probably the result of a query, and must not revoke everything.
+  if (targets.size === 0) refuse('name at least one channel or pattern, or leave out both lists to revoke all channels')
+  return [...targets]
+}
 
 /** Returns the end of a ban that begins at `atMs`, in milliseconds since 1970. Returns 0 for a ban that is lifted. */
 const parseBan = (ban: string, atMs: number): number => {
   if (ban === 'lift') return 0
-  const latestMs = atMs + revocationLimits.keptMs.ban
+  const latestMs = atMs + revocationLimits.maxDurationMs
   if (ban === 'forever') return latestMs
   const untilMs = Math.round(1000 * (parseTime(ban) ?? 0))
   if (untilMs > Date.now()) return Math.min(untilMs, latestMs)
@@ -55,35 +87,31 @@ const parseBan = (ban: string, atMs: number): number => {
 }
 
 /**
- * Creates the revocation of a user's tokens that were issued up to `issuedMs`. The `iat` claim has whole seconds, so
- * `atMs` is the end of that second. It is also at least the `atMs` of every earlier revocation, so that a node with a
- * slow clock cannot make revoked tokens valid again.
+ * Returns the ban that accompanies this revocation of tokens. Its time is the end of the second, so that equal bans
+ * at two nodes confirm each other. It is also at least that of the user's `earlier` bans and revocations.
  */
-const revokeUpTo = (issuedMs: number, tenant: string, user: string, existing: Revocations | undefined): Revocation => {
-  const earlier = existing?.byUser.get(user) ?? []
-  const endOfSecondMs = 1000 * Math.floor(issuedMs / 1000) + 999
+const createBan = (tokens: Revocation, ban: string, earlier: readonly Revocation[]): Revocation => {
+  const endOfSecondMs = 1000 * Math.floor(tokens.atMs / 1000) + 999
   const atMs = Math.max(endOfSecondMs, ...earlier.map((each) => each.atMs))
-  return { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
+  return { ...tokens, kind: 'ban', atMs, untilMs: parseBan(ban, atMs) }
 }
 
-/** The revocations that one request stores. The first is the one for the request's own tenant. */
-type RevocationBatch = readonly [Revocation, ...Revocation[]]
-
-/** Returns what a request must store: the revocation of the user's tokens, that and a ban, or the lifting of bans. */
-const createRevocations = (
-  tenant: string,
-  user: string,
-  ban: string | undefined,
-  existing: Revocations | undefined,
-): RevocationBatch => {
-  const isApiKey = /^api-key(:|$)/.test(checkUser(user))
-  if (isApiKey) refuse('this user is an API key: remove the key from --api-key-file instead')
-
-  const tokens = revokeUpTo(Date.now(), tenant, user, existing)
-  if (ban === undefined) return [tokens]
-  const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, tokens.atMs) }
-  if (ban === 'lift') return liftBans(banned, existing?.byUser.get(user) ?? [])
-  return [tokens, banned]
+/**
+ * Returns what a request must store for one user with `ban`: this revocation of tokens and a ban, or the lifting of
+ * bans. `call` identifies the request if it has an idempotency key.
+ */
+const applyBan = (
+  tokens: Revocation,
+  ban: string,
+  call: string | undefined,
+  existing: Revocations,
+): readonly Revocation[] => {
+  const earlier = existing.byUser.get(tokens.user)?.whole ?? []
+  const banned = createBan(tokens, ban, earlier)
+  if (ban !== 'lift') return [tokens, banned]
+  // The retry of a lift in all tenants must not lift the bans that single tenants have added since the first attempt.
+  const isRetry = call !== undefined && existing.current(banned)?.key === keyOf(call, banned)
+  return isRetry ? [banned] : liftBans(banned, earlier)
 }
 
 /**
@@ -91,7 +119,7 @@ const createRevocations = (
  * tenants. Throws if the user is unknown, which is probably a typo, or would remain banned. Otherwise the request would
  * appear to have succeeded.
  */
-const liftBans = (lifted: Revocation, earlier: readonly Revocation[]): RevocationBatch => {
+const liftBans = (lifted: Revocation, earlier: readonly Revocation[]): readonly Revocation[] => {
   if (earlier.length === 0) refuse('no user of this name is revoked or banned: see carillon revoke --list')
   const otherBans = earlier
     .filter(({ kind, untilMs }) => kind === 'ban' && untilMs > Date.now())
@@ -131,96 +159,78 @@ const toKeyedMessage = (revocation: Revocation, call: string | undefined): NewMe
   return { ...message, dedupKey: { user: '', key: keyOf(call, revocation), digest: 0 } }
 }
 
+/** Logs one event for each user and kind of these revocations. */
+const log = ({ context, identity }: HttpRequest, revocations: readonly Revocation[]): void => {
+  const targets = new Set(revocations.flatMap(({ target }) => target ?? []))
+  const [firstTarget] = targets
+  const channels = targets.size > 0 ? [...targets].map(plainName) : undefined
+  for (const { kind, user, tenant, target, untilMs } of revocations) {
+    if (target !== firstTarget) continue
+    const event = untilMs > 0 ? 'user_revoked' : 'ban_lifted'
+    context.node.report({ event, detail: { kind, user, tenant, channels, by: identity.user } })
+  }
+}
+
 /** Returns the route `POST /{tenant}/bus/revoke`, and registers the survey that confirms a revocation. */
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
-  const { node, authenticator } = server.context
-  const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
+  const { node, authenticator, publishesInFlight } = server.context
 
-  // A process confirms revocations once it has them and has closed the connections that they affect. It replies with
-  // the latest issue time of the tokens that it has accepted and, if it has a state file, whether it has saved them.
+  // A process confirms revocations once it has them, has ended the subscriptions that they cover, and has no earlier
+  // publish of their users in flight. If it has a state file, it replies whether it has saved them.
   const confirm = async (expected: readonly Revocation[]) => {
     const hasArrived = await waitUntil(() => expected.every((each) => node.revocations?.has(each)))
     if (!hasArrived) return undefined
-    const [isSaved] = await Promise.all([node.stateFile?.flush(), server.whenConfirmed()])
-    return { issuedMs: latestIssuedMs(), isSaved }
+    const users = new Set(expected.map(({ user }) => user))
+    const [isSaved] = await Promise.all([
+      node.stateFile?.flush(),
+      server.whenConfirmed(),
+      publishesInFlight.whenEnded(users),
+    ])
+    return { isSaved }
   }
   const startSurvey = surveys.define('revoked', confirm, true)
   const confirmations = new ConfirmationQueue('revocation')
 
-  const log = (request: HttpRequest, { kind, user, tenant, untilMs }: Revocation): void => {
-    const event = untilMs > 0 ? 'user_revoked' : 'ban_lifted'
-    node.report({ event, detail: { kind, user, tenant, by: request.identity.user } })
-  }
-
-  /**
-   * Stores revocations, confirms them and responds. If this is the second round, `earlier` is the result of the first.
-   */
-  const revoke = async (
-    request: HttpRequest,
-    expected: RevocationBatch,
-    call: string | undefined,
-    earlier?: Coverage,
-  ): Promise<void> => {
+  /** Stores revocations, confirms them and responds. */
+  const revoke = async (request: HttpRequest, expected: readonly Revocation[], call: string | undefined) => {
     const signed = expected.map((each) => withCaller(each, request.identity, node.revocations))
     const messages = signed.map((each) => toKeyedMessage(each, call))
     const outcome = await publishChange(node, messages)
-    if (!outcome.ok) {
-      const error = earlier
-        ? createUnconfirmedError('revocation')
-        : createErrorResponse(outcome.code, outcome.reason, outcome)
-      return request.refuse(error)
-    }
+    if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
 
     // After a retry, confirm what the first attempt or a later request has stored.
     const revocations = expected.map((each, i) => {
       const stored = outcome.duplicates[i] ? node.revocations?.current(each) : undefined
-      return stored ?? each
+      return stored ? { ...each, atMs: stored.atMs, untilMs: stored.untilMs } : each
     })
-    const isFirstAttempt = !earlier && !outcome.duplicates[0]
-    if (isFirstAttempt) {
-      for (const revocation of revocations) log(request, revocation)
-    }
+    if (!outcome.duplicates[0]) log(request, revocations)
 
-    const coverage = await confirmations.run(request.principal, () => startSurvey(revocations, earlier))
-    if (!coverage) return request.refuse(createUnconfirmedError('revocation'))
-
-    // If some process has accepted a later token, the issuer's clock may be ahead of this node's, and the user may hold
-    // such a token too. A second round revokes the tokens up to that time.
-    const { kind, tenant, user, atMs } = expected[0]
-    const issuedMs = latestIssuedMs(coverage.values.map((each) => each?.issuedMs ?? 0))
-    const needsSecondRound = kind === 'tokens' && !earlier && issuedMs > atMs
-    if (needsSecondRound) {
-      const extended = revokeUpTo(issuedMs, tenant, user, node.revocations)
-      const secondCall = call ? `${call} again` : undefined
-      return revoke(request, [extended], secondCall, coverage)
-    }
-
-    // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked
-    // too.
-    const remainingMs = Math.max(0, atMs + 2 - Date.now())
-    await sleep(Math.min(remainingMs, maxSkewWaitMs))
-    respondWithCoverage(request, coverage)
+    const coverage = await confirmations.run(request.principal, () => startSurvey(revocations))
+    if (coverage) respondWithCoverage(request, coverage)
+    else request.refuse(createUnconfirmedError('revocation'))
   }
 
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
-    const { user = '', ban, key } = fields.readBody(body, undefined)
-    let call: string | undefined
-    if (key !== undefined) {
-      call = JSON.stringify([request.identity.publisher, checkKey(key, request.context.options), ban])
-    }
+    const given = fields.readBody(body, undefined)
+    const users = checkUsers(given)
+    const targets = checkTargets(given, request)
+    if (users.length * targets.length > maxRevocationsPerRequest)
+      refuse(`at most ${maxRevocationsPerRequest} users at a time, counting a user once for each channel and pattern`)
 
-    let expected = createRevocations(request.tenant, user, ban, node.revocations)
-    // The retry of a lift in all tenants must not lift the bans that single tenants have added since the first attempt.
-    if (ban === 'lift' && call) {
-      const [lifted] = expected
-      const isRetry = node.revocations?.current(lifted)?.key === keyOf(call, lifted)
-      if (isRetry) expected = [lifted]
-    }
+    const { ban, key } = given
+    const { tenant, identity, context } = request
+    const call =
+      key === undefined ? undefined : JSON.stringify([identity.publisher, checkKey(key, context.options), ban])
+    const { revocations = missing(), tokenLimits = missing(), checkedWallMs = Date.now() } = node
+    const tokens = users.flatMap((user) =>
+      targets.map((target) => revocations.create({ tenant, user, target }, checkedWallMs, tokenLimits)),
+    )
+    const expected = ban === undefined ? tokens : tokens.flatMap((each) => applyBan(each, ban, call, revocations))
     revoke(request, expected, call).catch((error) => request.fail(error))
   }
 
-  return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxMessageBytes', handle }
+  return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxBatchBytes', handle }
 }
 
 /**
@@ -237,17 +247,19 @@ export function* listRevocations(node: NodeHandle, name: string, filter: Filter)
       total++
       if (total > filter.limit) continue
 
-      const { kind, user, tenant, atMs, untilMs } = revocation
-      const isForever = untilMs - atMs >= revocationLimits.keptMs.ban
+      const { kind, user, tenant, target, atMs, untilMs } = revocation
+      const isForever = untilMs - atMs >= revocationLimits.maxDurationMs
       const until = isForever ? undefined : new Date(untilMs).toISOString()
-      revocations.push({ kind, user, tenant, time: new Date(atMs).toISOString(), until })
+      const names = target && { [isPatternName(target) ? 'pattern' : 'channel']: plainName(target) }
+      revocations.push({ kind, user, tenant, ...names, time: new Date(atMs).toISOString(), until })
     }
   }
   return { node: name, total, revocations }
 }
 
 /** True if a revocation passes the filter. One for all tenants matches any tenant. */
-const matches = ({ user, tenant }: Revocation, filter: Filter): boolean => {
+const matches = ({ user, tenant, target }: Revocation, filter: Filter): boolean => {
   const isInTenant = tenant === allTenants || tenant === (filter.tenant ?? tenant)
-  return isInTenant && user === (filter.user ?? user)
+  const isOfChannel = filter.channel === undefined || filter.channel === plainName(target ?? '')
+  return isInTenant && isOfChannel && user === (filter.user ?? user)
 }

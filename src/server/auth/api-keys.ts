@@ -7,10 +7,9 @@ import { refuseOption } from '../../shared/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
 import { attachIdentity, insufficientScope, invalidToken, readBearer } from './bearer.js'
-import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
+import { Permissions, type RawClaims } from './permissions.js'
+import { createBanError, createRevocationError } from './revocation-errors.js'
 import type { Secrets } from './secrets.js'
-
-const createBanError = () => Object.assign(invalidToken('the user is banned'), { banned: true })
 
 const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
 
@@ -92,11 +91,6 @@ export const parseApiKey = (line: string): ApiKey => {
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #revocations: Revocations | undefined
-  /**
-   * Remembers the clients that were admitted although their user had been revoked earlier, for example after a new
-   * login. The value is the time of that earlier revocation. Only a newer revocation disconnects the client.
-   */
-  readonly #outlivedMs = new WeakMap<Identity, number>()
   #onChange = (): void => {}
 
   constructor(
@@ -119,6 +113,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   /** Starts enforcing this list of revoked and banned users, which the core keeps up to date. */
   enforce(revocations: Revocations): void {
     this.#revocations = revocations
+    this.next.enforce?.(revocations)
   }
 
   /** Authenticates a user with the second authenticator, and then checks the revocations. */
@@ -143,20 +138,18 @@ export class ApiKeyAuthenticator implements Authenticator {
     const isExpired = error instanceof ErrorWithHeaders && error.message === hasExpired
     if (!isExpired) throw error
     const { user = '', tenants } = error
-    const found = this.#revocations?.find(user, (name) => name === tenant, 0, Date.now())
+    const found = this.#revocations?.find(user, (name) => name === tenant, {}, Date.now())
     // In a tenant that the token does not cover, the same user id may belong to someone else.
     const isBanned = found?.kind === 'ban' && new Permissions({ tenants }).tenants.matches(tenant)
     throw isBanned ? Object.assign(createBanError(), { user }) : error
   }
 
   /**
-   * Returns an authenticated identity, or throws NodeError if its user is revoked or banned. For a new identity, it
-   * records the time of the user's latest revocation in `#outlivedMs`.
+   * Returns an authenticated identity, or throws NodeError if its user is revoked or banned. From now on, the identity
+   * refuses the channels from which its user is removed.
    */
   #checkRevocations(identity: Identity, caller: AuthRequest): Identity {
-    const earlier = this.#revocations?.byUser.get(identity.publisher ?? '')
-    if (!earlier) return identity
-    if (identity !== caller.known) this.#outlivedMs.set(identity, Math.max(...earlier.map(({ atMs }) => atMs)))
+    if (identity instanceof Permissions) identity.revocations = this.#revocations
     return this.#refuseRevoked(identity, caller)
   }
 
@@ -167,15 +160,10 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /**
    * Returns the client's identity, or throws NodeError if its user is revoked or banned. A revocation affects only
-   * credentials issued before it. A login session has no issue time, so the time of its last check (`sessionMs`) serves
-   * as one. A revocation therefore disconnects a session's user, but the user can reconnect immediately; only a ban
-   * prevents reconnecting.
+   * credentials that it `covers`. So it disconnects the user of a login session, who can reconnect if the application
+   * still accepts the session; only a ban prevents that.
    */
-  #refuseRevoked(
-    identity: Identity,
-    { tenant, permission }: Pick<AuthRequest, 'tenant' | 'permission'>,
-    sessionMs = Number.POSITIVE_INFINITY,
-  ): Identity {
+  #refuseRevoked(identity: Identity, { tenant, permission }: Pick<AuthRequest, 'tenant' | 'permission'>): Identity {
     if (!this.#hasRevocations(identity)) return identity
 
     // An admin request is refused if the user is revoked in any tenant that the token covers, because the `admin`
@@ -190,17 +178,14 @@ export class ApiKeyAuthenticator implements Authenticator {
       return identity instanceof Permissions && identity.tenants.matches(name)
     }
 
-    const issuedMs =
-      identity instanceof TokenPermissions ? identity.source.iat && 1000 * Math.floor(identity.source.iat) : sessionMs
     const found = this.#revocations?.find(
       identity.publisher ?? '',
       (name, isConfined) => name === tenant || isAdminIn(name, isConfined),
-      issuedMs,
+      identity,
       Date.now(),
     )
-    if (!found) return identity
-    if (found.kind !== 'ban') throw attachIdentity(identity, invalidToken('the token was revoked'))
-    throw attachIdentity(identity, createBanError())
+    if (found) throw attachIdentity(identity, createRevocationError(found, identity))
+    return identity
   }
 
   isUnchanged(identity: Identity): boolean {
@@ -214,7 +199,7 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   confirm(identity: Identity, tenant: string): void | Promise<void> {
     if (!(identity instanceof ApiKey)) {
-      this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)
+      this.#refuseRevoked(identity, { tenant, permission: 'connect' })
       return this.next.confirm?.(identity, tenant)
     }
     if (!this.#keys.includes(identity)) throw invalidToken('the API key or its permissions have changed')
@@ -246,10 +231,6 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? parseApiKey(line))
     this.next.applyConfig?.(secrets)
     this.#onChange()
-  }
-
-  latestIssuedMs(reported: readonly number[]): number {
-    return this.next.latestIssuedMs?.(reported) ?? 0
   }
 
   get validMs(): number {

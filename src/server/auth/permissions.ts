@@ -2,11 +2,13 @@
 
 import { hash } from 'node:crypto'
 import { Glob } from '../../core/channels/glob.js'
-import { plainName } from '../../core/channels/names.js'
+import { patternName, plainName } from '../../core/channels/names.js'
+import type { Revocations } from '../../core/channels/revocations.js'
 import { reservedPublisher } from '../../shared/publishers.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
 import { isValidName, maxUserBytes } from '../http/names.js'
 import { attachIdentity, insufficientScope, invalidToken } from './bearer.js'
+import { refuseRevokedChannel } from './revocation-errors.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
 /** The `generation` of a token that has not been checked yet. An authenticator's generations begin above it. */
@@ -111,6 +113,8 @@ export class Permissions implements Identity {
   readonly publisher: string
   readonly isSender: boolean
   readonly principal: string | undefined
+  /** The revocations that limit these permissions. `ApiKeyAuthenticator` sets them for every user that it admits. */
+  revocations: Revocations | undefined
 
   /** Reads the permissions from a token's claims. Throws NodeError `unauthorized` if a claim has the wrong type. */
   constructor(claims: RawClaims) {
@@ -173,23 +177,26 @@ export class Permissions implements Identity {
    * checked as if it were a channel name. For example, if the token's `subscribe` claim matches the literal text
    * `news:*`, it also matches every channel that `news:*` stands for.
    */
-  authorizeChannels(channels: readonly string[]): readonly string[] {
+  authorizeChannels(channels: readonly string[], tenant: string): readonly string[] {
     for (const channel of channels) {
       const name = plainName(channel)
       if (!this.subscribe.matches(name))
         throw insufficientScope(`the token or API key has no permission to subscribe to ${quote(name)}`)
+      refuseRevokedChannel(this.revocations, this, tenant, channel)
     }
     return channels
   }
 
-  checkOccupancy(channel: string): void {
+  checkOccupancy(channel: string, tenant: string): void {
     if (!this.subscribe.matches(channel) && !this.publish.matches(channel))
       throw insufficientScope(`occupancy needs the permission to subscribe or publish to ${quote(channel)}`)
+    refuseRevokedChannel(this.revocations, this, tenant, channel.includes('*') ? patternName(channel) : channel)
   }
 
-  checkPublish(channel: string): void {
+  checkPublish(channel: string, tenant: string): void {
     if (!this.publish.matches(channel))
       throw insufficientScope(`the token or API key has no permission to publish to ${quote(channel)}`)
+    refuseRevokedChannel(this.revocations, this, tenant, channel)
   }
 }
 
@@ -223,6 +230,7 @@ export class TokenPermissions extends Permissions {
   readonly expires: number
   readonly untilMs: number
   readonly source: TokenSource
+  readonly issuedMs: number | undefined
   readonly ticketKey: string | undefined
   /**
    * The value of the authenticator's `generation` counter when this token was last checked. The counter increases
@@ -235,6 +243,7 @@ export class TokenPermissions extends Permissions {
     this.expires = expires
     this.untilMs = untilMs
     this.source = source
+    this.issuedMs = source.iat === undefined ? undefined : 1000 * source.iat
     this.ticketKey = ticketKey
   }
 }

@@ -1,5 +1,6 @@
 // Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
+import type { Revocations } from '../../core/channels/revocations.js'
 import { NodeError } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
@@ -48,6 +49,7 @@ class SessionPermissions extends Permissions {
   constructor(
     claims: RawClaims,
     readonly maxWaitMs: number,
+    readonly checkedVersion: number,
   ) {
     super(claims)
     checkUserSub(claims)
@@ -80,6 +82,7 @@ export class SessionAuthenticator implements Authenticator {
   readonly validMs: number
   readonly #isTls: boolean
   readonly #timeoutMs: number
+  #revocations: Revocations | undefined
 
   constructor(
     private readonly authenticate: Authenticate,
@@ -93,6 +96,10 @@ export class SessionAuthenticator implements Authenticator {
     this.validMs = authCacheTtl * 1000
     this.#timeoutMs = authTimeout * 1000
     this.#isTls = tlsCert !== ''
+  }
+
+  enforce(revocations: Revocations): void {
+    this.#revocations = revocations
   }
 
   /** Admits a client by looking up its session with the program's `authenticate` function. */
@@ -124,6 +131,8 @@ export class SessionAuthenticator implements Authenticator {
    * throws or returns invalid claims, the error is logged and NodeError is thrown.
    */
   async #callAuthenticate(request: SessionRequest): Promise<SessionPermissions | undefined> {
+    // A revocation that arrives during the call covers its result, which may have been read before the change.
+    const checkedVersion = this.#revocations?.version ?? 0
     let timer: NodeJS.Timeout | undefined
     // Put a timeout on the application's `authenticate` function. If that function never returned, a push
     // connection could stay open after its login session has ended.
@@ -134,7 +143,7 @@ export class SessionAuthenticator implements Authenticator {
       const result = await Promise.race([this.authenticate(request), timeout])
       if (!result) return undefined
       const claims = copyClaims(result)
-      const session = new SessionPermissions(claims, Math.max(this.validMs, minWaitMs))
+      const session = new SessionPermissions(claims, Math.max(this.validMs, minWaitMs), checkedVersion)
       const fromMs = toMonotonicMs(readTimeClaim(claims, 'nbf') ?? 0)
       const nowMs = performance.now()
       const isValidNow = fromMs <= nowMs && nowMs < session.untilMs

@@ -31,6 +31,7 @@ export interface JwtOptions extends TicketOptions {
   readonly jwtCookie: string
   readonly jwtIssuer: string
   readonly jwtAudience: string
+  readonly maxTokenLifetime: number
 }
 
 /** The size of the cache of verified tokens, measured as their total length. It holds about 50,000 typical tokens. */
@@ -48,6 +49,10 @@ export const refusedTokens = { max: 1000, ttl: 1000 }
  */
 const issuedInFuture =
   "the claim iat is in the future: it must be in seconds, and the issuer's clock may be ahead by at most --jwt-leeway"
+
+/** Why a token with a long lifetime is refused. It would still be valid when its revocation has ended. */
+const tooLong = ({ maxTokenLifetime }: JwtOptions): string =>
+  `the token is valid for more than ${maxTokenLifetime} seconds: sign shorter tokens, use an API key for a backend, or raise --max-token-lifetime`
 
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
@@ -67,8 +72,6 @@ export class TokenAuthenticator implements Authenticator {
   #onChange = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: maxCachedTokenBytes })
   readonly #refusals = new LRUCache<string, Error>(refusedTokens)
-  /** The latest `iat` of all accepted tokens, in milliseconds. It shows how far the issuer's clock has advanced. */
-  #issuedMs = 0
   #checks = 0
   #failures = 0
   #isDown = false
@@ -160,13 +163,16 @@ export class TokenAuthenticator implements Authenticator {
     identity.generation = generation
   }
 
-  latestIssuedMs(reported: readonly number[]): number {
-    return Math.max(0, ...[this.#issuedMs, ...reported].filter((ms) => !this.#isInFuture(ms)))
-  }
-
   /** True if this time is later than now, even allowing for `--jwt-leeway`. The comparison is in whole seconds. */
   #isInFuture(ms: number): boolean {
     return Math.floor(ms / 1000) > Math.ceil(Date.now() / 1000 + this.options.jwtLeeway)
+  }
+
+  /** True if a token would outlive a revocation. Without `iat`, its lifetime is counted from now. */
+  #isTooLong(issued: number | undefined, expires: number): boolean {
+    const { maxTokenLifetime, jwtLeeway } = this.options
+    const start = issued ?? Date.now() / 1000 + jwtLeeway
+    return expires - start > maxTokenLifetime
   }
 
   counters(): CounterValues {
@@ -309,9 +315,10 @@ export class TokenAuthenticator implements Authenticator {
     const issuedMs = 1000 * (source.iat ?? 0)
     if (this.#isInFuture(issuedMs))
       throw Object.assign(invalidToken(issuedInFuture), { user: readIdClaim(claims, 'sub') })
-    this.#issuedMs = this.latestIssuedMs([issuedMs])
 
     const expires = readTimeClaim(claims, 'exp') ?? 0
+    if (this.#isTooLong(source.iat, expires))
+      throw Object.assign(invalidToken(tooLong(this.options)), { user: readIdClaim(claims, 'sub') })
     const untilMs = toMonotonicMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })
     this.#refuseRevoked(permissions)

@@ -118,7 +118,7 @@ type DirectOption =
   | 'jetstreamCredentials' | 'jetstreamTokenFile' | 'jetstreamTlsCa'
   | 'secret' | 'secretFile' | 'tlsCert' | 'tlsKey' | 'peerCa' | 'auth' | 'authCacheTtl' | 'apiKey' | 'apiKeyFile'
   | 'jwtSecret' | 'jwtSecretFile' | 'jwtKeyFile' | 'jwksUrl' | 'jwksCacheTtl' | 'jwtIssuer' | 'jwtAudience'
-  | 'jwtLeeway' | 'jwtCookie' | 'revokedTokens' | 'insecure'
+  | 'maxTokenLifetime' | 'jwtLeeway' | 'jwtCookie' | 'revokedTokens' | 'insecure'
   | 'stateFile' | 'trytonListen' | 'webhookUrl' | 'webhookSecretFile'
 
 /**

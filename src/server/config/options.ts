@@ -138,6 +138,8 @@ const access = {
     help: 'Required value of the aud claim. If empty, any audience is accepted.' },
   revokedTokens: { kind: 'text', reload: true, default: '', blank: true,
     help: 'File that lists revoked tokens by ID (jti), user or issue time.' },
+  maxTokenLifetime: { kind: 'seconds', default: 86_400, min: 1, max: 315_360_000,
+    help: 'Longest lifetime of a token. A revocation is retained for this long.' },
   jwtLeeway: { kind: 'seconds', default: 10, min: 0, max: 300,
     advanced: true, help: 'Allowed clock skew between the node and the token issuer.' },
   jwtCookie: { kind: 'text', default: 'carillon', blank: true, max: 128,

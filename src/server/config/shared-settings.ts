@@ -1,6 +1,7 @@
 // The settings that must be equal on all nodes of a cluster, because any node may get any request. Each node sends a
 // digest of each setting to the other nodes (`NodeInfo.settings`), and warns if their digests differ from its own.
 import { createHash } from 'node:crypto'
+import type { TokenLimits } from '../../core/channels/revocations.js'
 import { coreDefaults } from '../../core/options.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from './options.js'
@@ -40,17 +41,18 @@ const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly 
 
 export const trackingSettings = '--track-channels or --track-users'
 
-/**
- * The one setting that may differ between nodes, and is sent as a number instead of a digest. It tells members for how
- * long an observer serves clients after it has lost its link.
- */
-const observerLag = '--max-observer-lag'
+const tokenLifetime = '--max-token-lifetime'
+const tokenLeeway = '--jwt-leeway'
 
 interface SharedSetting {
   /** The name of the setting in warnings. */
   readonly name: string
   /** Marks an auth setting: if it differs between nodes, one node refuses a client that another node accepts. */
   readonly decidesAccess?: true
+  /** Marks a number that is sent rounded up instead of as a digest, because other nodes calculate with it. */
+  readonly isNumber?: true
+  /** Marks a setting that may differ between nodes without a warning. */
+  readonly mayDiffer?: true
   /** Returns the value to compare, or undefined if the setting has no effect on this node. */
   read(options: Options, secrets: Secrets): unknown
 }
@@ -112,8 +114,22 @@ const sharedSettings: readonly SharedSetting[] = [
     name: '--jetstream-retention-seconds',
     read: ({ jetstream, jetstreamRetentionSeconds }) => (jetstream === '' ? undefined : jetstreamRetentionSeconds),
   },
-  { name: observerLag, read: () => undefined },
+  // This tells members for how long an observer serves clients after it has lost its link.
+  { name: '--max-observer-lag', isNumber: true, mayDiffer: true, read: ({ maxObserverLag }) => maxObserverLag },
+  { name: tokenLifetime, isNumber: true, read: ({ maxTokenLifetime }) => maxTokenLifetime },
+  { name: tokenLeeway, isNumber: true, mayDiffer: true, read: ({ jwtLeeway }) => jwtLeeway },
+  // This tells members for how long an excluded member serves clients. See `core/mesh/lease.ts`.
+  { name: '--suspect-timeout', isNumber: true, mayDiffer: true, read: ({ suspectTimeout }) => 1000 * suspectTimeout },
 ]
+
+const positionOf = (name: string): number => sharedSettings.findIndex((setting) => setting.name === name)
+
+/** Returns the highest limits for tokens among these nodes, so that a revocation outlasts the tokens at each of them. */
+export const findTokenLimits = (nodes: readonly { readonly settings?: readonly number[] }[]): TokenLimits => {
+  const highestMs = (name: string): number =>
+    1000 * Math.max(0, ...nodes.map(({ settings }) => settings?.[positionOf(name)] ?? 0))
+  return { lifetimeMs: highestMs(tokenLifetime), leewayMs: highestMs(tokenLeeway) }
+}
 
 /**
  * Returns the digest of each setting that must be equal on all nodes, by name. If `checksAccess` is false, this node
@@ -124,9 +140,9 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
   for (const setting of sharedSettings) {
     const isApplied = checksAccess || !authSettings.includes(setting)
     const value = isApplied ? setting.read(options, secrets) : undefined
-    digests.set(setting.name, value === undefined ? irrelevant : digest(value))
+    if (value === undefined) digests.set(setting.name, irrelevant)
+    else digests.set(setting.name, setting.isNumber ? Math.ceil(Number(value)) : digest(value))
   }
-  digests.set(observerLag, Math.ceil(options.maxObserverLag))
   return digests
 }
 
@@ -154,7 +170,7 @@ export const compareSettings = (
   for (const { name, settings = [] } of others) {
     const differing = [...own].filter(([, ownDigest], i) => ownDigest && settings[i] && ownDigest !== settings[i])
     const names = differing.map(([setting]) => setting)
-    const difference = names.filter((setting) => setting !== observerLag).join(', ')
+    const difference = names.filter((setting) => !sharedSettings[positionOf(setting)]?.mayDiffer).join(', ')
     if (difference !== '') nodesByDifference.set(difference, [...(nodesByDifference.get(difference) ?? []), name])
   }
   return [...nodesByDifference].map(

@@ -3,7 +3,14 @@
 // bypass an access check.
 
 import type { IncomingHttpHeaders } from 'node:http'
-import { isPatternName, kindOf, namesIn, plainName, splitPresenceName } from '../../core/channels/names.js'
+import {
+  isPatternName,
+  kindOf,
+  namesIn,
+  plainName,
+  publicTenantOf,
+  splitPresenceName,
+} from '../../core/channels/names.js'
 import { sizeOfAll } from '../../core/log/block.js'
 import type { TrackedName } from '../../core/occupancy/tracker.js'
 import type { Delivery, Effect, Membership, Outcome, Publish, Subscribe } from '../../core/step.js'
@@ -24,6 +31,7 @@ import { addressKey, type TrustedProxies } from './access/client-address.js'
 import type { Cors } from './access/cors.js'
 import { Grants } from './access/grants.js'
 import type { PublishRate } from './access/publish-rate.js'
+import type { PublishesInFlight } from './access/publishes-in-flight.js'
 import type { ClientLogContext } from './client-events.js'
 import type { InboundQuota } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
@@ -46,6 +54,7 @@ export interface PortContext {
   readonly cors: Cors
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
+  readonly publishesInFlight: PublishesInFlight
   readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent' | 'unsentCopyBytes'>
   readonly inbound: InboundQuota
   readonly responses: Responses
@@ -194,7 +203,7 @@ export abstract class BaseRequest implements ResultHandler {
       // Member lists keep the `info` from the time of subscribing, so the client must reconnect to change it.
       if (pushConnection.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new NodeError('forbidden', 'this token has a different info claim: open a new connection with it')
-      checkAccess(identity, pushConnection.primary ?? { channels: [] })
+      checkAccess(identity, pushConnection.primary ?? { channels: [] }, tenant)
 
       this.identity = identity
       if (!identity.isSelfContained) this.headers = headers
@@ -272,7 +281,7 @@ export abstract class BaseRequest implements ResultHandler {
   ): readonly string[] {
     let channels = requested
     try {
-      channels = checkAccess(identity, { channels, memberships })
+      channels = checkAccess(identity, { channels, memberships }, this.tenant)
     } catch (error) {
       this.deny('subscribe', error, requested)
     }
@@ -284,6 +293,21 @@ export abstract class BaseRequest implements ResultHandler {
     if (joins > 0) publishRate.charge(joins, this)
     if (this.context.authenticator) this.reportAccess('subscribe', channels)
     return channels
+  }
+
+  /**
+   * Checks an open subscription against the revocations of its user. Returns the refusal if it must end. `identity` has
+   * the permissions with which it was opened.
+   */
+  findRevoked(authorized: Authorized, identity: Identity): ErrorResponse | undefined {
+    if (!this.context.node.revocations?.byUser.has(this.identity.publisher ?? '')) return undefined
+    try {
+      checkAccess(identity, authorized, this.tenant)
+      return undefined
+    } catch (error) {
+      this.reportAccess('connected', authorized.channels, error)
+      return this.toRefusal(error)
+    }
   }
 
   /**
@@ -308,6 +332,7 @@ export abstract class BaseRequest implements ResultHandler {
     if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
     this.#format = format
+    if (!isUnnamed(this.identity)) this.context.publishesInFlight.add(this)
     node.step({ type: 'publish', publisher: this, messages, ack, minReplicas, principal: this.memoryPrincipal })
   }
 
@@ -328,7 +353,7 @@ export abstract class BaseRequest implements ResultHandler {
 
     try {
       if (isPresence) for (const message of messages) checkMayPublish(identity, message)
-      else for (const channel of channels) identity.checkPublish?.(channel)
+      else for (const channel of channels) identity.checkPublish?.(channel, this.tenant)
     } catch (error) {
       this.deny('publish', error, channels)
     }
@@ -375,6 +400,7 @@ export abstract class BaseRequest implements ResultHandler {
   /** Responds to a publish once the core has reported its outcome: refused, stored only in part, or fully stored. */
   settle(effect: Effect): void {
     if (effect.type !== 'published' || !this.#format) return
+    this.context.publishesInFlight.remove(this)
     const { outcome } = effect
     if (!outcome.ok) this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
     else if (outcome.errors) {
@@ -424,17 +450,30 @@ export const checkMayPublish = (identity: Identity, { tenant, channel }: Publish
     const [room, member, , kind] = splitPresenceName(channel)
     checkUser(identity, member)
     const isOwnLeave = kind === 'left' && !isUnnamed(identity)
-    if (!isOwnLeave) identity.checkPublish?.(room)
+    if (!isOwnLeave) identity.checkPublish?.(room, publicTenantOf(tenant))
   } else {
-    for (const name of namesIn(channel)) identity.checkPublish?.(name)
+    for (const name of namesIn(channel)) identity.checkPublish?.(name, tenant)
   }
 }
 
 /**
  * Checks that a client may read these channels and join these rooms, and returns the channels to subscribe it to.
- * Throws NodeError if it may not.
+ * Throws NodeError if it may not. The error `forbidden` lists all refused channels, so that the client can go on with
+ * the others.
  */
-export const checkAccess = (identity: Identity, { channels, memberships }: Authorized): readonly string[] => {
+export const checkAccess = (identity: Identity, authorized: Authorized, tenant: string): readonly string[] => {
+  try {
+    return checkAll(identity, authorized, tenant)
+  } catch (error) {
+    if (isForbidden(error)) describeRefused(error, identity, authorized, tenant)
+    throw error
+  }
+}
+
+const isForbidden = (error: unknown): error is NodeError => error instanceof NodeError && error.code === 'forbidden'
+
+/** Like `checkAccess`, but stops at the first channel that is refused. */
+const checkAll = (identity: Identity, { channels, memberships }: Authorized, tenant: string): readonly string[] => {
   if (!identity.readsPatterns && channels.some(isPatternName))
     throw new NodeError(
       'forbidden',
@@ -442,9 +481,26 @@ export const checkAccess = (identity: Identity, { channels, memberships }: Autho
     )
   for (const { channel, id } of memberships ?? []) {
     checkUser(identity, id)
-    identity.checkPublish?.(channel)
+    identity.checkPublish?.(channel, tenant)
   }
-  return identity.authorizeChannels(channels)
+  return identity.authorizeChannels(channels, tenant)
+}
+
+/** Adds all refused channels to the error, and the longest time that any of their revocations asks the client to wait. */
+const describeRefused = (error: NodeError, identity: Identity, authorized: Authorized, tenant: string): void => {
+  const memberships = new Map(authorized.memberships?.map((each) => [each.channel, [each]]))
+  const refused = new Set<string>()
+  for (const channel of authorized.channels) {
+    try {
+      checkAll(identity, { channels: [channel], memberships: memberships.get(channel) }, tenant)
+    } catch (reason) {
+      if (!isForbidden(reason)) throw reason
+      refused.add(plainName(channel))
+      const seconds = reason.retryAfterSeconds ?? 0
+      if (seconds > (error.retryAfterSeconds ?? 0)) error.retryAfterSeconds = seconds
+    }
+  }
+  error.channels = [...refused]
 }
 
 /** Counts messages for the publish rate limit. A message counts once for each of its channels. */

@@ -43,6 +43,7 @@ export interface ErrorResponse {
   readonly user?: string | undefined
   /** The name of the limit that the request has run into, if that is the cause. */
   readonly limit?: Limit | undefined
+  readonly retryAfterSeconds?: number | undefined
   readonly headers: readonly string[]
   readonly body: ByteString
 }
@@ -85,17 +86,17 @@ interface ResponseDetails extends ErrorDetails {
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
 export const createErrorResponse = (code: Code, message: string, details: ResponseDetails = {}): ErrorResponse => {
-  const { unknown = false, limit, banned, retryAfterSeconds } = details
+  const { unknown = false, limit, banned, channels, retryAfterSeconds } = details
   const { status } = errorTable[code]
   const errors = details.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
   const body = {
-    error: { code, message, limit, banned, errors },
+    error: { code, message, limit, banned, channels, errors },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(details.stored && { outcome: 'partial', ...JSON.parse(details.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
   const headers = headersOf(code, retryAfterSeconds)
-  return { code, status, message, limit, headers, body: toByteString(JSON.stringify(body)) }
+  return { code, status, message, limit, retryAfterSeconds, headers, body: toByteString(JSON.stringify(body)) }
 }
 
 /** The response to a request that is shed. It is built once, because shedding must cost less than serving. */

@@ -171,7 +171,8 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
    * deferred it, it is passed to the core again later.
    */
   settle(part: PollPart<Request>, effect: Effect): void {
-    if (effect.type === 'page') this.#finish(part, effect.delivery)
+    // One step of the engine may commit both a revocation and later messages, as when a node catches up.
+    if (effect.type === 'page') this.#finish(part, this.#findRevoked(part) ?? effect.delivery)
     else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
@@ -206,6 +207,20 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
   #releaseOccupancy(part: PollPart<Request>, willPollAgain: boolean): void {
     if (part.occupied) this.request.context.node.occupancy?.leave(part.occupied, willPollAgain, part.principal)
     part.occupied = undefined
+  }
+
+  /** Ends the subscriptions that a revocation covers. */
+  checkRevocations(): void {
+    for (const part of this.#parts) {
+      const refusal = part.isSettled ? undefined : this.#findRevoked(part)
+      if (!refusal) continue
+      this.#finish(part, refusal)
+      this.request.context.node.step({ type: 'cancel', subscriber: part })
+    }
+  }
+
+  #findRevoked({ authorized }: PollPart<Request>): ErrorResponse | undefined {
+    return authorized && this.request.findRevoked(authorized, authorized.grant ?? this.request.identity)
   }
 
   /** Responds to the poll now, as if its timeout had expired. */

@@ -1,7 +1,7 @@
 // The interface through which the HTTP server for clients calls the node's core, the pub/sub state machine.
 
 import type { Purges } from '../../core/channels/purges.js'
-import type { Revocations } from '../../core/channels/revocations.js'
+import type { Revocations, TokenLimits } from '../../core/channels/revocations.js'
 import type { OccupancyTracker } from '../../core/occupancy/tracker.js'
 import type { Status } from '../../core/status.js'
 import type { Effect, Input, Membership, Subscriber } from '../../core/step.js'
@@ -41,6 +41,10 @@ export interface NodeHandle {
   readonly health?: Health
   /** The revoked and banned users. Undefined while the node is starting. */
   readonly revocations?: Revocations | undefined
+  /** The highest limits for tokens among all nodes. */
+  readonly tokenLimits?: TokenLimits
+  /** The time of day in milliseconds since 1970, corrected if this node's clock is behind that of most members. */
+  readonly checkedWallMs?: number
   /** Present with `--track-channels` or `--track-users`. */
   readonly occupancy?: OccupancyTracker | undefined
   /** Present with `--state-file`. `flush` resolves with whether all revocations of this node are on disk. */

@@ -81,6 +81,7 @@ const noHeaders = Object.freeze({})
 interface Waiter {
   close(): void
   stopWaiting?(): void
+  checkRevocations?(): void
   readonly hasNoPosition?: boolean
   readonly subscriptions?: readonly Authorized[]
 }

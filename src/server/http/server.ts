@@ -18,6 +18,7 @@ import { type Authenticator, anonymous } from './access/authenticator.js'
 import { TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
+import { PublishesInFlight } from './access/publishes-in-flight.js'
 import { InboundQuota } from './connections/body.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
@@ -119,6 +120,7 @@ export class HttpServer {
       cors,
       trustedProxies,
       publishRate: new PublishRate(options, trustedProxies),
+      publishesInFlight: new PublishesInFlight(),
       connections: this.connections,
       inbound: new InboundQuota(options),
       responses: new Responses(options.keepAliveTimeoutMs),
@@ -261,8 +263,8 @@ export class HttpServer {
   }
 
   /**
-   * Schedules a check of the permissions of the users in the set `users`. The check closes the connections of those who
-   * have lost access, and then empties the set. Always pass the same Set object: while a check is pending, further
+   * Schedules a check of the permissions of the users in the set `users`. The check ends the connections and
+   * subscriptions that have lost access, and then empties the set. Always pass the same Set object: while a check is pending, further
    * calls do nothing, so users in another set would be missed.
    */
   confirmUsers(users: Set<string>): void {
@@ -276,7 +278,7 @@ export class HttpServer {
   }
 
   /**
-   * Resolves when the checks that `confirmUsers` has scheduled so far have closed their connections. Such a check
+   * Resolves when the checks that `confirmUsers` has scheduled so far have ended what they must end. Such a check
    * passes through the work queue twice: once to find the connections, and once to close each. The queue runs these
    * tasks in order, so it is enough to pass through it twice as well.
    */
@@ -309,18 +311,25 @@ export class HttpServer {
       const end = (refusal: ErrorResponse): void => {
         if (!client.isClosed) client.end(refusal)
       }
-      if (isAffected(client.request)) workQueue.defer(() => void confirm(client, end))
+      workQueue.defer(() => void confirm(client, end))
     }
 
-    for (const connection of this.pushRegistry.connections) confirmSoon(connection)
-    // Check only the subscriptions that have a token of their own (`grant`). The others end with their connection.
-    for (const subscription of this.pushRegistry.addedSubscriptions) {
-      if (subscription.grant) confirmSoon(subscription)
+    for (const connection of this.pushRegistry.connections) {
+      if (!isAffected(connection.request)) continue
+      confirmSoon(connection)
+      for (const subscription of connection.subscriptions) {
+        workQueue.defer(() => subscription.checkRevocations())
+        // Confirm only the tokens of a subscription's own (`grant`). The others end with their connection.
+        if (subscription.grant) confirmSoon(subscription)
+      }
     }
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpProtocol ? protocol.request : undefined
-      if (request && request.identity !== anonymous && isAffected(request))
-        workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
+      if (!request || request.identity === anonymous || !isAffected(request)) continue
+      workQueue.defer(() => {
+        void confirm(request, (refusal) => request.revoke(refusal))
+        request.poll?.checkRevocations()
+      })
     }
   }
 

@@ -67,7 +67,7 @@ export const reportDiscarded = (node: NodeHandle, { channels, revocations, durab
   const running = node.status().members.filter(({ state }) => state === 'alive' || state === 'partitioned')
   if (running.some(({ self, ready }) => !self && ready)) return
 
-  const revoked = [...revocations.byUser.values()].flat().length
+  const revoked = revocations.count
   const remedy = 'set --state-file to keep them when all nodes stop'
   node.report({ event: 'state_discarded', detail: { last_values: count - revoked, revocations: revoked, remedy } })
 }

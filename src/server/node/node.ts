@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import type { Purges } from '../../core/channels/purges.js'
-import type { Revocations } from '../../core/channels/revocations.js'
+import type { Revocations, TokenLimits } from '../../core/channels/revocations.js'
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { GaugeValues } from '../../core/metric-names.js'
@@ -22,7 +22,7 @@ import type { ClusterTransport, CreateClusterTransport, Self } from '../cluster/
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
 import { type Options, parseTrytondUrl } from '../config/options.js'
 import { rereadSecrets } from '../config/secrets.js'
-import { identifyCluster } from '../config/shared-settings.js'
+import { findTokenLimits, identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
 import type { Health, NodeHandle } from '../http/node-handle.js'
@@ -215,6 +215,15 @@ export class NodeRuntime implements NodeHandle {
 
   get revocations(): Revocations | undefined {
     return this.#engine?.revocations
+  }
+
+  get tokenLimits(): TokenLimits {
+    const { members, observers = [] } = this.status()
+    return findTokenLimits([{ settings: [...this.settings.values()] }, ...members, ...observers])
+  }
+
+  get checkedWallMs(): number {
+    return Math.max(Date.now(), this.#engine?.checkedWallMs ?? 0)
   }
 
   purgesOf(tenant: string): Purges | undefined {

@@ -79,7 +79,7 @@ export class SubscriptionSet<Key> {
       await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
       if (subscription.isClosed) continue
       try {
-        checkAccess(subscription.identity, subscription)
+        checkAccess(subscription.identity, subscription, request.tenant)
       } catch (error) {
         request.reportAccess('connected', subscription.channels, error)
         subscription.end(request.toRefusal(error))

@@ -1,15 +1,18 @@
-// `carillon revoke`: revokes a user's access on all nodes, lifts a ban, or lists the active revocations and bans.
+// `carillon revoke`: removes users from channels or revokes their whole access, on all nodes. It also lifts a ban, or
+// lists the active revocations and bans.
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { allTenants } from '../../core/channels/revocations.js'
 import { escapeInvisible, formatCount } from '../../server/admin/page/format.js'
 import { parseSeconds } from '../../server/config/validate.js'
 import type { RevocationList } from '../../shared/inspection.js'
 import { awaitOutcome, createClient, requireConfirmation } from './client.js'
-import { addServerFlags, createCommand } from './flags.js'
+import { addServerFlags, collect, createCommand } from './flags.js'
 import { type InspectFlags, inspect, surveySeconds } from './inspect.js'
 import { CommandError, formatTable, joinBlocks, print, printMessage } from './terminal.js'
 
-interface RevokeFlags extends InspectFlags {
+interface RevokeFlags extends Omit<InspectFlags, 'channel'> {
+  readonly channel?: readonly string[]
+  readonly pattern?: readonly string[]
   readonly ban?: Date | 'forever'
   readonly lift?: true
   readonly list?: true
@@ -26,12 +29,20 @@ const parseBan = (text: string): Date | 'forever' => {
   throw new InvalidArgumentError('It must be forever, a duration (24h), or a future time (2030-01-31T12:00Z).')
 }
 
+/** Returns what one revocation of the list covers. */
+const describeRow = ({ kind, channel, pattern, time }: RevocationList['revocations'][number]): string => {
+  if (kind === 'ban') return 'all tokens (banned)'
+  return `${channel ?? pattern ?? 'all channels'}, for tokens up to ${time}`
+}
+
 /** Runs `carillon revoke --list`: prints the revocations and bans of one user, or of all users. */
-const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
-  const response = await inspect<RevocationList>('/revocations', flags, { user })
+const list = async (users: readonly string[], { channel = [], pattern = [], ...flags }: RevokeFlags): Promise<void> => {
+  const names = [...channel, ...pattern]
+  if (users.length > 1 || names.length > 1) throw new CommandError(2, '--list takes one user and one channel at most')
+  const response = await inspect<RevocationList>('/revocations', flags, { user: users[0], channel: names[0] })
   const { node, total, revocations } = response
-  const rows = revocations.map(({ user, tenant, kind, time, until = 'never' }) =>
-    [user, tenant, kind === 'ban' ? 'all tokens (banned)' : `tokens issued before ${time}`, until].map(escapeInvisible),
+  const rows = revocations.map((row) =>
+    [row.user, row.tenant, describeRow(row), row.until ?? 'never'].map(escapeInvisible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
   const table = formatTable(['user', 'tenant', 'revoked', 'expires'], rows)
@@ -39,29 +50,35 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
   await print(flags.json ? JSON.stringify(response) : joinBlocks(table, [summary]).join('\n'))
 }
 
-/** Returns the sentence that tells what the command has done: lifted a ban, revoked tokens, or banned the user. */
-const describe = (user: string, { ban, lift }: RevokeFlags): string => {
-  if (lift) return `${user} is no longer banned`
-  if (!ban) return `All tokens issued to ${user} so far are revoked`
-  return `${user} is banned until ${ban === 'forever' ? 'you lift the ban' : ban.toISOString()}`
+/** Returns the sentence that tells what the command has done: lifted a ban, revoked access, or banned users. */
+const describe = (users: readonly string[], { ban, lift, channel = [], pattern = [] }: RevokeFlags): string => {
+  const names = users.join(', ')
+  const subject = `${names} ${users.length > 1 ? 'are' : 'is'}`
+  const targets = [...channel, ...pattern].join(', ')
+  if (lift) return `${subject} no longer banned`
+  if (targets) return `${subject} removed from ${targets}`
+  if (!ban) return `All tokens issued to ${names} so far are revoked`
+  return `${subject} banned until ${ban === 'forever' ? 'you lift the ban' : ban.toISOString()}`
 }
 
 /**
- * Runs `carillon revoke`: revokes a user's tokens, bans the user or lifts a ban, and fails unless all nodes confirm the
- * change. With `--list`, it only prints the current revocations.
+ * Runs `carillon revoke`: removes users from channels, revokes their tokens, bans them or lifts a ban, and fails unless
+ * all nodes confirm the change. With `--list`, it only prints the current revocations.
  */
-const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
-  if (flags.list) return list(user, flags)
+const revoke = async (users: readonly string[], flags: RevokeFlags): Promise<void> => {
+  if (flags.list) return list(users, flags)
+  const { server: servers, tenant = allTenants, channel: channels, pattern: patterns, ban, lift, json, timeout } = flags
+  const [user] = users
   if (user === undefined) throw new CommandError(2, 'specify a user, or use --list')
-  const { server: servers, tenant = allTenants, ban, lift, json, timeout } = flags
+  if (lift && users.length > 1) throw new CommandError(2, '--lift takes one user')
   const client = createClient({ servers, tenant })
   const timeoutMs = timeout * 1000
-  const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
+  const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(users, { channels, patterns, ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
 
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const answered = result.answered.join(', ')
-  await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
+  await print(json ? JSON.stringify(result) : `${describe(users, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (ban && !result.saved)
     printMessage(
       'carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage',
@@ -71,13 +88,22 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
 
 export const command = (): Command =>
   addServerFlags(
-    createCommand('revoke', ['carillon revoke 42', 'carillon revoke 42 --ban 24h', 'carillon revoke --list']),
+    createCommand('revoke', [
+      'carillon revoke 42',
+      'carillon revoke 42 43 --channel doc:7',
+      'carillon revoke 42 --ban 24h',
+      'carillon revoke --list',
+    ]),
     surveySeconds,
   )
-    .description("Disconnect or ban a user, and revoke the user's tokens. Requires the revoke or admin permission.")
-    .argument('[user]', 'user ID (the sub claim)')
+    .description('Remove users from channels, or disconnect or ban them. Requires the revoke or admin permission.')
+    .argument('[users...]', 'user IDs (the sub claim)')
+    .option('--channel <name>', 'only remove the users from this channel, its subchannels and their rooms', collect)
+    .option('--pattern <pattern>', 'only remove the users from the channels of a pattern that ends in *', collect)
     .option('--ban <until>', 'also refuse new tokens: forever, for a duration, or until a time', parseBan)
-    .addOption(new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts('ban'))
+    .addOption(
+      new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts(['ban', 'channel', 'pattern']),
+    )
     .addOption(new Option('--list', 'list the revocations and bans').conflicts(['ban', 'lift']))
     .addOption(new Option('--tenant <name>', 'apply to this tenant only (default: all)').env('CARILLON_TENANT'))
     .option('--json', 'print JSON', false)

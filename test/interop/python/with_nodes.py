@@ -59,10 +59,21 @@ class Revoke(unittest.TestCase):
         admin = Client(SERVERS, token=sign(revoke=True))
         revoked = admin.revoke(666, ban=datetime.datetime.now() + datetime.timedelta(hours=1))
         self.assertEqual(len(revoked.answered + revoked.missing), 3)
-        user = Client(SERVERS, token=sign(sub=666))
+        user = Client(SERVERS, token=lambda: sign(sub=666))
         self.assertRaisesRegex(carillon.RefusedError, 'banned', user.publish, 'revoke', {})
         admin.lift_ban(666)
         user.publish('revoke', {})
+
+    def test_a_removed_user_keeps_other_channels_and_waits_out_the_removal_after_a_new_grant(self):
+        admin = Client(SERVERS, token=sign(revoke=True))
+        fixed = Client(SERVERS, token=sign(sub='removed'))
+        revoked = admin.revoke(['removed', 667], channels='doc:7', patterns=['team:*'])
+        self.assertEqual(len(revoked.answered + revoked.missing), 3)
+        for channel in 'doc:7:typing', 'team:1':
+            self.assertRaisesRegex(carillon.RefusedError, 'revoked', fixed.publish, channel, {})
+        fixed.publish('doc:8', {})
+        Client(SERVERS, token=lambda: sign(sub='removed')).publish('doc:7', {})
+        self.assertRaisesRegex(carillon.RefusedError, 'at least one', admin.revoke, 'removed', channels=[])
 
     def test_a_ban_is_reported_although_the_token_has_expired_and_the_application_issues_no_other(self):
         Client(SERVERS, token=sign(revoke=True)).revoke('offline', ban='forever')

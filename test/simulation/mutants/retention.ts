@@ -73,7 +73,7 @@ export const retentionMutants: Mutants = {
   /** A copy of a last value never overwrites a later write. */
   lastValuePlace: {
     file: 'core/retention/channels.ts',
-    edits: [['as Entry).sort(byOrderPosition)', 'as Entry)']],
+    edits: [[' || byOrderPosition(a, b)', '']],
     caughtBy: 'copyMeetsNewerValue',
   },
   /** A cursor that lacks a carried original gets a gap. */

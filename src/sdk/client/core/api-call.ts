@@ -11,7 +11,7 @@ import type { Tokens } from './tokens.js'
 export interface ApiRequest {
   /** The path below `/{tenant}/bus`. */
   readonly route: string
-  /** The body. A request with a `user` changes that user's access. All others except a purge only read. */
+  /** The body. A revocation and a purge are writes, and all other requests only read. */
   readonly fields: { readonly [name: string]: unknown }
   /** A field that every successful response of a node has. */
   readonly expects: string
@@ -46,7 +46,7 @@ export class ApiCall {
     private readonly request: ApiRequest,
     key: string,
   ) {
-    this.#isWrite = 'user' in request.fields || request.route === '/purge'
+    this.#isWrite = request.route === '/revoke' || request.route === '/purge'
     // With an idempotency key, a retry cannot undo a later call. The key includes the time, because processes that
     // were restored from one snapshot may generate the same random `key`.
     const idempotencyKey = this.#isWrite ? `${key}-${network.now.wall}` : undefined
@@ -81,10 +81,13 @@ export class ApiCall {
    * stored in its place. That equals no `ban`, so all later writes for the user wait.
    */
   #tryAcquireTurn(earlierBans: Map<string, unknown>): boolean {
-    const { user, ban } = this.request.fields
-    const userId = `${user}`
-    const maySend = !earlierBans.has(userId) || earlierBans.get(userId) === ban
-    earlierBans.set(userId, maySend ? ban : this)
+    const { user, users = [user], ban } = this.request.fields
+    let maySend = true
+    for (const userId of new Set((users as unknown[]).map(String))) {
+      const isSame = !earlierBans.has(userId) || earlierBans.get(userId) === ban
+      earlierBans.set(userId, isSame ? ban : this)
+      maySend &&= isSame
+    }
     return maySend
   }
 

@@ -144,12 +144,20 @@ class BaseClient:
         body = encode({**target, 'cursor': cursor, 'timeout': wait, 'limit': MAX_PAGE_MESSAGES, 'compact': 1})
         return self._prepare_call('/poll', body, ['messages', 'cursor'], timeout, wait=wait)
 
-    def _prepare_revoke(self, user: str | int, ban: Ban, timeout: float) -> Call:
-        """Return the call that revokes a user's tokens, and sets or lifts a ban."""
+    def _prepare_revoke(
+        self, users: Users, channels: Names | None, patterns: Names | None, ban: Ban, timeout: float
+    ) -> Call:
+        """Return the call that removes users from channels or revokes their tokens, and sets or lifts a ban."""
         if isinstance(ban, datetime):
             ban = ban.astimezone().isoformat()
+        fields = omit_none(
+            users=_list_users(users),
+            channels=None if channels is None else _list_names(channels),
+            patterns=None if patterns is None else _list_names(patterns),
+            ban=ban,
+        )
         # With an idempotency key, a retry cannot undo a later call.
-        body = encode(omit_none(user=user, ban=ban, key=uuid.uuid4().hex))
+        body = encode({**fields, 'key': uuid.uuid4().hex})
         return self._prepare_call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _prepare_purge(self, channels: Names, patterns: Names, timeout: float) -> Call:
@@ -161,7 +169,7 @@ class BaseClient:
         self, channels: Names, users: Users, timeout: float
     ) -> tuple[Call, Callable[[JsonObject], Occupancy]]:
         """Return the call that queries occupancy, and the function that reads its response."""
-        user_ids: list[str | int] = [users] if isinstance(users, (str, int)) else list(users)
+        user_ids = _list_users(users)
         body = encode({'channels': _list_names(channels), 'users': user_ids})
 
         def read_response(response: JsonObject) -> Occupancy:
@@ -205,6 +213,13 @@ def _list_names(names: Names) -> list[str]:
     if isinstance(names, str):
         return [names]
     return list(names)
+
+
+def _list_users(users: Users) -> list[str | int]:
+    """Return a list for an argument that is either one user id or an iterable of them."""
+    if isinstance(users, (str, int)):
+        return [users]
+    return list(users)
 
 
 def _add_missing_keys(messages: Iterable[BatchItem]) -> list[tuple[Any, ...]]:

@@ -235,14 +235,28 @@ class Client(BaseClient):
         """Watch the users of the tenant for `online` and `offline`. Raises the same errors as occupancy()."""
         return Watcher('users')._open(self, timeout)
 
-    def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
-        """Revoke all tokens issued to a user so far, and close the user's connections to this tenant on all nodes.
+    def revoke(
+        self,
+        users: Users,
+        timeout: float = 30,
+        *,
+        channels: Names | None = None,
+        patterns: Names | None = None,
+        ban: Ban = None,
+    ) -> Revoked:
+        """Remove users from channels, on all nodes, in the client's tenant. Their other subscriptions go on.
 
-        `user` is the `sub` claim of the user's tokens. If `ban` is a datetime or 'forever', nodes also refuse newly
-        issued tokens until then. Requires the `revoke` permission. Raises RefusedError or UnreachableError. After
-        UnreachableError, the revocation may or may not have been stored, and it is safe to retry.
+        `users` is the `sub` claim of one user's tokens, or a list of them. A channel such as `doc:7` also stands for
+        `doc:7:*` and their presence rooms. A pattern must end in its only `*`. One call takes at most 1,000 users,
+        counting a user once for each channel and pattern.
+
+        Without `channels` and `patterns`, all tokens issued so far are revoked, and the users' connections close. If
+        `ban` is then a datetime or 'forever', nodes also refuse newly issued tokens until that time.
+
+        Requires the `revoke` permission. Raises RefusedError or UnreachableError. After UnreachableError, the
+        revocation may or may not have been stored, and it is safe to retry.
         """
-        response = self._run(self._prepare_revoke(user, ban, timeout))
+        response = self._run(self._prepare_revoke(users, channels, patterns, ban, timeout))
         return read_confirmation(Revoked, response)
 
     def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:

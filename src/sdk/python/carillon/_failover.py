@@ -302,6 +302,8 @@ class Call:
             self._refusal = (self.url, failure)
         elif failure.code in ('unauthorized', 'forbidden') and may_renew_token:
             self._renew_token(failure)
+        elif failure.revoked_seconds and self._tokens.can_renew:
+            self._outwait_revocation(failure)
         elif failure.code in _DENIALS:
             self._record_denial(failure)
         elif failure.code in _REFUSALS or self._is_rejected_everywhere():
@@ -317,6 +319,13 @@ class Call:
         expired_in_flight = self._started_at < read_expiry(self._token) <= time.time()
         self._has_renewed_token = not expired_in_flight
         self._tokens.renew(self._token, is_invalid=failure.code == 'unauthorized')
+
+    def _outwait_revocation(self, failure: _Failure) -> None:
+        """Wait for another token, because the new one is still within the second that a revocation covers."""
+        self._renew_token(failure)
+        resume_at = time.monotonic() + failure.revoked_seconds
+        for url, retry_at in self._retry_at.items():
+            self._retry_at[url] = max(retry_at, resume_at)
 
     def _is_rejected_everywhere(self) -> bool:
         """Return whether the latest response of every server had one of the statuses in `_REJECTIONS`."""
@@ -408,6 +417,8 @@ class _Failure:
     code: str = ''
     errors: Sequence[JsonObject] = ()
     banned: bool = False
+    # If a revocation covers the token, how much later a token must be issued to be accepted.
+    revoked_seconds: float = 0
 
 
 def _read_failure(status: int, headers: Mapping[str, str], body: JsonObject) -> _Failure:
@@ -421,12 +432,15 @@ def _read_failure(status: int, headers: Mapping[str, str], body: JsonObject) -> 
         reason = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
     else:
         reason = details.get('message', 'the response is not from a node')
+    retry_after = body.get('retry_after')
+    is_revoked = details.get('code') in ('unauthorized', 'forbidden') and isinstance(retry_after, (int, float))
     return _Failure(
         reason=f'{reason} (status {status})',
         status=status,
         code=str(details.get('code', '')),
         errors=details.get('errors', ()),
         banned=details.get('banned') is True,
+        revoked_seconds=body['retry_after'] if is_revoked else 0,
     )
 
 

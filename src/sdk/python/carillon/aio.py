@@ -215,10 +215,18 @@ class AsyncClient(BaseClient):
         """Watch the users of the tenant, like Client.watch_users(). Use the result with `async with`."""
         return AsyncWatcher('users')._bind(self, timeout)
 
-    async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
-        """Revoke all tokens issued to a user so far, like Client.revoke()."""
+    async def revoke(
+        self,
+        users: Users,
+        timeout: float = 30,
+        *,
+        channels: Names | None = None,
+        patterns: Names | None = None,
+        ban: Ban = None,
+    ) -> Revoked:
+        """Remove users from channels, or revoke all their tokens, like Client.revoke()."""
         loop_state = await self._get_loop_state()
-        response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
+        response = await loop_state.run(self._prepare_revoke(users, channels, patterns, ban, timeout))
         return read_confirmation(Revoked, response)
 
     async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:

@@ -62,7 +62,6 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
     },
     '/revocations': (request) => {
       const [filter, user] = parseQuery(request, 'revocations', 'user')
-      if (filter.channel !== undefined) refuse('a revocation has no channel: filter by user or tenant')
       const { node, workQueue } = server.context
       checkReady(node)
       return workQueue.complete(listRevocations(node, surveys.ownName, { ...filter, user }))

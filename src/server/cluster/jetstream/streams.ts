@@ -173,7 +173,7 @@ const raiseAge = async ({ manager }: NatsAccess, name: string, ageMs: number): P
 /** Returns for how long a tenant's JetStream stream must retain messages. */
 const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   const { channelRetention, retentionSeconds, jetstreamRetentionSeconds, presenceTimeout } = options
-  if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
+  if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.maxDurationMs
   if (kindOf(tenant) === 'values') return longestValueLifetimeMs(channelRetention)
   if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
   const retentionMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
@@ -288,7 +288,7 @@ export const toDescription = ({ config, created, state }: StreamInfo): JetStream
   replicas: config.num_replicas,
   duplicateMs: config.duplicate_window / nanosPerMs,
   // NATS reports 0 for an unlimited age. The core gets a century instead, which is how long a ban lasts.
-  maxAgeMs: config.max_age / nanosPerMs || revocationLimits.keptMs.ban,
+  maxAgeMs: config.max_age / nanosPerMs || revocationLimits.maxDurationMs,
 })
 
 /** Removes the property `tenant` from each member of a union of event types. */

@@ -1,6 +1,7 @@
 // The interface between the HTTP layer and the kinds of access control: tokens, API keys, login sessions and trytond
 // (the server of the Tryton ERP system).
 import type { IncomingHttpHeaders } from 'node:http'
+import type { Credential, Revocations } from '../../../core/channels/revocations.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 
 /**
@@ -29,12 +30,12 @@ export interface AuthRequest {
 }
 
 /** An authenticated client and its permissions. */
-export interface Identity {
+export interface Identity extends Credential {
   /**
    * Takes the channels that the client requests, and returns the channels to subscribe it to. Throws NodeError if the
-   * client may not read one of them.
+   * client may not read one of them in this tenant, or has been removed from it.
    */
-  authorizeChannels(channels: readonly string[]): readonly string[]
+  authorizeChannels(channels: readonly string[], tenant: string): readonly string[]
   /**
    * True if the client may subscribe to wildcard patterns of channel names. The permission check `authorizeChannels` is
    * then given one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
@@ -53,9 +54,9 @@ export interface Identity {
    * Throws NodeError if the client may not publish to this channel. If the method is missing, the client may publish to
    * all channels.
    */
-  checkPublish?(channel: string): void
+  checkPublish?(channel: string, tenant: string): void
   /** Throws NodeError if the client may not see the occupancy of this channel, or of all channels of this pattern. */
-  checkOccupancy?(channel: string): void
+  checkOccupancy?(channel: string, tenant: string): void
   /** When the client's access ends, on the clock of `performance.now()`. */
   readonly untilMs?: number
   /** The `sub` claim of the client's token, which identifies the user. */
@@ -132,12 +133,8 @@ export interface Authenticator {
    * if it cannot.
    */
   issueTicket?(identity: Identity): Promise<Ticket>
-  /**
-   * Returns the latest issue time (`iat`) of any token, in milliseconds since 1970. It considers the tokens that this
-   * process has accepted, and the issue times that other processes have `reported`. A reported time is ignored if this
-   * process would refuse a token with that `iat`.
-   */
-  latestIssuedMs?(reported: readonly number[]): number
+  /** Starts to enforce these revocations, which the core keeps up to date. */
+  enforce?(revocations: Revocations): void
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close?(): void

@@ -49,12 +49,12 @@ export class Grants implements Identity {
     return this.tokens.find((token) => token[claim]?.matches(name)) ?? this.connection.identity
   }
 
-  authorizeChannels(channels: readonly string[]): readonly string[] {
-    for (const channel of channels) this.select('subscribe', channel).authorizeChannels([channel])
+  authorizeChannels(channels: readonly string[], tenant: string): readonly string[] {
+    for (const channel of channels) this.select('subscribe', channel).authorizeChannels([channel], tenant)
     return channels
   }
 
-  checkPublish(channel: string): void {
-    this.select('publish', channel).checkPublish?.(channel)
+  checkPublish(channel: string, tenant: string): void {
+    this.select('publish', channel).checkPublish?.(channel, tenant)
   }
 }

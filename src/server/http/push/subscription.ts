@@ -112,6 +112,8 @@ export class PushSubscription implements ResultHandler {
    */
   #cursor: string | undefined
   #flow: Flow = 'paging'
+  /** The value of `Revocations.version` at which the subscription's permissions were last checked. */
+  #checkedVersion: number | undefined
   isClosed: boolean
   /** The time of the last write. It is an integer, because V8 would allocate a heap object for a fractional number. */
   writtenMs: number
@@ -154,6 +156,7 @@ export class PushSubscription implements ResultHandler {
     this.#format = transport.format
     this.#scheduler = scheduler
     this.#counts = connection.counts
+    this.#checkedVersion = scheduler.node.revocations?.version
     this.isClosed = connection.isClosed
     this.writtenMs = scheduler.nowMs
     this.principal = connection.request.memoryPrincipal
@@ -223,6 +226,8 @@ export class PushSubscription implements ResultHandler {
    * - `refuse`: the subscription ends with an error.
    */
   settle(effect: Effect): void {
+    // One step of the engine may commit both a revocation and later messages, as when a node catches up.
+    this.checkRevocations()
     if (this.isClosed) return
     switch (effect.type) {
       case 'subscribed':
@@ -267,6 +272,21 @@ export class PushSubscription implements ResultHandler {
         this.end(createErrorResponse(effect.code, effect.reason, effect))
         break
     }
+  }
+
+  /** Ends the subscription if a revocation that has arrived since the last check covers one of its channels. */
+  checkRevocations(): void {
+    const version = this.#scheduler.node.revocations?.version
+    if (version === this.#checkedVersion || this.isClosed) return
+    this.#checkedVersion = version
+
+    const refusal = this.request.findRevoked(this, this.identity)
+    if (!refusal) return
+    const isOfConnection = refusal.code === 'unauthorized' && !this.grant
+    if (isOfConnection) this.#connection.end(refusal)
+    else this.end(refusal)
+    // An SSE connection closes a moment after its end, and must deliver nothing meanwhile.
+    this.close()
   }
 
   /**

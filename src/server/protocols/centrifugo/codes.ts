@@ -66,6 +66,15 @@ export const toReplyError = (refusal: ErrorResponse) => {
   return { code, message: refusal.message ?? refusal.code, temporary }
 }
 
+/**
+ * Returns the refusal for a subscription token. An SDK keeps its token after "permission denied", so a token that a
+ * removal covers is reported as expired. The SDK then asks the application, which may have granted the channel again.
+ */
+export const toTokenRefusal = (refusal: ErrorResponse): ErrorResponse => {
+  const isRemoved = refusal.code === 'forbidden' && refusal.retryAfterSeconds !== undefined
+  return isRemoved ? { ...refusal, code: 'unauthorized' } : refusal
+}
+
 /** Throws the error for a feature of the protocol that Carillon does not have. */
 export const refuseUnavailable = (advice: string): never => {
   throw new NodeError('not_found', `not available: ${advice}`)

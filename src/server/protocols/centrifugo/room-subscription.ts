@@ -68,15 +68,20 @@ export class RoomSubscription extends Subscription {
  * Returns how a client joins a room: as the user of its token, or else under the id of its connection. A client that
  * may not join only watches.
  */
-export const chooseMembership = (identity: Identity, channel: string, client: string): SubscribeRequest => {
+export const chooseMembership = (
+  identity: Identity,
+  channel: string,
+  tenant: string,
+  client: string,
+): SubscribeRequest => {
   const member = isUnnamed(identity) ? client : identity.user
-  const joins = member !== undefined && mayPublish(identity, channel)
+  const joins = member !== undefined && mayPublish(identity, channel, tenant)
   return joins ? { member, presence_session: randomUUID() } : {}
 }
 
-export const mayPublish = (identity: Identity, channel: string): boolean => {
+export const mayPublish = (identity: Identity, channel: string, tenant: string): boolean => {
   try {
-    identity.checkPublish?.(channel)
+    identity.checkPublish?.(channel, tenant)
     return true
   } catch {
     return false

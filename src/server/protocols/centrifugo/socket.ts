@@ -7,7 +7,7 @@ import type { NewMessage } from '../../../core/log/record.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { isForwarded } from '../../http/access/client-address.js'
-import type { BaseRequest } from '../../http/base-request.js'
+import { type BaseRequest, checkAccess } from '../../http/base-request.js'
 import { checkReady, createErrorResponse, type ErrorResponse, shedding } from '../../http/errors.js'
 import { checkChannel } from '../../http/names.js'
 import { promisesToResume } from '../../http/push/connection.js'
@@ -22,7 +22,15 @@ import { createPublishContext, type PublishContext, readMessage, toNewMessage } 
 import { SubscriptionSet } from '../subscription-set.js'
 import { ChannelSubscription } from './channel-subscription.js'
 import { type Command, type Method, methods, type Params, payloadFields } from './codec.js'
-import { closeCodeOf, closeCodes, errorCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
+import {
+  closeCodeOf,
+  closeCodes,
+  errorCodes,
+  refuseUnavailable,
+  toReplyError,
+  toTokenRefusal,
+  unsubscribeCodes,
+} from './codes.js'
 import type { Encoder } from './encoder.js'
 import { readHistory, readMembers } from './reads.js'
 import { RejectedPositions } from './rejected-positions.js'
@@ -235,7 +243,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       else if (method) await this.#run(method, id, command[method] as Params)
       else refuseUnavailable('Carillon does not support this command')
     } catch (error) {
-      this.#refuse(id, this.request.toRefusal(error))
+      const refusal = this.request.toRefusal(error)
+      this.#refuse(id, command.subscribe?.token ? toTokenRefusal(refusal) : refusal)
     }
   }
 
@@ -255,10 +264,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /** Replies with the members of a room, or with their number. */
   async #presence(method: 'presence' | 'presence_stats', id: number, channel: string): Promise<void> {
     if (!isPresenceName(channel)) refuseUnavailable('presence needs a channel that begins with presence:')
-    this.#checkRead(channel)
+    const checkAgain = this.#checkRead(channel)
 
     const room = this.subscriptions.get(channel)?.transport
     const { count, members } = room instanceof RoomSubscription ? room.list : await readMembers(this, channel)
+    checkAgain()
     this.checkBacklog()
     if (method === 'presence_stats') this.#write({ id, presence_stats: { num_clients: count, num_users: count } })
     else if (members) this.#write({ id, presence: { presence: Object.fromEntries(members) } })
@@ -364,7 +374,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       ? new RoomSubscription(this, channel)
       : new ChannelSubscription(this, channel, this.context.retention.of(request.tenant, channel))
     const subscribeRequest = {
-      ...(isRoom && chooseMembership(grant ?? request.identity, channel, this.#client)),
+      ...(isRoom && chooseMembership(grant ?? request.identity, channel, request.tenant, this.#client)),
       channels: [channel],
       grant,
     }
@@ -393,19 +403,23 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
   /** Replies with the newest messages of a channel. */
   async #history(id: number, channel: string, params: Params): Promise<void> {
-    this.#checkRead(channel)
-    this.#write({ id, history: await readHistory(this, channel, params) })
+    const checkAgain = this.#checkRead(channel)
+    const history = await readHistory(this, channel, params)
+    checkAgain()
+    this.#write({ id, history })
   }
 
   /**
    * Throws NodeError unless the client may read this channel. If it is subscribed to the channel with a subscription
-   * token, the permissions of that token apply.
+   * token, the permissions of that token apply. Returns a function that repeats the check after the read, during which
+   * the user may have been removed from the channel.
    */
-  #checkRead(channel: string): void {
+  #checkRead(channel: string): () => void {
     const { request } = this
     const grant = this.subscriptions.get(channel)?.grant
     const channels = request.authorizeChannels([checkChannel(channel, request.context.options)], undefined, grant)
     if (String(channels) !== channel) refuseUnavailable(onlyOwnChannel)
+    return () => void checkAccess(grant ?? request.identity, { channels }, request.tenant)
   }
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
@@ -484,7 +498,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       else this.#refuse(id, result)
     }
     // A subscription token may permit what the connection's token does not.
-    const grant = mayPublish(this.request.identity, channel) ? undefined : this.subscriptions.get(channel)?.grant
+    const grant = mayPublish(this.request.identity, channel, this.request.tenant)
+      ? undefined
+      : this.subscriptions.get(channel)?.grant
     this.#send(data.length, toMessage, done, grant)
   }
 

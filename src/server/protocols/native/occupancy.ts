@@ -52,7 +52,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
   const authorize = (request: HttpRequest, channels: readonly string[], wantsUsers: boolean): OccupancyTable => {
     const { node, authenticator } = request.context
     try {
-      for (const channel of channels) request.identity.checkOccupancy?.(channel)
+      for (const channel of channels) request.identity.checkOccupancy?.(channel, request.tenant)
     } catch (error) {
       request.deny('occupancy', error, channels)
     }
@@ -172,6 +172,8 @@ class Watch {
     const mayCompare = table.isCurrent(ms) && (isDue || table.version >= cursor.version)
     try {
       checkReady(request.context.node)
+      // The watcher may have been removed from a channel while it waited.
+      if (this.scope.startsWith('channels:')) request.identity.checkOccupancy?.(this.pattern, request.tenant)
       if (mayCompare) this.#compare(ms, isDue)
       else if (isDue) throw new NodeError('not_ready', "this node's occupancy is not up to date")
     } catch (error) {

@@ -92,7 +92,7 @@ const findErrors = (items: readonly BatchItem[], publishContext: PublishContext,
       return []
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
-      return { index, code: error.code, message: error.message }
+      return { index, code: error.code, message: error.message, retry_after: error.retryAfterSeconds }
     }
   })
 

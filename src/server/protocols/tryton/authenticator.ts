@@ -3,10 +3,12 @@
 // overload trytond through the nodes.
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
+import type { Revocations } from '../../../core/channels/revocations.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Report } from '../../../shared/report.js'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
+import { refuseRevokedChannel } from '../../auth/revocation-errors.js'
 import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
@@ -23,6 +25,12 @@ export interface TrytondOptions {
   readonly authCacheTtl: number
   readonly authTimeout: number
   readonly maxSessionChecks: number
+}
+
+/** The result of a session check, with the value of `Revocations.version` at its start. */
+interface CheckedSession {
+  readonly verdict: SessionVerdict
+  readonly version: number
 }
 
 /** How long the node caches the result that a session is invalid. */
@@ -50,11 +58,12 @@ export class TrytondAuthenticator implements Authenticator {
   readonly #sessions: SessionCheck
   readonly #setup: SetupCheck
   readonly #queue: FairQueue
-  readonly #verdicts = new LRUCache<string, SessionVerdict>({ max: maxEntries })
+  readonly #verdicts = new LRUCache<string, CheckedSession>({ max: maxEntries })
   /**
    * The session checks in progress, by cache key, so that concurrent requests with the same session share one check.
    */
-  readonly #running = new Map<string, Promise<SessionVerdict>>()
+  readonly #running = new Map<string, Promise<CheckedSession>>()
+  #revocations: Revocations | undefined
   #checks = 0
   readonly #outage: OutageReporter
   /** The addresses that have sent `X-Forwarded-For` without being trusted proxies. Each is logged only once. */
@@ -105,9 +114,15 @@ export class TrytondAuthenticator implements Authenticator {
     const query = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(query)
     const cached = this.#verdicts.get(key)
-    if (cached) return this.#identityFor(cached, credentials, caller)
+    // After a revocation, trytond is asked again about the user's sessions.
+    const revokedVersion = this.#revocations?.byUser.get(String(credentials.user))?.version ?? 0
+    if (cached && cached.version >= revokedVersion) return this.#identityFor(cached, credentials, caller)
     const check = this.#running.get(key) ?? this.#check(key, query)
     return this.#awaitVerdict(check, credentials, caller)
+  }
+
+  enforce(revocations: Revocations): void {
+    this.#revocations = revocations
   }
 
   counters(): CounterValues {
@@ -123,14 +138,15 @@ export class TrytondAuthenticator implements Authenticator {
    * trytond, so that one slow database or client cannot block all checks. Results are cached, but failures to reach
    * trytond are not.
    */
-  #check(key: string, query: SessionQuery): Promise<SessionVerdict> {
+  #check(key: string, query: SessionQuery): Promise<CheckedSession> {
     const groups = [`database ${query.database}`, `address ${query.address}`]
     const signal = AbortSignal.timeout(this.options.authTimeout * 1000)
     const check = this.#queue.run(groups, signal, async () => {
+      const version = this.#revocations?.version ?? 0
       const verdict = await this.#sessions.check(query, signal)
       const ttl = Math.ceil(verdict === 'valid' ? this.validMs : invalidMs)
-      if (ttl > 0) this.#verdicts.set(key, verdict, { ttl })
-      return verdict
+      if (ttl > 0) this.#verdicts.set(key, { verdict, version }, { ttl })
+      return { verdict, version }
     })
     this.#checks++
     this.#running.set(key, check)
@@ -141,8 +157,8 @@ export class TrytondAuthenticator implements Authenticator {
    * Waits for a session check, and returns the client's identity. Rejects with a NodeError if the session is invalid,
    * too many checks are waiting, or trytond is unavailable.
    */
-  async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
-    const verdict = await check.catch((error) => {
+  async #awaitVerdict(check: Promise<CheckedSession>, session: Credentials, caller: AuthRequest): Promise<Identity> {
+    const checked = await check.catch((error) => {
       if (error instanceof QueueFullError) {
         // Respond with 429, not 503: after a 503, a proxy would consider the node broken and stop using it for all
         // clients.
@@ -153,11 +169,11 @@ export class TrytondAuthenticator implements Authenticator {
       throw this.#recordUnavailable(caller, error)
     })
     this.#outage.recordResponse(caller.tenant)
-    if (verdict === 'invalid') {
+    if (checked.verdict === 'invalid') {
       this.#adviseOnProxy(caller)
       void this.#adviseOnSetup()
     }
-    return this.#identityFor(verdict, session, caller)
+    return this.#identityFor(checked, session, caller)
   }
 
   /** Records that trytond has failed to respond, and returns the error for the client. */
@@ -197,9 +213,9 @@ export class TrytondAuthenticator implements Authenticator {
     throw this.#unauthorized(caller)
   }
 
-  #identityFor(verdict: SessionVerdict, { user }: Credentials, caller: AuthRequest): Identity {
+  #identityFor({ verdict, version }: CheckedSession, { user }: Credentials, caller: AuthRequest): Identity {
     if (verdict === 'invalid') throw this.#unauthorized(caller)
-    return createIdentity(caller.tenant, user)
+    return createIdentity(caller.tenant, user, version, this.#revocations)
   }
 
   /** Returns the 401 error for a missing or invalid session. On Tryton's own bus route, it has no body. */
@@ -232,13 +248,20 @@ const createCacheKey = ({ database, credentials, address }: SessionQuery): strin
  * Returns the identity of a Tryton user. As in trytond, subscriptions to other users' channels are silently dropped,
  * and the user's own channel is always added.
  */
-const createIdentity = (database: string, user: number): Identity => {
+const createIdentity = (
+  database: string,
+  user: number,
+  checkedVersion: number,
+  revocations: Revocations | undefined,
+): Identity => {
   const ownChannel = `user:${user}`
-  const authorizeChannels: Identity['authorizeChannels'] = (channels) => [
-    ...channels.filter((channel) => !channel.startsWith('user:')),
-    ownChannel,
-  ]
-  return { authorizeChannels, publisher: String(user), principal: `${database}\0${user}` }
+  const authorizeChannels: Identity['authorizeChannels'] = (requested) => {
+    const channels = [...requested.filter((channel) => !channel.startsWith('user:')), ownChannel]
+    for (const channel of channels) refuseRevokedChannel(revocations, identity, database, channel)
+    return channels
+  }
+  const identity = { authorizeChannels, publisher: String(user), principal: `${database}\0${user}`, checkedVersion }
+  return identity
 }
 
 /** Logs one event when an outage of trytond starts and one when it ends, however many clients are affected. */

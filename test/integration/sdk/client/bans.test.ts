@@ -68,8 +68,9 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
 
       await admin.publish('orders', { n: 1 })
       await admin.liftBan('eve')
-      // The ban has revoked the fixed token for good.
-      const returned = kind === 'fixed token' ? open(await sign()) : bus
+      // The ban has revoked the fixed token for good, and covers the tokens of the next second too.
+      const later = await signToken({ sub: 'eve', ...permissions, iat: Math.ceil(Date.now() / 1000) + 2 }, jwtSecret)
+      const returned = kind === 'fixed token' ? open(later) : bus
       const events: unknown[] = []
       returned.subscribe('orders', (event) => events.push(event), { from: interrupted.cursor })
       t.match(await until('the missed message', () => events[0]), { message: { n: 1 } })

@@ -106,13 +106,6 @@ test('only an admin may use these routes, and invalid queries are refused', asyn
   for (const claims of [{}, { subscribe: 'b' }, { subscribe: 'a', tenants: 'other' }])
     t.equal((await ask(node, '/history?channel=a', { admin: true, ...claims })).status, 403)
   const ofClients = ['sub=a', 'limit=0', 'limit=1001', 'tenant=%01', 'channel='].map((each) => `/clients?${each}`)
-  for (const path of [
-    ...ofClients,
-    '/revocations?channel=a',
-    '/top?sort=x',
-    '/top?limit=101',
-    '/history',
-    '/history?channel=a&from=x',
-  ])
+  for (const path of [...ofClients, '/top?sort=x', '/top?limit=101', '/history', '/history?channel=a&from=x'])
     t.equal((await ask(node, path, { ...all, admin: true })).status, 400, path)
 })

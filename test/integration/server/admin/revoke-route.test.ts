@@ -1,6 +1,6 @@
 // The revoke route: who may call it, and what holds once it has responded. test/process/tools/cli/revoke.test.ts covers
 // the command, bans and restarts.
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { revocationLimits } from '../../../../src/core/channels/revocations.js'
 import { signToken } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
@@ -12,9 +12,6 @@ import { expectStatus } from '../../../support/request.js'
 import { startNode, startNodes } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
-
-// Most of the time goes to waiting for the end of a second.
-tap.jobs = 8
 
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret } as const
@@ -42,18 +39,16 @@ test('a token that no revocation could cover is refused', async (t) => {
     t.match(await ask({ iat }), { status: 401, text: /iat is in the future: it must be in seconds/ })
   for (const sub of ['', 'a\nb', 'é'.repeat(129)]) t.match(await ask({ sub }), { status: 401, text: /claim sub must/ })
   t.match(await ask({ sub: 'é'.repeat(128), iat: nowSeconds() + 9 }), { status: 200 })
-  const latestMs = node.http.server.context.authenticator?.latestIssuedMs?.([Date.now() + 86_400_000]) ?? 0
-  t.ok(latestMs < Date.now() + 10_000, 'a node with a wrong clock cannot extend a revocation')
 })
 
-test('the token of an issuer whose clock is ahead is revoked, also by a node that has not seen it', async (t) => {
+test('the token of an issuer whose clock is up to a second ahead is revoked at every node', async (t) => {
   const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
-  const ahead = await sign({ sub: 7, publish: '*', iat: nowSeconds() + 3.9995 })
+  const ahead = await sign({ sub: 7, publish: '*', iat: Date.now() / 1000 + 1 })
   t.equal((await publish(second, ahead)).status, 200)
   await clientOf(t, first, admin).revoke(7)
   for (const node of [first, second]) {
     t.match(await publish(node, ahead), { status: 401, text: /revoked/ })
-    t.equal((await publish(node, await sign({ sub: 7, publish: '*', iat: nowSeconds() }))).status, 200)
+    t.equal((await publish(node, await sign({ sub: 7, publish: '*', iat: Date.now() / 1000 + 1.01 }))).status, 200)
   }
   t.equal((await post(first, '/main/bus/revoke', admin, { user: 7.5 })).status, 400)
 })
@@ -194,7 +189,7 @@ test('a retry with the same key does not undo a later call', async (t) => {
   const revoke = (node: NodeRuntime, ban: string, key: string) =>
     post(node, '/main/bus/revoke', admin, { user: 'eve', ban, key })
   const isAdmitted = async () =>
-    (await publish(first, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() }))).status
+    (await publish(first, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() + 3 }))).status
   await expectStatus(revoke(first, 'forever', 'one'))
   await expectStatus(revoke(first, 'lift', 'two'))
   t.match(await revoke(second, 'forever', 'one'), { status: 200, text: /"missing":\[\]/ })

@@ -97,13 +97,18 @@ test('a node that was cut off is named, and ends the connection when it returns'
 test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   const node = await startNode(t, access)
   const bus = clientOf(t, node, admin)
+  const laterTokenOf = (user: string) => tokenOf(user, { iat: Date.now() / 1000 + 1.1 })
   const old = await tokenOf('eve')
-  const ageless = sign({ sub: 'eve', ...permissions, exp: 4e9 }, Buffer.from(jwtSecret), {})
+  const ageless = sign(
+    { sub: 'eve', ...permissions, exp: Math.floor(Date.now() / 1000) + 3600 },
+    Buffer.from(jwtSecret),
+    {},
+  )
   const { ticket } = JSON.parse((await askAnew(portOf(node), '/main/bus/ticket', {}, old)).text)
   for (let i = 0; i < 4; i++) t.equal(await statusOf(node, old), 200)
   await bus.revoke('eve')
   t.equal(await statusOf(node, old), 401)
-  t.equal(await statusOf(node, await tokenOf('eve')), 200, 'a token that is issued just afterwards')
+  t.equal(await statusOf(node, await laterTokenOf('eve')), 200, 'a token that is dated over a second later')
   t.equal(await statusOf(node, ageless), 401)
   t.match((await askAnew(portOf(node), `/main/bus/events?channel=a&ticket=${ticket}`)).text, /revoked/)
   t.match((await revoke(node, 'eve', '--ban', 'forever')).stdout, /^eve is banned until you lift the ban, in all/)
@@ -113,7 +118,7 @@ test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   t.match((await revoke(node, '--list')).stdout, /\neve +main +all tokens \(banned\) +never\n.*has 4 revocations/s)
   await t.rejects(bus.liftBan('eve'), { message: /banned from all tenants/ })
   t.equal((await revoke(node, 'eve', '--lift')).code, 0)
-  t.equal(await statusOf(node, await tokenOf('eve')), 200)
+  t.equal(await statusOf(node, await laterTokenOf('eve')), 200)
   t.equal(await statusOf(node, ageless), 200)
   t.equal(await statusOf(node, old), 401)
   await revoke(node, 'bob', '--ban', '24h', '--tenant', 'shop')
@@ -121,10 +126,24 @@ test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   t.equal(JSON.parse((await revoke(node, 'bob', '--list', '--json')).stdout).total, 2)
   t.equal((await askAnew(portOf(node), '/clients', undefined, await tokenOf('bob', { admin: true }))).status, 401)
   t.equal(
-    node.revocations?.find('bob', () => true, Date.now(), Date.now() + 86_400_000),
+    node.revocations?.find('bob', () => true, { issuedMs: Date.now() + 2000 }, Date.now() + 86_400_000),
     undefined,
     'a day later',
   )
+})
+
+test('the command removes several users from channels, and lists the removals', async (t) => {
+  const node = await startNode(t, access)
+  const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
+  const { stdout } = await revoke(node, 'eve', 'bob', '--channel', 'x', '--channel', 'y', '--pattern', 'team:*')
+  t.match(stdout, /^eve, bob are removed from x, y, team:\*, in all tenants/)
+  t.equal(await statusOf(node, eve), 200)
+  t.equal((await revoke(node, '--channel', 'b', 'eve')).code, 0)
+  t.strictSame([await statusOf(node, eve), await statusOf(node, bob)], [403, 200])
+  t.match((await revoke(node, '--list')).stdout, /\nbob +\* +team:\*, for tokens up to .*has 7 revocations/s)
+  const { revocations } = JSON.parse((await revoke(node, '--list', '--channel', 'b', '--json')).stdout)
+  t.match(revocations, { length: 1, 0: { user: 'eve', channel: 'b' } })
+  for (const flags of [['--list'], ['--lift']]) t.equal((await revoke(node, 'eve', 'bob', ...flags)).code, 2)
 })
 
 test('revoking needs a permission, and a bad request changes nothing', async (t) => {

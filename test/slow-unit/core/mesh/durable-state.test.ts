@@ -47,7 +47,11 @@ test('a deleted value and a lifted ban do not return, in whichever order the nod
     }
     cluster.net.pass(10)
     for (const { name, engine } of cluster.net.nodes)
-      t.strictSame([cluster.read(name), engine.revocations.find('eve', () => true, 5, 5)], ['new', undefined], order)
+      t.strictSame(
+        [cluster.read(name), engine.revocations.find('eve', () => true, { issuedMs: 5 }, 5)],
+        ['new', undefined],
+        order,
+      )
   }
   t.end()
 })
@@ -63,7 +67,7 @@ test('a lift overrides the ban in a stale file for a year, and is then forgotten
     for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
     for (const [i, file] of files.entries()) startFrom(cluster, `${i}`, file, {}, ms)
     awaitReady(cluster)
-    const held = [...cluster.node('0').engine.revocations.byUser.values()].flat()
+    const held = [...cluster.node('0').engine.revocations.byUser.values()].flatMap((each) => [...each])
     return held.map(({ user, untilMs }) => `${user} ${untilMs === 0 ? 'lifted' : 'banned'}`).sort()
   }
   const { endedBanMs } = revocationLimits

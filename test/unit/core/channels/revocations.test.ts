@@ -2,8 +2,12 @@ import { test } from 'tap'
 import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
-const revoke = (node: SingleNode, user: string, kind: 'tokens' | 'ban' = 'tokens'): boolean | undefined =>
-  node.publish(toMessage({ kind, user, tenant: 'main', atMs: node.ms++, untilMs: 9e12 }))?.ok
+const dayMs = 86_400_000
+
+const revoke = (node: SingleNode, user: string, kind: 'tokens' | 'ban' = 'tokens'): boolean | undefined => {
+  const atMs = node.ms++
+  return node.publish(toMessage({ kind, user, tenant: 'main', atMs, untilMs: atMs + dayMs }))?.ok
+}
 
 test('no traffic prevents or evicts a revocation, and revocations have a limit of their own', (t) => {
   const max = 10
@@ -36,11 +40,11 @@ test("a tenant that has filled its quota of revocations does not prevent another
   t.end()
 })
 
-test('revoked tokens are forgotten after a year, and a ban is not', (t) => {
+test('revoked tokens are forgotten when the revocation ends, and a ban is not', (t) => {
   const node = new SingleNode()
   revoke(node, 'ann')
   revoke(node, 'eve', 'ban')
-  node.ms += revocationLimits.keptMs.tokens
+  node.ms += dayMs
   node.pass(1000)
   t.strictSame([...node.engine.revocations.byUser.keys()], ['eve'])
   t.end()
@@ -48,7 +52,7 @@ test('revoked tokens are forgotten after a year, and a ban is not', (t) => {
 
 test("a user's id is forgotten a year after the ban has expired or was lifted", (t) => {
   const node = new SingleNode()
-  const { endedBanMs, keptMs } = revocationLimits
+  const { endedBanMs, maxDurationMs } = revocationLimits
   const banUntil = (user: string, untilMs: number) =>
     node.publish(toMessage({ kind: 'ban', user, tenant: 'main', atMs: node.now.wall, untilMs }))
   const usersAfter = (ms: number): string[] => {
@@ -56,7 +60,7 @@ test("a user's id is forgotten a year after the ban has expired or was lifted", 
     node.pass(1000)
     return [...node.engine.revocations.byUser.keys()].sort()
   }
-  for (const user of ['forever', 'lifted', 'shortened']) banUntil(user, node.now.wall + keptMs.ban)
+  for (const user of ['forever', 'lifted', 'shortened']) banUntil(user, node.now.wall + maxDurationMs)
   banUntil('lifted', 0)
   banUntil('shortened', node.now.wall + 2 * endedBanMs)
 
@@ -71,7 +75,7 @@ test('a lift in all tenants readmits the tokens without a time of issue that one
   const node = new SingleNode()
   const liftIn = (tenant: string): string | undefined => {
     node.publish(toMessage({ kind: 'ban', user: 'ann', tenant, atMs: node.ms, untilMs: 0 }))
-    return node.engine.revocations.find('ann', () => true, undefined, node.ms)?.kind
+    return node.engine.revocations.find('ann', () => true, {}, node.ms)?.kind
   }
   revoke(node, 'ann')
   t.equal(liftIn('other'), 'tokens')
@@ -94,11 +98,11 @@ test('a node has a revocation if it has exactly that one, or a later one of its 
 test("a user's connections are checked after a new revocation, but not after a repeat or its end", (t) => {
   const node = new SingleNode()
   const { changed } = node.engine.revocations
-  const revocation = toMessage({ ...ban, kind: 'tokens' })
+  const revocation = toMessage({ ...ban, kind: 'tokens', untilMs: dayMs })
   node.publish(revocation)
   t.equal(changed.delete('ann'), true)
   node.publish(revocation)
-  node.ms += revocationLimits.keptMs.tokens
+  node.ms += dayMs
   node.pass(1000)
   t.equal(changed.size, 0)
   t.end()
@@ -106,8 +110,7 @@ test("a user's connections are checked after a new revocation, but not after a r
 
 test('a revocation applies to its own tenant or to all, and an earlier lift does not end it', (t) => {
   const node = new SingleNode()
-  const findIn = (wanted: string) =>
-    node.engine.revocations.find('ann', (tenant) => tenant === wanted, undefined, 200)?.kind
+  const findIn = (wanted: string) => node.engine.revocations.find('ann', (tenant) => tenant === wanted, {}, 200)?.kind
   node.publish([toMessage({ ...ban, atMs: 99, untilMs: 0 }), toMessage({ ...ban, kind: 'tokens' })])
   t.strictSame(['main', 'other'].map(findIn), ['tokens', undefined])
   node.publish(toMessage({ ...ban, tenant: '*' }))

@@ -27,7 +27,14 @@ const foreignPage = { host: 'site', origin: 'http://other' }
 const withTokens = (jwt = secretKeys([secret])) => {
   const reports: Report[] = []
   const secrets = { secrets: [Buffer.from('peers')], apiKeys: [apiKey], jwt }
-  const options = { jwtCookie: 'jwt', jwtIssuer: '', jwtAudience: '', jwtLeeway: 0, ticketTimeout: 30 }
+  const options = {
+    jwtCookie: 'jwt',
+    jwtIssuer: '',
+    jwtAudience: '',
+    maxTokenLifetime: 86_400,
+    jwtLeeway: 0,
+    ticketTimeout: 30,
+  }
   const users = new TokenAuthenticator(options, jwt, secrets, (report) => reports.push(report))
   const guard = new ApiKeyAuthenticator(secrets.apiKeys, users)
   const admit = async (request: Partial<AuthRequest>) => guard.admit({ ...caller, ...request })
@@ -132,14 +139,15 @@ test('a revocation refuses older tokens in its tenant, and the admins of that te
   const node = new SingleNode()
   const { guard, admit } = withTokens()
   guard.enforce(node.engine.revocations)
-  const old = { iat: 999, tenants: '*', admin: true }
+  const iat = Math.floor(Date.now() / 1000)
+  const old = { iat, tenants: '*', admin: true }
   const known = await admit(await signed(old))
-  node.publish(toMessage({ kind: 'tokens', user: 'ann', tenant: 'shop', atMs: 1_000_000, untilMs: 9e12 }))
+  node.publish(toMessage({ kind: 'tokens', user: 'ann', tenant: 'shop', atMs: 1000 * (iat - 1), untilMs: 9e12 }))
   t.equal(guard.isUnchanged(known), false)
   const ask = async (request: Partial<AuthRequest>, claims = {}) =>
     admit({ ...request, ...(await signed({ ...old, ...claims })) })
   await t.rejects(ask({ tenant: 'shop' }), /revoked/)
-  await t.resolves(ask({ tenant: 'shop' }, { iat: 1000 }))
+  await t.resolves(ask({ tenant: 'shop' }, { iat: iat + 0.001 }))
   await t.resolves(ask({ tenant: 'main' }))
   await t.rejects(ask({ permission: 'admin' }), /revoked/)
   await t.resolves(ask({ permission: 'admin' }, { tenants: 'main' }))
@@ -182,7 +190,7 @@ test('a session has only its own permissions, and is valid only while they stay 
   const known = await admit()
   await t.rejects(admit({ permission: 'purge' }), { code: 'forbidden' })
   const publisher = await admit({ permission: 'publish', known })
-  t.throws(() => publisher.checkPublish?.('news'), { code: 'forbidden' })
+  t.throws(() => publisher.checkPublish?.('news', 'main'), { code: 'forbidden' })
   await t.resolves(admit({ known }))
   session.subscribe = 'news'
   await t.rejects(admit({ known }), /permissions of the session have changed/)

@@ -16,7 +16,7 @@ test('a session that connects after a revocation stays until the next one in its
   const caller = { permission: 'publish', tenant: 'main', headers: {}, address: '', clientAddress: '' } as const
   const before = await authenticator.admit(caller)
   revokeIn('main')
-  await authenticator.admit({ ...caller, known: before })
+  t.throws(() => authenticator.admit({ ...caller, known: before }), /revoked/)
   t.throws(() => authenticator.confirm(before, 'main'), /revoked/)
   const after = await authenticator.admit(caller)
   revokeIn('other')

@@ -146,7 +146,7 @@ test('a connection ends when its token expires, or is refreshed for another user
 })
 
 test('a client is told to refresh its token before it expires', async (t) => {
-  const server = await start(t)
+  const server = await start(t, { maxTokenLifetime: 365 * 86_400 })
   const expected = [
     [100, 60, 75],
     [3600, 3500, 3570],
