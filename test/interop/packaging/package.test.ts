@@ -47,7 +47,7 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-/** The size of the installed package, without its dependencies. It is about 7.5 MB. */
+/** The size of the installed package, without its dependencies. It is about 7.6 MB. */
 const maxUnpackedBytes = 7_700_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */

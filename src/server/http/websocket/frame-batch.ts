@@ -22,7 +22,7 @@ interface Encoding {
 }
 
 /** How many encodings of one batch are cached. A further one is built again for each subscriber, from cached blocks. */
-const maxEncodings = 8
+export const maxEncodings = 8
 
 /** True if a message is long enough to be compressed. */
 const isLong = ({ head, tail }: DeliveredMessage): boolean => head.length + tail.length >= compressionLimits.minBytes

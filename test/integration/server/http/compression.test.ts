@@ -5,8 +5,10 @@ import { signToken } from '../../../../src/index.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
 import { compare } from '../../../support/compare.js'
+import { compressedRsv } from '../../../support/inflater.js'
 import { NodeClient } from '../../../support/node-client.js'
 import type { SocketReader } from '../../../support/push-clients.js'
+import { closing, frame, RawSocket } from '../../../support/raw-socket.js'
 import { startNode, type TestOptions } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
@@ -78,6 +80,18 @@ test('a dictionary counts as memory of the port until its connection closes or i
   compare(t, http.measureMemory().transitBytes, '<', text.length)
 })
 
+test('a large delivery waits while dictionaries fill the rest of the memory for unread deliveries', async (t) => {
+  const server = await start(t)
+  const { connections, pushRegistry } = server.node.http.server
+  await measure(server, compressing)
+  const [subscription] = [...pushRegistry.connections].flatMap(({ subscriptions }) => subscriptions)
+  const delivery = { messages: [{ channel: 'a', id: '', head: '', tail: text.repeat(100), late: false }], cursor: '' }
+  connections.unsentCopyBytes = pushRegistry.options.maxOutboundTotalBytes - pushRegistry.compressor.bytes - 1
+  t.equal(subscription && pushRegistry.postponeIfFull(subscription, delivery), false)
+  connections.unsentCopyBytes++
+  t.equal(subscription && pushRegistry.postponeIfFull(subscription, delivery), true)
+})
+
 for (const encoding of encodings)
   test(`${encoding}: Centrifugo's SDK sends and receives compressed messages`, async (t) => {
     const server = await start(t)
@@ -92,6 +106,15 @@ for (const encoding of encodings)
   })
 
 const publishOf = (bytes: number) => ({ type: 'publish', id: 1, channel: 'a', message: { text: 'x'.repeat(bytes) } })
+
+test('nothing is executed behind a message that cannot be inflated', async (t) => {
+  const server = await start(t)
+  const socket = new RawSocket(server.port)
+  const invalid = frame(1, Buffer.of(0xff), { rsv: compressedRsv })
+  await socket.write(Buffer.concat([invalid, frame(1, JSON.stringify(publishOf(10))), closing(1000)])).closed
+  await server.publish('a', {})
+  t.equal(await server.count('published'), 1)
+})
 
 test('the publish rate counts the inflated bytes', async (t) => {
   const reader = (await start(t, { publishRate: 1, publishBurst: 10 })).socket('', compressing)

@@ -8,7 +8,7 @@ import {
   compressionLimits,
 } from '../../../../src/server/http/websocket/compressor.js'
 import { maxOffers, negotiateCompression } from '../../../../src/server/http/websocket/extensions.js'
-import { FrameBatch } from '../../../../src/server/http/websocket/frame-batch.js'
+import { FrameBatch, maxEncodings } from '../../../../src/server/http/websocket/frame-batch.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { compare } from '../../../support/compare.js'
 import {
@@ -164,7 +164,19 @@ test('subscribers with the same number and dictionary share one buffer', (t) => 
   const [compressor, frames] = [createCompressor(), createFrames(true)]
   const delivery = deliveryOf(messageOf('a', 0, randomText(prng, 60_000)))
   const all = [1, 2].map(() => subscribe(compressor, { frames }))
+  // A dictionary from another channel counts as none.
+  for (const [i, { send }] of all.entries()) send(`other ${i}`)
   t.equal(new Set(all.map(({ format, context }) => encode(format, delivery, context))).size, 1)
+  t.end()
+})
+
+test('a delivery keeps its frames for only a few dictionaries', (t) => {
+  const [compressor, frames] = [createCompressor(), createFrames(true)]
+  const pairs = Array.from({ length: 20 }, () => [1, 2].map(() => subscribe(compressor, { frames })))
+  for (const [i, pair] of pairs.entries()) for (const { send } of pair) send('a', state + i)
+  const delivery = deliveryOf(messageOf('a', 1, randomText(prng, 60_000)))
+  const buffers = pairs.map((pair) => new Set(pair.map(({ format, context }) => encode(format, delivery, context))))
+  t.equal(buffers.filter(({ size }) => size === 1).length, maxEncodings)
   t.end()
 })
 
@@ -178,6 +190,12 @@ test('one message is compressed against only a few dictionaries', (t) => {
   const sizes = all.map(({ client, format }) => client.receive(format, delivery)[0]?.bytes ?? 0)
   t.equal(sizes.filter((bytes) => bytes < deltaBytes).length, compressionLimits.maxDictionaries)
   t.equal(counts.calls, compressionLimits.maxDictionaries + 1)
+
+  for (const [i, { send }] of all.entries()) send('a', state + i)
+  counts.calls = 0
+  const long = deliveryOf(messageOf('a', 2, state.repeat(9)))
+  for (const { client, format } of all) client.receive(format, long)
+  t.equal(counts.calls, 1, 'and one that is longer than the window against none')
   t.end()
 })
 
@@ -223,12 +241,19 @@ test('dictionaries and results stay within their memory, and the oldest are evic
 test('beyond the rate of compression, messages are sent as they are', (t) => {
   let ms = 1_000_000
   const compressor = createCompressor({ maxCompressedBytesPerSecond: 100_000 }, () => ms)
-  const { send } = subscribe(compressor)
+  const { send, client, format } = subscribe(compressor)
   t.equal(compressor.compress(new Content('a', 'x'.repeat(compressionLimits.maxBurstBytes)), undefined, 0), undefined)
   t.equal(send('a', 'x'.repeat(compressionLimits.maxBurstBytes - 10_000)).isCompressed, true)
   t.strictSame([send('a').isCompressed, send('a').isCompressed], [true, false])
-  ms += 100
+  ms += 70
   compare(t, send('a').bytes, '<', deltaBytes)
+
+  ms += 60
+  const delivery = deliveryOf(messageOf('a', 9, state))
+  const newcomer = subscribe(compressor)
+  newcomer.client.receive(newcomer.format, delivery)
+  const [fallback] = client.receive(format, delivery)
+  t.ok(fallback?.isCompressed && fallback.bytes > deltaBytes, 'a result without a dictionary is still used')
   t.end()
 })
 
