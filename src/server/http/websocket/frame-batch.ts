@@ -33,9 +33,23 @@ export const isCompressible = ({ messages }: Delivery): boolean => messages.some
 /** The contents of each message. It has one for each format of frames, which all subscription numbers share. */
 const contentsByMessage = new WeakMap<DeliveredMessage, Map<string, Content>>()
 
+/**
+ * The latest content of each format. In a large broadcast, many subscribers get the same message in deliveries of their
+ * own, one after the other. Comparing its text is much cheaper than hashing it again.
+ */
+const latestContents = new Map<string, Content>()
+
+const internContent = (channel: string, format: string, text: ByteString): Content => {
+  const latest = latestContents.get(format)
+  if (latest?.channel === channel && latest.text === text) return latest
+  const content = new Content(channel, text)
+  latestContents.set(format, content)
+  return content
+}
+
 const getOrCreateContent = (message: DeliveredMessage, format: string, text: ByteString): Content => {
   const contents = contentsByMessage.get(message) ?? new Map<string, Content>()
-  const content = contents.get(format) ?? new Content(message.channel, text)
+  const content = contents.get(format) ?? internContent(message.channel, format, text)
   contents.set(format, content)
   contentsByMessage.set(message, contents)
   return content
