@@ -24,7 +24,7 @@ import { startCluster } from '../src/tools/cli/local-nodes.js'
 import { CommandError, ProgressLine, print, printMessage, wrapLine } from '../src/tools/cli/terminal.js'
 import { type Comparison, compareResults, findBaseline, minRuns, readBaseline } from './baseline.js'
 import { renderPage } from './html.js'
-import { historyLength, type Settings, transports, type Workload, workloads } from './plan.js'
+import { historyLength, roomSize, type Settings, transports, type Workload, workloads } from './plan.js'
 import {
   type ComparedResult,
   describeTitle,
@@ -128,6 +128,9 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
   return newNodeFlag ? [] : [...new Set(server)]
 }
 
+/** The workloads that ignore `--transport`. A long poll would miss the ephemeral messages between two polls. */
+const fixedTransports: { readonly [workload in Workload]?: Settings['transport'] } = { 'catch-up': 'poll', rooms: 'ws' }
+
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
   const { observers, workers, tenant, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
@@ -139,7 +142,10 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   const subscribers = flags.subscribers ?? defaultSubscribers
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens with --server requires the signing secret in CARILLON_JWT_SECRET')
-  const channels = flags.channels ?? workloadDefaults.channels ?? Math.max(1, subscribers)
+  const isRooms = workload === 'rooms'
+  const groups = isRooms ? Math.ceil(subscribers / roomSize) : subscribers
+  const channels = flags.channels ?? workloadDefaults.channels ?? Math.max(1, groups)
+  const publishers = isRooms ? subscribers : (flags.publishers ?? workloadDefaults.publishers)
 
   // Refuse a load that could harm the real users of running nodes or of an external system.
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
@@ -160,6 +166,8 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   if (isVisiting && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)
   if (workload === 'app' && flags.transport === 'bus')
     refuse('the app workload does not support --transport bus: use another workload, such as channels')
+  if (isRooms && subscribers < channels) refuse('rooms requires at least as many --subscribers as --channels')
+  if (isRooms && kill) refuse('rooms cannot be used with --kill, which loses ephemeral messages: use app')
 
   return {
     workload,
@@ -168,15 +176,15 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     observers,
     workers,
     tenant,
-    transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
+    transport: fixedTransports[workload] ?? flags.transport ?? 'ws',
     tokens: flags.tokens ?? hasSecret,
-    keys,
+    keys: keys && !isRooms,
     // Ignore `--linger` for `connect` and `catch-up`, which measure no publishes. `catch-up` fills its channels in
     // 1,000 consecutive rounds of publishes, so lingering in each round would only delay its start.
-    ...(flags.linger && !isVisiting && { linger: flags.linger }),
+    ...(flags.linger && !isVisiting && !isRooms && { linger: flags.linger }),
     subscribers,
     channels,
-    publishers: isVisiting ? workloadDefaults.publishers : (flags.publishers ?? workloadDefaults.publishers),
+    publishers: isVisiting ? workloadDefaults.publishers : publishers,
     through: Math.min(nodes, flags.through ?? nodes),
     size,
     rate,
@@ -364,6 +372,7 @@ Workloads (default subscribers, channels, publishers):
   channels  like app, with minimal clients and more publishers (1000, 1000, 32)
   publish   acknowledged publishes without subscribers (0, 100, 32)
   mixed     small groups plus one shared channel (500, 100, 16)
+  rooms     every user sends ephemeral messages to a room of ten (300, 30, 300)
   catch-up  subscribers connect and read 1,000 messages (8 at a time, 10)
   connect   subscribers connect and disconnect (100 at a time, 100)
   all       every workload in turn

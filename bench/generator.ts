@@ -58,6 +58,9 @@ const limits = {
   waitLimitMs: 20_000,
 }
 
+/** `#onRequestFailure` judges refusals, and the subscribers count the messages that are missing. */
+const ephemeral = { ephemeral: true, onError: () => {} }
+
 const checkMs = 10
 /** The position of the planned send time in a message's `Mark`. */
 const plannedAtIndex = 2
@@ -131,7 +134,8 @@ class LoadGenerator implements Calls {
     const isOwn = (client: number): boolean => client % generators === index
 
     const members = urls.slice(0, urls.length - observers)
-    for (const id of upTo(publishers).filter(isOwn))
+    // In rooms, each user publishes with the client of its subscription.
+    for (const id of upTo(this.#isRooms ? 0 : publishers).filter(isOwn))
       this.#publishers[id] = this.#createClient(rotate(members, id % through), process.env['CARILLON_TOKEN'])
     this.#published = upTo(countLanes(job)).fill(0)
     this.#lanes = upTo(countLanes(job)).filter((lane) => isOwn(lane % publishers))
@@ -244,6 +248,10 @@ class LoadGenerator implements Calls {
     return workloads[this.#job.workload].operation === 'visit'
   }
 
+  get #isRooms(): boolean {
+    return this.#job.workload === 'rooms'
+  }
+
   /**
    * Confirms that the messages which a stalled subscriber is waiting for are really lost, and throws if that cannot be
    * confirmed. To rule out mere connection problems, a new subscriber reads the history of the same channels.
@@ -283,12 +291,16 @@ class LoadGenerator implements Calls {
     const lanes = numbers.flatMap((channel) => listLanes(job, channel))
     const subscription = {
       channels,
-      check: new SequenceCheck(lanes, isProbe ? createFaultCounts() : this.#faults),
+      check: new SequenceCheck(lanes, isProbe ? createFaultCounts() : this.#faults, this.#isRooms),
       onMessage,
     }
-    const token = job.tokens ? createToken(channels, secret.trim()) : key
+    const token = job.tokens ? createToken(channels, secret.trim(), this.#isRooms) : key
     const servers = rotate(observers > 0 ? urls.slice(-observers) : urls, id)
-    if (workload === 'app' && !isProbe) return subscribeWith(this.#createClient(servers, token), subscription)
+    if (this.#isRooms || (workload === 'app' && !isProbe)) {
+      const client = this.#createClient(servers, token)
+      if (this.#isRooms) this.#publishers[id] = client
+      return subscribeWith(client, subscription)
+    }
     const from = workload === 'catch-up' || isProbe ? 'earliest' : 'now'
     const transport = isProbe ? 'poll' : job.transport
     return new MinimalSubscriber({ open: this.#open, servers, tenant, transport, token, from }, subscription)
@@ -307,7 +319,7 @@ class LoadGenerator implements Calls {
 
     try {
       const result = await this.#send(lane, n, plannedAt)
-      if (result) this.#tally.replicas.add(result.replicas)
+      if (result && !this.#isRooms) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
       // Every publish must succeed while the channels are filled for the `catch-up` workload, because its subscribers
@@ -334,7 +346,8 @@ class LoadGenerator implements Calls {
   #send(lane: number, n: number, plannedAt: number) {
     const { prefix, channels, publishers, size, keys } = this.#job
     const message = createMessage([lane, n, plannedAt], size)
-    const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
+    const ordinary = keys ? { key: `${prefix}${lane}-${n}` } : {}
+    const options = this.#isRooms ? ephemeral : ordinary
     return this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
   }
 

@@ -82,7 +82,7 @@ export class SequenceCheck {
    * True if the subscriber has received a gap event since the last call of `countMissing`. While true, missing messages
    * count as evicted rather than lost.
    */
-  hasGap = false
+  hasGap: boolean
   /** The highest sequence number received in each lane (one publisher's messages on one channel). */
   readonly #seen: Map<number, number>
   /**
@@ -94,7 +94,10 @@ export class SequenceCheck {
   constructor(
     lanes: readonly number[],
     private readonly faults: DeliveryFaults,
+    /** True for ephemeral messages, which an overloaded node drops without a gap event. They count as evicted. */
+    private readonly mayDrop = false,
   ) {
+    this.hasGap = mayDrop
     this.#seen = new Map(lanes.map((lane) => [lane, 0]))
   }
 
@@ -123,7 +126,7 @@ export class SequenceCheck {
       const n = published[lane] ?? 0
       if (n > last) this.#advance(lane, n, last + 1, n)
     }
-    this.hasGap = false
+    this.hasGap = this.mayDrop
   }
 
   /**

@@ -11,9 +11,13 @@ export const workloads = {
   channels: { operation: 'message', subscribers: 1000, channels: undefined, publishers: 32 },
   publish: { operation: 'message', subscribers: 0, channels: 100, publishers: 32 },
   mixed: { operation: 'message', subscribers: 500, channels: 100, publishers: 16 },
+  rooms: { operation: 'message', subscribers: 300, channels: undefined, publishers: 0 },
   'catch-up': { operation: 'visit', subscribers: 8, channels: 10, publishers: 1 },
   connect: { operation: 'visit', subscribers: 100, channels: 100, publishers: 0 },
 } as const
+
+/** The default number of users in a room of the `rooms` workload, in which every subscriber is also a publisher. */
+export const roomSize = 10
 
 export type Workload = keyof typeof workloads
 

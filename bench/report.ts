@@ -158,7 +158,7 @@ export const summarizeComparisons = ({ comparisons }: ComparedResult): Compariso
 /**
  * Describes the result of the subscribers' delivery check. Messages that had no subscriber are reported as unchecked.
  */
-export const describeCheck = ({ runs }: BenchResult): string => {
+export const describeCheck = ({ runs, settings }: BenchResult): string => {
   const faults = sumFaults(runs.map((run) => run.faults))
   const checked = sum(runs.map((run) => run.checked))
   const unchecked = sum(runs.map((run) => run.unchecked))
@@ -166,10 +166,15 @@ export const describeCheck = ({ runs }: BenchResult): string => {
   if (checked + lost + evicted === 0) return 'No messages were received, so message loss was not checked.'
 
   const lossWords = evicted > 0 ? 'lost silently' : 'lost'
+  const noLoss = evicted > 0 && settings.workload === 'rooms' ? '' : ` ${lossWords},`
   const found = isFaulty(faults)
     ? `${whole(lost)} lost, ${whole(repeated)} duplicated, ${whole(reordered)} out of order`
-    : `none ${lossWords}, duplicated or out of order`
-  const gaps = evicted > 0 ? ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.` : ''
+    : `none${noLoss} duplicated or out of order`
+  const missed =
+    settings.workload === 'rooms'
+      ? ` ${formatCount(evicted, 'ephemeral message')} did not arrive.`
+      : ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.`
+  const gaps = evicted > 0 ? missed : ''
   const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and could not be checked.` : ''
   return `Checked ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
 }
@@ -313,7 +318,7 @@ export const summarize = (result: BenchResult): string => {
  * Returns a clause that names what limited a run, such as `; the limit was a growing backlog`. It is derived from the
  * failed steps just above the highest sustained rate. Returns '' if no such step has failed.
  */
-const describeLimit = (run: Run, { maxP99, rate }: Settings): string => {
+const describeLimit = (run: Run, { maxP99, rate, workload }: Settings): string => {
   const bestRate = findBest(run)?.rate ?? 0
   const failed = run.steps
     .filter((step) => step.overload && step.overload !== 'brief stall')
@@ -324,7 +329,8 @@ const describeLimit = (run: Run, { maxP99, rate }: Settings): string => {
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
   const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
   const symptom = symptoms[overload ?? ''] ?? `a p99 of ${maxP99} ms`
-  const limit = overload === 'evicted' ? 'retention' : (bottleneck ?? symptom)
+  const lossCause = workload === 'rooms' ? 'dropped messages' : 'retention'
+  const limit = overload === 'evicted' ? lossCause : (bottleneck ?? symptom)
   const where = rate === 'search' ? '' : `at a target of ${formatFigure(failed[0].rate)}/s, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
   return `; ${where}the limit was ${limit}${others}`

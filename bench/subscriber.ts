@@ -200,9 +200,10 @@ const tokenSeconds = 86_400
 /**
  * Signs a token for a new user, with the issuer and audience that the environment variables configure for the nodes.
  */
-export const createToken = (channels: readonly string[], secret: string): string => {
+export const createToken = (channels: readonly string[], secret: string, isSender = false): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
   const claims = { sub: randomUUID(), subscribe: channels, tenants: '*', iss, aud, iat, exp: iat + tokenSeconds }
-  return sign(claims, Buffer.from(secret), {})
+  const sending = isSender && { publish: channels, sender: true }
+  return sign({ ...claims, ...sending }, Buffer.from(secret), {})
 }

@@ -530,6 +530,7 @@ components:
       properties:
         ack: { enum: [all, local], default: all }
         min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
+        ephemeral: { type: boolean, default: false, description: 'Delivers the messages only to the subscribers that are connected now, and stores nothing. On a WebSocket, only a refusal gets a response.' }
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
         sequence: { type: integer, minimum: 0, description: The sequence number of the first message without an idempotency key. Further such messages are numbered consecutively. }
         acked_below: { type: integer, minimum: 0, description: 'The producer will not retry any sequence number below this value. Default: `sequence`.' }
@@ -559,15 +560,23 @@ components:
       type: array
       items: { type: integer, minimum: 0 }
       minItems: 1
+    PublishedEphemeral:
+      type: object
+      additionalProperties: false
+      required: [replicas]
+      oneOf: [{ required: [message_id] }, { required: [message_ids] }]
+      properties:
+        message_id: { const: '' }
+        message_ids: { type: array, items: { const: '' } }
+        replicas: { const: 0 }
     Published:
-      anyOf: [{ $ref: '#/components/schemas/PublishedOne' }, { $ref: '#/components/schemas/PublishedBatch' }]
+      anyOf: [{ $ref: '#/components/schemas/PublishedOne' }, { $ref: '#/components/schemas/PublishedBatch' }, { $ref: '#/components/schemas/PublishedEphemeral' }]
 
     # Subscribing
     Message:
-      description: The bytes that were published, with `message_id` set by the server.
+      description: The bytes that were published, with `message_id` set by the server. Only an ephemeral message lacks that field.
       type: object
       additionalProperties: true
-      required: [message_id]
       properties:
         message_id: { $ref: '#/components/schemas/Cursor' }
     Traceparent: { type: string, pattern: '^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$' }
@@ -581,6 +590,9 @@ components:
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true, description: The message comes from the other side of a healed partition. }
+        ephemeral: { const: true, description: 'The message is not stored, and moves no cursor.' }
+        producer: { type: string, description: Identifies the sender of an ephemeral message. }
+        sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
     Tokens:
@@ -760,6 +772,9 @@ components:
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
         late: { const: true }
+        ephemeral: { const: true, description: 'The message is not stored, and moves no cursor.' }
+        producer: { type: string, description: Identifies the sender of an ephemeral message. }
+        sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
     GapFrame:

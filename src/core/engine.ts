@@ -1,6 +1,7 @@
 // The engine: the pure core of a node. `Node` and the simulator call `step` with one input and the time, and carry out
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
-// JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
+// JetStream), to presence and to ephemeral messages. Given the same inputs, times and random numbers, it always returns
+// the same effects.
 
 import { displaced, overUserQuota, type Refusal } from '../shared/errors.js'
 import type { Quota } from '../shared/quota.js'
@@ -17,6 +18,7 @@ import {
 } from './channels/names.js'
 import type { Purges } from './channels/purges.js'
 import type { Revocations } from './channels/revocations.js'
+import { EphemeralMessages } from './ephemeral/ephemeral-messages.js'
 import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
@@ -66,6 +68,7 @@ export class Engine {
   readonly #usage: Usage
   readonly #leases: Leases
   readonly #rooms: Rooms
+  readonly #ephemeral: EphemeralMessages
   readonly #ownPublishes = new OwnPublishes()
   #effects: Effect[] = nothing
   #sweptMs = Number.NEGATIVE_INFINITY
@@ -91,7 +94,10 @@ export class Engine {
       this.#rooms.onChannelChanged(channel, isRetained)
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
-    this.#log = new Log({ self: this.id, options, random, now, ...shared })
+    const onEphemeral: LogContext['onEphemeral'] = (messages, from) => this.#ephemeral.receive(messages, from)
+    const context = { self: this.id, options, random, now, onEphemeral, ...shared }
+    this.#log = new Log(context)
+    this.#ephemeral = new EphemeralMessages(this.#log, context)
     if (this.#log.isStarting) this.#rooms.startComplete(now.ms)
 
     const lacksLeases = () => this.#log.leasesOf(occupancyTenant)?.lacksLeases === true
@@ -135,7 +141,7 @@ export class Engine {
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
     if (this.#usage.eviction.isBehind) return this.#results.nowMs
-    return Math.min(this.#log.nextMs, this.#sweptMs + sweepMs)
+    return Math.min(this.#log.nextMs, this.#ephemeral.nextMs, this.#sweptMs + sweepMs)
   }
 
   /**
@@ -151,8 +157,10 @@ export class Engine {
     this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
     this.#log.begin(now)
+    this.#ephemeral.begin(now)
 
     this.#handle(input, now.ms)
+    this.#ephemeral.flush()
 
     // If the input was admitted beyond a shared limit, reclaim that capacity from the heaviest user.
     const { memory, subscribers, subscriptions } = this.#usage
@@ -178,7 +186,8 @@ export class Engine {
     const log = this.#log
     switch (input.type) {
       case 'publish':
-        this.#publish(input)
+        if (input.isEphemeral) this.#publishEphemeral(input)
+        else this.#publish(input)
         break
       case 'subscribe':
         this.#subscribe(input)
@@ -224,6 +233,17 @@ export class Engine {
       const blocks = joinMessages(messages, this.#options.maxPeerBatchBytes)
       this.#log.publish({ ...publish, messages: blocks })
     }
+  }
+
+  /** Responds to a publish of ephemeral messages immediately, because no other node confirms them. */
+  #publishEphemeral(publish: Publish): void {
+    const refusal = this.#ephemeral.publish(publish)
+    if (refusal) {
+      this.#results.refuse(publish, refusal)
+      return
+    }
+    const outcome = { ok: true, ids: publish.messages.map(() => ''), replicas: 0, duplicates: [] } as const
+    this.#emit({ type: 'published', publisher: publish.publisher, outcome })
   }
 
   /**
@@ -313,6 +333,7 @@ export class Engine {
     }
     this.#sweptMs = nowMs
     this.#ownPublishes.repay()
+    this.#ephemeral.expire()
     this.#sweep(nowMs, true)
     this.#expirePolls(nowMs)
     if (this.ready || this.#log.isStarting) this.#publishPresence(nowMs)
@@ -367,11 +388,12 @@ export class Engine {
     const messages = stores.reduce((sum, { channels }) => sum + channels.count, 0)
     // The tables already include `costs.message`. The remaining heap holds attributes and publishers' accounts.
     const extraHeapBytes = Math.max(0, eviction.total.heap - messages * costs.message)
+    const dedupBytes = (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap
     return {
       retainedBytes: eviction.total.bytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes),
-      clientBytes: memory.used + (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap,
+      clientBytes: memory.used + dedupBytes + this.#ephemeral.bytes,
       heavySubscriberBytes,
       heavyPublisherBytes: heavyPublisher.measure(),
     }

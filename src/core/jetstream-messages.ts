@@ -3,7 +3,7 @@
 import type { Refusal } from '../shared/errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Owned } from './log/record.js'
-import type { NodeInfo } from './peer-messages.js'
+import type { EphemeralMessage, NodeInfo } from './peer-messages.js'
 
 /** Maximum number of messages in a `JetStreamBatch`. */
 export const maxMessages = 1000
@@ -127,6 +127,12 @@ export interface Announcement {
   readonly tenants: readonly OpenTenant[]
 }
 
+/** The ephemeral messages that a node sends to all others. NATS does not store them. */
+export interface EphemeralBroadcast {
+  readonly from: NodeId
+  readonly messages: readonly EphemeralMessage[]
+}
+
 /** Describes one tenant that a node has loaded, in that node's announcement to the other nodes. */
 export interface OpenTenant {
   readonly name: string
@@ -148,8 +154,8 @@ export interface OpenTenant {
 }
 
 /**
- * Requests from the core to JetStream. The comment on each request names the events that are sent in response. `close`
- * and `announce` get no response.
+ * Requests from the core to JetStream. The comment on each request names the events that are sent in response. `close`,
+ * `announce` and `ephemeral` get no response.
  */
 export type LogRequest =
   /**
@@ -204,12 +210,14 @@ export type LogRequest =
       readonly markers: readonly (readonly [channel: string, seq: number])[]
     }
   | { readonly type: 'announce'; readonly announcement: Announcement }
+  | { readonly type: 'ephemeral'; readonly broadcast: EphemeralBroadcast }
 
 /** Events from JetStream. */
 export type LogEvent =
   | { readonly type: 'connected' }
   | { readonly type: 'disconnected'; readonly reason: string }
   | { readonly type: 'announcement'; readonly announcement: Announcement }
+  | { readonly type: 'ephemeral'; readonly broadcast: EphemeralBroadcast }
   | TenantEvent
 
 /** An event from JetStream that concerns one tenant. */

@@ -18,6 +18,8 @@ const counters = {
   published: 'main',
   committed: 'main',
   duplicates: 'main',
+  ephemeral_published: 'sum',
+  ephemeral_dropped: 'sum',
   evicted: 'main',
   keys_evicted: 'sum',
   producers_evicted: 'sum',

@@ -4,6 +4,8 @@
 // Members exchange heartbeats, batches of records, the five steps of a view change, and transfers of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each message is retransmitted until it has had its effect.
+// Only ephemeral messages are sent once.
+import type { ByteString } from '../shared/byte-string.js'
 import type { Outcome } from '../shared/errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Block, LogEnd, Owned, Retirement, StampedBlock } from './log/record.js'
@@ -450,7 +452,44 @@ export interface Relay {
   readonly message: Direct
 }
 
-export type Direct = Heartbeat | RecordBatch | Propose | Nack | State | Sync | Synced | Install | Fetch | Page | Leave
+/** A message that is delivered only to the subscribers that are connected now. See `core/ephemeral/README.md`. */
+export interface EphemeralMessage {
+  readonly tenant: string
+  /** The name of the channel, or several names that `joinNames` has joined into one string. */
+  readonly channel: string
+  /** The message's JSON after the opening brace. */
+  readonly tail: ByteString
+  /** See `NewMessage.attributes`. */
+  readonly attributes: ByteString
+  /** The user who is charged for the message's memory and deliveries. Empty for a trusted client. */
+  readonly principal: string
+  /** Identifies the sender, whose messages have ascending sequence numbers. Subscribers see both. */
+  readonly producer: string
+  readonly sequence: number
+  readonly ttlMs: number
+  /** How long the message has waited at the node that accepted it. */
+  readonly ageMs: number
+}
+
+/** Carries ephemeral messages between members, and in both directions between an observer and its source. */
+export interface EphemeralBatch {
+  readonly type: 'ephemeral'
+  readonly messages: readonly EphemeralMessage[]
+}
+
+export type Direct =
+  | EphemeralBatch
+  | Heartbeat
+  | RecordBatch
+  | Propose
+  | Nack
+  | State
+  | Sync
+  | Synced
+  | Install
+  | Fetch
+  | Page
+  | Leave
 /** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
 /** Any message between two nodes: between cluster members, or between an observer and the node that it copies from. */

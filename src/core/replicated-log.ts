@@ -1,12 +1,14 @@
 // The interface between the engine and its replicated log, which gives messages the same order on all nodes. There are
 // three implementations: for a member of the mesh, for an observer, and for JetStream.
 
+import type { Refusal } from '../shared/errors.js'
 import type { MessageStore } from './delivery/message-store.js'
 import type { Now } from './log/hybrid-logical-clock.js'
 import type { NodeId } from './log/node-id.js'
 import type { RecordStore } from './log/record-store.js'
 import type { Usage } from './memory/usage.js'
 import type { CoreOptions } from './options.js'
+import type { EphemeralMessage } from './peer-messages.js'
 import type { LeaseCopy } from './presence/leases.js'
 import type { Results } from './results.js'
 import type { PresenceListener } from './retention/channels.js'
@@ -30,6 +32,8 @@ export interface ReplicatedLog {
    * True if the node can serve subscribers. On JetStream, it serves them from memory even while NATS is unreachable.
    */
   readonly serves: boolean
+  /** Why the node neither accepts nor delivers ephemeral messages, or undefined if it does. */
+  readonly ephemeralRefusal: Refusal | undefined
   /** True while the node stops. The engine then refuses all requests. */
   readonly draining: boolean
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
@@ -45,6 +49,11 @@ export interface ReplicatedLog {
   publish(publish: Publish): void
   subscribe(request: Subscribe): void
   cancel(subscriber: Subscriber): void
+  /**
+   * Sends ephemeral messages on, so that they reach every node. `from` is the node that they came from, unless they are
+   * from this node's own clients.
+   */
+  forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void
   /**
    * Handles any other input. On `drain`, the log ends the requests that it has queued, and on `leave` it sends an
    * outcome to all pending publishes.
@@ -91,6 +100,8 @@ export interface LogContext {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence: PresenceListener
+  /** Handles the ephemeral messages that have arrived from another node. */
+  readonly onEphemeral: (messages: readonly EphemeralMessage[], from: NodeId) => void
   /** Processes a subscription that the log has postponed, as if it had just arrived. */
   readonly resume: (request: Subscribe) => void
 }

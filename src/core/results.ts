@@ -76,6 +76,8 @@ export class Results {
     published: 0,
     committed: 0,
     duplicates: 0,
+    ephemeral_published: 0,
+    ephemeral_dropped: 0,
     delivered: 0,
     delivered_to_streams: 0,
     evicted: 0,
@@ -199,6 +201,13 @@ export class Results {
   push(subscribers: readonly Subscriber[], delivery: Delivery): void {
     this.#count(subscribers, delivery, true)
     this.emit({ type: 'push', subscribers, delivery })
+  }
+
+  /** Pushes ephemeral messages, which leave the cursors of these subscriptions as they are. */
+  pushEphemeral(subscribers: readonly Subscriber[], messages: readonly DeliveredMessage[]): void {
+    const delivery = { messages, cursor: '' }
+    this.#count(subscribers, delivery, true)
+    this.emit({ type: 'ephemeral', subscribers, delivery })
   }
 
   #count(subscribers: readonly Subscriber[], { messages }: Delivery, isPush: boolean): void {

@@ -24,6 +24,11 @@ export interface Publish {
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
   readonly minReplicas: number
+  /**
+   * True if the messages bypass the log. The `dedupKey` of each then names its sender in URL-safe characters, and the
+   * outcome has empty ids.
+   */
+  readonly isEphemeral?: boolean | undefined
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
   readonly principal?: string | undefined
 }
@@ -200,6 +205,7 @@ export interface DeliveredMessage extends MessageBody {
    * All of the message's channels that the subscriber follows, if there are several. `channel` is the first of them.
    */
   readonly channels?: readonly string[]
+  /** Empty for an ephemeral message, whose `head` is empty too. */
   readonly id: string
   /**
    * True if the message is ordered before a message that this subscriber has already received, which happens after a
@@ -247,6 +253,8 @@ export type Effect =
    * cursor.
    */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
+  /** Send ephemeral messages to push subscriptions, unless their clients are slow. The delivery's cursor is empty. */
+  | { readonly type: 'ephemeral'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** A push subscription has caught up to this cursor, and receives new messages live from now on. */
   | {
       readonly type: 'subscribed'

@@ -15,6 +15,7 @@ import { createInvariantViolation, Violation } from './checkers/violation.js'
 import { WeakHostChecker } from './checkers/weak-host.js'
 import { CentrifugoClient } from './clients/centrifugo.js'
 import { Crowding } from './clients/crowding.js'
+import { Ephemeral } from './clients/ephemeral.js'
 import { Features } from './clients/features.js'
 import { LastValue } from './clients/last-values.js'
 import { LongLived } from './clients/long-lived.js'
@@ -64,6 +65,7 @@ export class Run {
   readonly subscribers: readonly Subscriber[]
   readonly pushSubscribers: readonly (PushSubscriber | CentrifugoClient)[]
   readonly features: Features | undefined
+  readonly ephemeral: Ephemeral | undefined
   readonly presence: Presence | undefined
   readonly occupants: Occupants | undefined
   readonly lastValue: LastValue | undefined
@@ -135,6 +137,7 @@ export class Run {
         this.views.onExit(incarnation)
         for (const subscriber of this.pushSubscribers) subscriber.onExit(incarnation)
         this.features?.onExit(incarnation)
+        this.ephemeral?.onExit(incarnation)
         this.stateFiles?.onExit(incarnation)
         this.presence?.onExit(incarnation)
       },
@@ -166,6 +169,7 @@ export class Run {
     if (settings.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
     const { hasFeatures, hasPresence } = settings.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
+    this.ephemeral = settings.load.hasEphemeral && new Ephemeral(this, this.prng.fork('ephemeral'))
     this.lastValue = settings.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
     this.stateFiles = settings.load.hasStateFiles && new StateFiles(this, this.prng.fork('state files'))
     const { ageSeconds } = settings.load
@@ -236,11 +240,15 @@ export class Run {
 
   #onEffect(incarnation: Incarnation, effect: Effect): void {
     switch (effect.type) {
-      case 'page':
+      case 'page': {
+        // The checkers of ordinary messages see a poll that an ephemeral message has ended like one that has timed out.
+        const page = this.ephemeral?.withoutEphemeral(incarnation, effect) ?? effect
         for (const subscriber of effect.subscribers)
-          if (subscriber instanceof Request || subscriber instanceof Subscription) subscriber.emit(incarnation, effect)
+          if (subscriber instanceof Request || subscriber instanceof Subscription) subscriber.emit(incarnation, page)
         break
+      }
       case 'push':
+      case 'ephemeral':
         for (const subscriber of effect.subscribers)
           if (subscriber instanceof Subscription) subscriber.emit(incarnation, effect)
         break

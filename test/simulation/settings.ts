@@ -49,6 +49,8 @@ export interface Load {
   readonly maxPadding: number
   /** Subscribers use patterns, and further clients use the other features. See `Features`. */
   readonly hasFeatures?: true
+  /** Further clients publish ephemeral messages, also on the channels of the others. See `Ephemeral`. */
+  readonly hasEphemeral?: true
   /** One publisher floods the nodes with messages and channels. See `Crowding`. */
   readonly hasCrowding?: true
   /** Publishers number their messages, as the libraries do. */
@@ -209,6 +211,13 @@ const withFeatures: Profile = {
     maxStepWork: prng.pick([1, 15, 10_000]),
   }),
   load: (prng) => ({ ...lightLoad(prng), hasFeatures: true }),
+}
+
+/** Ephemeral messages among the others, at members and observers. */
+const withEphemeral: Profile = {
+  ...withObservers,
+  observers: (prng) => prng.pick([0, 1, 2, 4]),
+  load: (prng) => ({ ...lightLoad(prng), hasEphemeral: true }),
 }
 
 /** Dead origins are forgotten within seconds, so values are carried over while further faults happen. */
@@ -428,6 +437,8 @@ export const profiles: { readonly [name: string]: Profile } = {
   },
   features: withFeatures,
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
+  ephemeral: withEphemeral,
+  ephemeralmajority: { ...withEphemeral, hosts: () => 3, hasMajority: true },
   lasting: withLastValues,
   /**
    * Partitions outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that

@@ -80,6 +80,9 @@ const runPhases = (run: Run): void => {
   awaitConvergence(run, schedule.nowMs + settleMs)
   checkAgreement()
 
+  // Every node must deliver the ephemeral messages of every node.
+  run.ephemeral?.checkHealthy()
+
   // All nodes must retain the same messages, and every subscriber must have received them.
   checkFinalState(run)
   drain(run)

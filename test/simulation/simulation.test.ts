@@ -31,6 +31,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['crowded', 10],
   ['features', 20],
   ['featuresmajority', 5],
+  ['ephemeral', 10],
+  ['ephemeralmajority', 3],
   ['lasting', 10],
   ['lastingsplits', 8],
   ['lastingmajority', 4],

@@ -27,7 +27,16 @@ const tolerant: typeof production = {
   suspectTimeout: 30,
   pauseDetection: { core: { stalePauseMs: dayMs } },
   loadShedding: {
-    http: { shedding: { ...sheddingDefaults, maxDelayMs: dayMs, targetMs: dayMs, floodMs: dayMs, throttleMs: dayMs } },
+    http: {
+      shedding: {
+        ...sheddingDefaults,
+        maxDelayMs: dayMs,
+        maxEphemeralDelayMs: dayMs,
+        targetMs: dayMs,
+        floodMs: dayMs,
+        throttleMs: dayMs,
+      },
+    },
   },
 }
 

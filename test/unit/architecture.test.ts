@@ -52,6 +52,7 @@ const layers = [
   ['src/core/mesh/', 'src/core/observer/', 'src/core/jetstream/', 'src/sdk/client/'],
   ['src/core/cluster/'],
   ['src/core/engine.ts'],
+  ['src/core/ephemeral/'],
   ['src/core/replicated-log.ts'],
   ['src/core/occupancy/'],
   ['src/core/admission.ts', 'src/core/delivery/', 'src/core/presence/'],

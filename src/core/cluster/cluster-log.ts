@@ -16,6 +16,7 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type {
   Direct,
+  EphemeralMessage,
   Fetch,
   Forward,
   KnownMember,
@@ -67,6 +68,7 @@ export abstract class ClusterLog {
   readonly options: CoreOptions
   readonly random: () => number
   readonly results: Results
+  protected readonly onEphemeral: LogContext['onEphemeral']
   readonly store: MessageStore
   readonly stores: readonly MessageStore[]
   readonly orderedLog: LamportOrderedLog
@@ -82,12 +84,13 @@ export abstract class ClusterLog {
    * Creates the log. The parameter `silenceMs` is the longest time that this node may take to detect the failure of
    * another node.
    */
-  constructor({ self, options, random, now, results, usage, onPresence }: LogContext, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage, onPresence, onEphemeral }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
     this.options = options
     this.random = random
     this.results = results
+    this.onEphemeral = onEphemeral
 
     const unknownOrigins = new UnknownOrigins({
       originStatus: (id, seq) => (isJetStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
@@ -157,6 +160,8 @@ export abstract class ClusterLog {
   protected abstract readonly acknowledgedEnds: readonly LogEnd[] | undefined
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract onForward(from: NodeId, forward: Forward): void
+  /** Returns the nodes that get the ephemeral messages from the node `from`, apart from this node's followers. */
+  protected abstract listEphemeralPeers(from: NodeId | undefined): readonly NodeId[]
   protected abstract receive(input: PeerInput): void
   protected abstract tick(): void
   protected abstract leave(): void
@@ -213,6 +218,16 @@ export abstract class ClusterLog {
 
   send(to: readonly NodeId[], message: Direct): void {
     this.results.emit({ type: 'send', to, message })
+  }
+
+  get ephemeralRefusal(): Refusal | undefined {
+    return this.refusal
+  }
+
+  /** Sends ephemeral messages along the links that carry the log, in both directions, except back to `from`. */
+  forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void {
+    const to = [...this.listEphemeralPeers(from), ...this.followers.ids].filter((id) => id !== from && id !== this.self)
+    if (to.length > 0) this.send(to, { type: 'ephemeral', messages })
   }
 
   /**

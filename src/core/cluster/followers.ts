@@ -75,6 +75,10 @@ export class Followers implements CommitListener {
     return [...byId.values()]
   }
 
+  get ids(): Iterable<NodeId> {
+    return this.#followers
+  }
+
   /** The time at which `flush` will next have a frame to send. */
   get nextMs(): number {
     if (this.#followers.size === 0) return Number.POSITIVE_INFINITY

@@ -10,7 +10,7 @@ import { type Cursor, formatPosition, originMarks, parseCursor } from '../log/cu
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
-import type { Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
+import type { DeliveredMessage, Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
 import { type Audience, groupAudiences } from './audiences.js'
 import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
@@ -300,6 +300,7 @@ export class Subscribers {
     if (!this.#admits(request)) return undefined
     const opened = this.context.channels.getOrCreateAll(request)
     const subscription = new WaitingSubscription(subscriber, opened, request.limit, 0, false, undefined, true)
+    subscription.sinceMs = Math.floor(this.#results.nowMs)
     this.#waiting.add(subscription)
     return subscription
   }
@@ -457,6 +458,23 @@ export class Subscribers {
     return { isPush, deliveries, work: this.#results.work - workBefore, subscribers: [] }
   }
 
+  /**
+   * Sends ephemeral messages to waiting subscribers. A poll ends as it would at its timeout, but with as many of the
+   * newest messages as its limit allows.
+   */
+  sendEphemeral(subscriptions: readonly WaitingSubscription[], messages: readonly DeliveredMessage[]): void {
+    const pushed: Subscriber[] = []
+    const pollsByLimit = new Map<number, WaitingSubscription[]>()
+    for (const subscription of subscriptions) {
+      const limit = Math.min(subscription.limit, messages.length)
+      if (subscription.isPush || subscription.isPushAhead) pushed.push(subscription.subscriber)
+      else if (pollsByLimit.has(limit)) pollsByLimit.get(limit)?.push(subscription)
+      else pollsByLimit.set(limit, [subscription])
+    }
+    if (pushed.length > 0) this.#results.pushEphemeral(pushed, messages)
+    for (const [limit, polls] of pollsByLimit) this.#endPolls(polls, messages.slice(-limit))
+  }
+
   /** Sends the current cursor to each of the given push subscribers that has received all messages. */
   refreshCursors(subscribers: readonly Subscriber[]): void {
     const current = subscribers.filter(
@@ -483,10 +501,10 @@ export class Subscribers {
   }
 
   /**
-   * Ends these polls with a response that has no messages. A poll that is ahead of this node, or is owed a gap, gets
-   * its own response. All others share one.
+   * Ends these polls with a response that has no messages from the log. A poll that is ahead of this node, or is owed a
+   * gap, gets its own response. All others share one.
    */
-  #endPolls(polls: readonly WaitingSubscription[]): void {
+  #endPolls(polls: readonly WaitingSubscription[], ephemeral: readonly DeliveredMessage[] = []): void {
     const sharingResponse: Subscriber[] = []
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
@@ -499,9 +517,13 @@ export class Subscribers {
       }
       const reading = this.builder.ofSubscription(poll, channels)
       const reason = reading.hasNewGap ? 'unknown_cursor' : gap
-      this.#results.sendPage([subscriber], this.builder.build(channels, reading, [], reason))
+      this.#results.sendPage([subscriber], {
+        ...this.builder.build(channels, reading, [], reason),
+        messages: ephemeral,
+      })
     }
-    if (sharingResponse.length > 0) this.#results.sendPage(sharingResponse, this.builder.buildEmpty())
+    if (sharingResponse.length > 0)
+      this.#results.sendPage(sharingResponse, { ...this.builder.buildEmpty(), messages: ephemeral })
   }
 
   /**
@@ -523,7 +545,7 @@ export class Subscribers {
    * log. `gap` is a gap that has yet to be reported to the subscriber.
    */
   #addWaitingPoll(
-    { subscriber, limit, waitMs, lenientMs }: Subscribe,
+    { subscriber, limit, waitMs, lenientMs, isPush }: Subscribe,
     channels: readonly Channel[],
     ahead?: Cursor,
     gap?: GapReason,
@@ -534,6 +556,8 @@ export class Subscribers {
     const untilMs = Math.ceil(this.#results.nowMs + timeoutMs)
     const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
+    poll.sinceMs = Math.floor(this.#results.nowMs)
+    poll.isPushAhead = isPush === true
     this.#waiting.add(poll)
   }
 

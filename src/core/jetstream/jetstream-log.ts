@@ -4,6 +4,7 @@
 // standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
 
 import { overloaded, overUserQuota, type Refusal } from '../../shared/errors.js'
+import { stopping } from '../admission.js'
 import { kindOf, leaseTenantOf, occupancyTenant, publicTenantOf, revocationTenant } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { Announcement, LogEvent, LogRequest, OpenTenant, TenantEvent } from '../jetstream-messages.js'
@@ -12,6 +13,7 @@ import type { Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import type { CounterValues } from '../metric-names.js'
 import { shownMs } from '../options.js'
+import type { EphemeralMessage } from '../peer-messages.js'
 import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
@@ -208,6 +210,17 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return this.#wasConnected && !this.draining && !this.#lacksRevocations
   }
 
+  get ephemeralRefusal(): Refusal | undefined {
+    if (this.draining) return stopping
+    const reason = this.unready
+    return reason === undefined ? this.outageRefusal : { code: 'not_ready', reason }
+  }
+
+  /** NATS passes a node's messages to all other nodes, so a node sends only those of its own clients. */
+  forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void {
+    if (from === undefined) this.sendRequest({ type: 'ephemeral', broadcast: { from: this.context.self, messages } })
+  }
+
   get nextMs(): number {
     let nextMs = Math.min(this.#nextMs, this.#nodes.nextMs)
     for (const tenant of this.#usedInStep) nextMs = Math.min(nextMs, tenant.nextMs)
@@ -372,6 +385,11 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       case 'announcement':
         this.#onAnnouncement(event.announcement)
         break
+      case 'ephemeral': {
+        const { from, messages } = event.broadcast
+        if (from !== this.context.self) this.context.onEphemeral(messages, from)
+        break
+      }
       default:
         this.#dispatchToTenant(event)
     }

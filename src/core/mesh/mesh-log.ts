@@ -259,6 +259,12 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.publish({ type: 'publish', publisher, messages, ack, minReplicas })
   }
 
+  /** A member has sent its messages to all other members itself. */
+  protected listEphemeralPeers(from: NodeId | undefined): readonly NodeId[] {
+    const { members } = this.viewChange.view
+    return from !== undefined && members.includes(from) ? [] : members
+  }
+
   /** Handles an input from the connections to other nodes: a message, or a change in the state of a link. */
   protected receive(input: PeerInput): void {
     const { ms } = this.now
@@ -329,6 +335,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         break
       case 'batch':
         this.#onBatch(from, message)
+        break
+      case 'ephemeral':
+        this.onEphemeral(message.messages, from)
         break
       case 'propose':
         viewChange.onPropose(from, message.id, message.members)

@@ -240,6 +240,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.forwards.relay(from, forward)
   }
 
+  protected listEphemeralPeers(): readonly NodeId[] {
+    return this.source.id ? [this.source.id] : []
+  }
+
   /** Handles an input from the connections to other nodes: a message, or a change in the state of a link. */
   protected receive(input: PeerInput): void {
     // Apply the buffered commits before handling any other kind of input, because that input may depend on them.
@@ -274,6 +278,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   /** Passes a message from another node to its handler. */
   #dispatch(from: NodeId, message: PeerMessage): void {
+    if (message.type === 'ephemeral') this.onEphemeral(message.messages, from)
+
     // These messages come from the nodes that this observer follows or could follow.
     if (message.type === 'pong') this.#onPong(from, message)
     else if (message.type === 'forwarded') this.forwards.onOutcome(from, message)

@@ -59,6 +59,14 @@ export abstract class ChannelMap {
     return this.#findTenant(tenant)?.channels.get(name)
   }
 
+  /** Returns the channel of this name and the patterns that match it, as far as they have subscribers. */
+  findSubscribed(tenant: string, name: string): Channel[] {
+    const found: Channel[] = this.#findTenant(tenant)?.patterns.findMatching(name) ?? []
+    const channel = this.find(tenant, name)
+    if (channel) found.push(channel)
+    return found.filter(({ subscribers }) => subscribers.length > 0)
+  }
+
   /** Returns those of the named channels and patterns that exist at this node. */
   findAll({ tenant, channels: names }: Pick<Subscribe, 'tenant' | 'channels'>): Channel[] {
     // Handle the common case of one channel with an array literal, because waiting polls keep the returned array.

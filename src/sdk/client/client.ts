@@ -6,6 +6,7 @@
 
 import { type ConnectionStatus, StatusTracker } from './connection-status.js'
 import type { ApiRequest } from './core/api-call.js'
+import { checkEphemeral } from './core/ephemeral.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
 import { getErrorMessage } from './core/failure.js'
@@ -130,7 +131,7 @@ const watchPollMs = 5000
 const sharedOptions = ['signal', 'connectTimeoutMs', 'onStatus', 'onError']
 
 const knownOptions = {
-  publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'timeoutMs', 'signal'],
+  publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'ephemeral', 'onError', 'timeoutMs', 'signal'],
   subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', ...sharedOptions],
   history: ['from', 'text', 'connectTimeoutMs', 'signal'],
   presence: ['member', 'info', 'onJoin', 'onLeave', 'onUpdate', 'onChange', ...sharedOptions],
@@ -195,7 +196,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#lacksPage = !isInPage && options.servers.some(isPath)
 
     const resolved = { ...options, servers, firstServer, isInPage }
-    this.#machine = new ClientMachine(resolved, Math.random, createRandomId, connectOptions.onPublishRetry)
+    this.#machine = new ClientMachine(
+      resolved,
+      Math.random,
+      createRandomId,
+      connectOptions.onPublishRetry,
+      (error, onError) => this.#report(error, onError),
+    )
     this.#options = connectOptions
     this.#openIo = open
     this.#owner = {
@@ -261,7 +268,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    *
    * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
    * message again with that error's `key`. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was
-   * not stored.
+   * not stored. For values that are worthless a second later, see {@link PublishOptions.ephemeral}.
    *
    * @example
    * ```ts
@@ -298,6 +305,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#beginUse()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
+      checkEphemeral(options)
       const publish = new PublishCall(channel, json(), options, resolve, reject, presence)
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
@@ -719,7 +727,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         break
       }
       case 'send':
-        this.#open.get(effect.io)?.send?.(effect.text)
+        this.#open.get(effect.io)?.send?.(effect.text, effect.isEphemeral)
         break
       case 'abort':
         this.#open.get(effect.io)?.abort()

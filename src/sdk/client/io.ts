@@ -9,6 +9,7 @@ export interface WebSocketLike {
   onmessage: ((event: never) => void) | null
   onclose: ((event: never) => void) | null
   onerror: ((event: never) => void) | null
+  readonly bufferedAmount?: number
   send(text: string): void
   close(): void
   /**
@@ -26,7 +27,7 @@ export interface Platform {
 
 /** An open request or socket. */
 export interface Io {
-  send?(text: string): void
+  send?(text: string, isEphemeral?: boolean): void
   abort(): void
 }
 
@@ -60,6 +61,9 @@ const tooLarge = {
   isFromNode: true,
   isRefusal: true,
 }
+
+/** Ephemeral messages are dropped while a WebSocket holds more unsent bytes than this, so that they delay no request. */
+export const maxUnsentBytes = 2 ** 16
 
 /** Opens a WebSocket, and reports its events to `emit`. The result can abort the socket even before it exists. */
 const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, emit: Emit): Io => {
@@ -99,7 +103,11 @@ const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, em
   }
 
   begin().catch(reportFailure)
-  return { send: (text) => socket?.send(text), abort }
+  const send = (text: string, isEphemeral = false): void => {
+    const isDropped = isEphemeral && (socket?.bufferedAmount ?? 0) > maxUnsentBytes
+    if (!isDropped) socket?.send(text)
+  }
+  return { send, abort }
 }
 
 /**

@@ -2,7 +2,7 @@
 import type { Message } from '../client/public.js'
 
 export interface ListOptions {
-  /** How many messages the list holds. Beyond that, it drops those that arrived first. Default: 1,000. */
+  /** How many messages the list holds. Beyond that, it drops the oldest, ephemeral ones first. Default: 1,000. */
   readonly limit?: number | undefined
   /**
    * Keeps only the newest message of each `channel`, as for metrics, or of each `sender`, as for cursors. A message
@@ -20,6 +20,8 @@ export class MessageList {
   readonly #messages = new Map<unknown, Message>()
   /** The time at which each key's message has arrived, oldest first. */
   readonly #arrivals = new Map<unknown, number>()
+  /** The keys of the ephemeral messages, which are dropped first if the list is full. */
+  readonly #ephemeralKeys = new Set<unknown>()
 
   constructor(private readonly options: ListOptions) {}
 
@@ -35,24 +37,30 @@ export class MessageList {
 
   add(message: Message, nowMs: number): void {
     const { latestBy = 'id', limit = defaultLimit } = this.options
-    const key = message[latestBy]
+    // An ephemeral message repeats the id of an earlier message, which it must not replace.
+    const key = latestBy === 'id' && message.ephemeral ? message : message[latestBy]
     this.#messages.set(key, message)
     this.#arrivals.delete(key)
     this.#arrivals.set(key, nowMs)
-    if (this.#messages.size > limit) this.#dropOldest()
+    if (message.ephemeral) this.#ephemeralKeys.add(key)
+    else this.#ephemeralKeys.delete(key)
+    if (this.#messages.size > limit)
+      this.#dropOldest(this.#ephemeralKeys.size > 0 ? this.#ephemeralKeys : this.#arrivals)
   }
 
   expire(nowMs: number): void {
-    while (this.expiresAt <= nowMs) this.#dropOldest()
+    while (this.expiresAt <= nowMs) this.#dropOldest(this.#arrivals)
   }
 
   clear(): void {
     this.#messages.clear()
     this.#arrivals.clear()
+    this.#ephemeralKeys.clear()
   }
 
-  #dropOldest(): void {
-    const [key] = this.#arrivals.keys()
+  #dropOldest(among: { keys(): Iterable<unknown> }): void {
+    const [key] = among.keys()
+    this.#ephemeralKeys.delete(key)
     this.#messages.delete(key)
     this.#arrivals.delete(key)
   }

@@ -15,7 +15,7 @@ export interface ThrottledPublishOptions {
 }
 
 /**
- * Returns a function that publishes to a channel, and may be called for every mouse move or keystroke. The first
+ * Returns a function that publishes ephemeral messages, and may be called for every mouse move or keystroke. The first
  * message is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot
  * be sent in time is dropped. A refusal goes to the provider's `onError`, and pauses the sending for five seconds. With
  * null, the function does nothing.
@@ -63,7 +63,10 @@ export class Throttle {
   #newest: object | undefined
   #isSending = false
   #isStopped = false
+  /** True from a refusal until its pause has ended. A refusal may arrive after its publish has resolved. */
   #isRefused = false
+  /** For how long messages have been sent since the last refusal. */
+  #acceptedMs = Number.POSITIVE_INFINITY
 
   constructor(
     private readonly bus: Bus,
@@ -83,26 +86,33 @@ export class Throttle {
   async #sendAll(channel: string): Promise<void> {
     this.#isSending = true
     while (this.#newest && !this.#isStopped) {
+      if (this.#isRefused) {
+        await pause(refusedPauseMs)
+        this.#isRefused = false
+        continue
+      }
       const message = this.#newest
       this.#newest = undefined
       const interval = pause(this.options.intervalMs)
       await this.#send(channel, message)
       await interval
-      if (this.#isRefused) await pause(refusedPauseMs)
+      if (!this.#isRefused) this.#acceptedMs += this.options.intervalMs
     }
     this.#isSending = false
   }
 
-  /** Reports only the first refusal in a row, because a missing permission would refuse every message. */
   async #send(channel: string, message: object): Promise<void> {
-    const { ttlMs, report } = this.options
-    try {
-      await this.bus.publish(channel, message, { ttlMs, timeoutMs: ttlMs })
-      this.#isRefused = false
-    } catch (error) {
-      const wasRefused = this.#isRefused
-      this.#isRefused = error instanceof RefusedError
-      if (error instanceof RefusedError && !wasRefused) report(error)
-    }
+    const { ttlMs } = this.options
+    const onError = (error: unknown): void => this.#onError(error)
+    await this.bus.publish(channel, message, { ephemeral: true, ttlMs, timeoutMs: ttlMs, onError }).catch(onError)
+  }
+
+  /** Reports only the first refusal in a row, because a missing permission would refuse every message. */
+  #onError(error: unknown): void {
+    if (!(error instanceof RefusedError)) return
+    // A refusal can take as long as its publish is retried.
+    if (this.#acceptedMs > this.options.ttlMs) this.options.report(error)
+    this.#acceptedMs = 0
+    this.#isRefused = true
   }
 }

@@ -183,6 +183,8 @@ export const families: readonly Family[] = [
   { type: 'counter', name: 'carillon_gaps_total', labels: ['reason'], read: gaps,
     help: 'Responses that reported missing messages.' },
   counted('carillon_duplicates_dropped_total', 'duplicates', 'Publishes that repeated an idempotency key.'),
+  counted('carillon_ephemeral_published_total', 'ephemeral_published', 'Ephemeral messages accepted by this node.'),
+  counted('carillon_ephemeral_dropped_total', 'ephemeral_dropped', 'Ephemeral messages that expired or did not fit into the queue of this node.'),
   { type: 'counter', name: 'carillon_slow_consumer_disconnects_total', read: ({ traffic }) => traffic.disconnects.get('slow_subscriber'),
     help: 'Connections closed because the client read too slowly.' },
   { type: 'gauge', name: 'carillon_replication_lag_messages', labels: ['peer'], read: lag,

@@ -327,13 +327,25 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minReplicas, format, grant }: PublishCommand): void {
+  publish({ messages, ack, minReplicas, isEphemeral, format, grant }: PublishCommand): void {
     const { authenticator, publishRate, node, options } = this.context
     if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
-    if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages))
+    if (isEphemeral && this.context.workQueue.shedsEphemeral)
+      throw new NodeError('overloaded', 'this node is too busy for ephemeral messages: send fewer', {
+        limit: 'queue_delay',
+      })
+    if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages), isEphemeral)
     this.#format = format
     if (!isUnnamed(this.identity)) this.context.publishesInFlight.add(this)
-    node.step({ type: 'publish', publisher: this, messages, ack, minReplicas, principal: this.memoryPrincipal })
+    node.step({
+      type: 'publish',
+      publisher: this,
+      messages,
+      ack,
+      minReplicas,
+      isEphemeral,
+      principal: this.memoryPrincipal,
+    })
   }
 
   /**

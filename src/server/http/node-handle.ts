@@ -64,7 +64,7 @@ export interface NodeHandle {
 export interface ResultHandler extends Subscriber {
   /**
    * Passes a result from the core to the poll, subscription or publish that is waiting for it. The result's type is
-   * `page`, `push`, `subscribed`, `deferred`, `refuse` or `published`.
+   * `page`, `push`, `ephemeral`, `subscribed`, `deferred`, `refuse` or `published`.
    */
   settle(effect: Effect): void
 }

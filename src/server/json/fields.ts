@@ -109,6 +109,11 @@ export const readInteger = (reader: JsonReader, name: string, { min, max }: { mi
   return refuse(`${name} must be a whole number from ${min} to ${max}`)
 }
 
+export const readBoolean = (reader: JsonReader, name: string): boolean => {
+  const text = reader.raw().trim()
+  return text === 'true' || text === 'false' ? text === 'true' : refuse(`${name} must be true or false`)
+}
+
 /** Reads a string, or a whole number of 0 or more. */
 export const readStringOrInteger = (reader: JsonReader, name: string): string | number => {
   if (reader.kind === 'string') return reader.string()

@@ -113,6 +113,7 @@ export class StepLoop {
         this.#respondToPolls(effect)
         break
       case 'push':
+      case 'ephemeral':
       case 'deferred':
         this.#push(effect)
         break
@@ -170,7 +171,7 @@ export class StepLoop {
    * Passes messages to the subscriptions of push connections. This duplicates the general method `#settle` on purpose:
    * a separate call site that sees only `PushSubscription` objects stays monomorphic, so V8 can inline the call.
    */
-  #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
+  #push(effect: Extract<Effect, { type: 'push' | 'ephemeral' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)
       try {
         ;(subscriber as ResultHandler).settle(effect)

@@ -167,11 +167,13 @@ const quote = (text: string): ByteString => (unescaped.test(text) ? `"${text}"` 
 
 /**
  * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
- * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
+ * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged. An
+ * ephemeral message has no such field.
  */
 export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): ByteString => {
   const channelsField = channels ? `"channels":[${channels.map(quote)}],` : ''
   const start = `"channel":${quote(channel)},${channelsField}"message":`
+  if (id === '') return `${start}{`
   return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
 }
 

@@ -48,6 +48,8 @@ export const sheddingDefaults = {
    * long. A queued request whose client has disconnected is also dropped after this time.
    */
   targetMs: 500,
+  /** Ephemeral messages are refused as soon as their request has waited this long, so that they are shed first. */
+  maxEphemeralDelayMs: 250,
   /**
    * The response to a request that is rejected on arrival is held back this long. A client that retries immediately
    * would otherwise use up the CPU time with rejections.
@@ -157,6 +159,8 @@ export class WorkQueue {
   /** The principal whose queued task is running right now. */
   #running: string | undefined
   #waiting = 0
+  /** How long the task that is running has waited in the queue. */
+  #runningWaitedMs = 0
   #immediate: NodeJS.Immediate | undefined
   /** When the time slice of the current turn ends. See `isTurnOver`. */
   #untilMs: number | undefined
@@ -193,6 +197,11 @@ export class WorkQueue {
   /** True if work is waiting. */
   get isBusy(): boolean {
     return this.#waiting > 0
+  }
+
+  /** True if the request that is being handled has waited too long for its ephemeral messages to be accepted. */
+  get shedsEphemeral(): boolean {
+    return this.#running !== undefined && this.#runningWaitedMs >= this.options.shedding.maxEphemeralDelayMs
   }
 
   /**
@@ -431,6 +440,7 @@ export class WorkQueue {
     // A request that has waited too long is taken first in any case, so that it is shed in time.
     const servesNewest = isLifo && !this.#isLate(oldest, nowMs)
     const task = tasks.dequeue(servesNewest) ?? missing()
+    this.#runningWaitedMs = nowMs - task.queuedMs
 
     if (this.#isLate(task, nowMs)) {
       if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs

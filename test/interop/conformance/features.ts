@@ -75,6 +75,50 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
       t.strictSame(numbersIn(await bus.history(wanted, { from: got[1]?.[9]?.id })), order.slice(10))
   },
 
+  'an ephemeral message crosses nodes, moves no cursor, and is not retained': async (t, place) => {
+    const { at, bus, client, elsewhere } = place
+    const claims = { sub: at('ann'), publish: at('*'), subscribe: at('*'), sender: true, patterns: true }
+    const far = client(claims, elsewhere)
+    const near = client(claims)
+    const { id } = await bus.publish(at('a'), { n: 0 })
+    const sdk = new Sdk(t, place.way.url, place.way.transport === 'ws' ? 'json' : 'protobuf', {
+      token: await signToken(claims, jwtSecret),
+    })
+    const { publications } = await sdk.subscribe(at('a'))
+
+    for (const [from, to] of [
+      [far, near],
+      [near, far],
+    ] as const) {
+      const got: BusEvent[] = []
+      await to.subscribe({ patterns: at('a*') }, (event) => got.push(event), { from: id }).ready
+      // A long poll misses what is sent between two of its requests.
+      let n = 0
+      await until('three messages arrive', async () => {
+        await from.publish(at('a'), { n: ++n }, { ephemeral: true })
+        return got.length >= 3
+      })
+      const received = got.map(({ message }) => Number(message?.['n']))
+      t.strictSame(
+        received,
+        [...new Set(received)].sort((a, b) => a - b),
+      )
+      t.match(got[0], { ephemeral: true, sender: at('ann'), message: { message_id: undefined } })
+      t.strictSame((await bus.history(at('a'), { from: got[0]?.id })).messages, [])
+    }
+    t.strictSame(numbersIn(await bus.history(at('a'))), [0])
+    const { offset, tags, info } = await publications.nth(0)
+    t.match(
+      { offset: Number(offset ?? 0), tags, info },
+      { offset: 0, tags: { ephemeral: 'true' }, info: { user: at('ann') } },
+    )
+
+    const errors: unknown[] = []
+    await near.publish('not permitted', {}, { ephemeral: true, onError: (error) => errors.push(error) })
+    await until('the refusal', () => errors.length > 0)
+    t.match(errors, [{ name: 'RefusedError', code: 'forbidden' }])
+  },
+
   'an SDK of Centrifugo publishes, joins a room, and recovers at another node': async (t, place) => {
     const { at, way, elsewhere, bus } = place
     const room = `presence:${at('room')}`

@@ -1,5 +1,5 @@
 // Runs both versions of docs/guides/live-cursors.md in a browser, with the printed claims and publish rate: while a
-// node is killed, and through an outage. test/measure/live-cursors.test.ts measures the guide's capacity.
+// node is killed, and through an outage.
 import { join } from 'node:path'
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'

@@ -48,7 +48,7 @@ const allowed = [
 ]
 
 /** The size of the installed package, without its dependencies. It is about 7.6 MB. */
-const maxUnpackedBytes = 7_700_000
+const maxUnpackedBytes = 7_850_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {

@@ -23,7 +23,7 @@ from unittest import mock
 
 import carillon
 from carillon._json import expand_frames
-from carillon._readers import read_messages
+from carillon._readers import MAX_PAGES_BEFORE_EPHEMERAL, EventReader, read_messages
 from carillon.aio import AsyncClient
 from either import Client, only
 
@@ -41,6 +41,47 @@ def numbers(subscription, count):
 
 
 client = Client(SERVERS, token=sign())
+
+
+class Ephemeral(unittest.TestCase):
+    def test_a_waiting_subscriber_gets_them_in_order_and_keeps_its_cursor(self):
+        channel = uuid.uuid4().hex
+        stored = client.publish(channel, {'n': 0})
+        done = threading.Event()
+        sender = carillon.Client(SERVERS, token=sign())
+
+        def keep_sending():
+            n = 0
+            while not done.wait(0.005):
+                n += 1
+                sender.publish(channel, {'n': n}, ttl=5, ephemeral=True)
+
+        with client.subscribe(channel, stored.id) as subscription, ThreadPoolExecutor() as pool:
+            pool.submit(keep_sending)
+            try:
+                events = list(islice(subscription, 20))
+            finally:
+                done.set()
+        received = [event.message['n'] for event in events]
+        self.assertEqual(received, sorted(set(received)))
+        self.assertTrue(all(event.ephemeral and 'message_id' not in event.message for event in events))
+        self.assertEqual(client.history(channel, events[-1].id).messages, [])
+
+    def test_they_are_not_stored_and_leave_the_numbers_of_other_messages_alone(self):
+        channel = uuid.uuid4().hex
+        for n in range(4):
+            client.publish(channel, {'n': n}, ephemeral=n % 2 == 1)
+        self.assertEqual([event.message['n'] for event in client.history(channel).messages], [0, 2])
+        with self.assertRaises(carillon.RefusedError):
+            client.publish(channel, {}, key='k', ephemeral=True)
+
+    def test_a_repeated_or_overtaken_message_is_dropped_and_so_is_one_for_a_slow_application(self):
+        reader = EventReader({}, 'c0', None)
+        for sequence in (2, 2, 1, *range(3, 100)):
+            frame = {'channel': 'a', 'message': {'n': sequence}, 'ephemeral': True, 'producer': 'p', 'sequence': sequence}
+            reader._receive({'messages': [frame], 'cursor': 'c0'})
+        received = [event.message['n'] for event in iter(reader._dequeue, None)]
+        self.assertEqual(received, list(range(2, 2 + MAX_PAGES_BEFORE_EPHEMERAL)))
 
 
 class Purge(unittest.TestCase):

@@ -4,6 +4,7 @@ import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../..
 import { endOf } from '../../../src/core/jetstream/tenant-log.js'
 import {
   type Announcement,
+  type EphemeralBroadcast,
   type JetStreamMessage,
   type JetStreamPage,
   type LogEvent,
@@ -96,6 +97,8 @@ export class FakeLog {
   readonly leaderless = new Set<string>()
   /** Called with each announcement of a node. */
   onAnnouncement: (announcement: Announcement) => void = () => {}
+  /** Called with the ephemeral messages of each node. */
+  onBroadcast: (broadcast: EphemeralBroadcast) => void = () => {}
   /** All streams that ever existed. */
   readonly all: FakeStream[] = []
   #createdCount = 0
@@ -156,6 +159,9 @@ export class FakeLog {
         link.events.push({ type: 'restored', tenant, epoch, values, ...(next && { next }) })
         break
       }
+      case 'ephemeral':
+        this.onBroadcast(request.broadcast)
+        break
       case 'announce':
         this.onAnnouncement(request.announcement)
         break

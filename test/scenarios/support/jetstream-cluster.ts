@@ -174,6 +174,9 @@ export class ScriptedJetStreamCluster {
   #prng = 1
 
   constructor() {
+    this.log.onBroadcast = (broadcast) => {
+      for (const { link } of this.nodes) if (link.connected) link.events.push({ type: 'ephemeral', broadcast })
+    }
     this.log.onAnnouncement = (announcement) => {
       for (const { link } of this.nodes) if (link.connected) link.events.push({ type: 'announcement', announcement })
     }

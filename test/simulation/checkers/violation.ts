@@ -79,6 +79,12 @@ export const meanings = {
   'usage accounting': 'a principal is charged for more or less than it uses',
   'other invariant': 'the core reported a broken invariant that has no name here',
 
+  // Ephemeral messages.
+  'ephemeral order': "a subscriber received an ephemeral message twice, or after a later one of the message's sender",
+  'ephemeral misdelivered':
+    'an ephemeral message came from a node that is not ready, or on a wrong channel, or with an id',
+  'ephemeral lost': "in a healthy cluster, a subscriber did not receive a sender's last ephemeral message in time",
+
   // The core's side of its interface, and the simulator itself.
   exception: 'the core threw an exception',
   'direct push': 'the fast path and the general path built different deliveries',

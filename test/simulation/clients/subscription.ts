@@ -18,6 +18,8 @@ interface SubscriptionOptions {
   onSubscribed(cursor: string, incarnation: Incarnation): void
   /** Called when a delivery reaches the client. */
   onDelivery(delivery: Delivery): void
+  /** Called when the node emits ephemeral messages. */
+  onEphemeral?(incarnation: Incarnation, delivery: Delivery): void
   /** Called if the node refuses the subscription or exits. */
   onEnd(why: string): void
 }
@@ -68,6 +70,9 @@ export class Subscription {
       case 'push':
         if (this.#full) this.#missed = true
         else if (!this.#missed) this.#send(incarnation, effect.delivery)
+        break
+      case 'ephemeral':
+        this.#options.onEphemeral?.(incarnation, effect.delivery)
         break
       case 'page':
         if (!this.#missed) this.#send(incarnation, effect.delivery)

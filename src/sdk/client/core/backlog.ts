@@ -56,6 +56,11 @@ export class Backlog {
     return this.#size >= backlogSizes.drop
   }
 
+  /** True while the backlog is less than half full. Ephemeral messages must not make the subscription pause. */
+  get takesEphemeral(): boolean {
+    return this.#fillLevel < 0.5
+  }
+
   /**
    * True once the replay is complete: the subscription has received all messages that the node already had when it
    * accepted the subscription.

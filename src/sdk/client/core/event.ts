@@ -19,10 +19,15 @@ export interface Message<Body = Content, Channel extends string = string> {
    * the subscription covers more than one of them.
    */
   readonly channels?: readonly string[]
-  /** The published object, plus the `message_id` that the node added. */
+  /** The published object, plus the `message_id` that the node added. An ephemeral message lacks that field. */
   readonly message: Body & { readonly message_id: string }
-  /** The id of the message. The id is also a cursor: pass it as the option `from` to resume after this message. */
+  /**
+   * The id of the message. The id is also a cursor: pass it as the option `from` to resume after this message. An
+   * ephemeral message has no id of its own, and repeats the subscription's cursor.
+   */
   readonly id: string
+  /** Present if the message was published as ephemeral. No node has stored it. */
+  readonly ephemeral?: true
   /**
    * True if the message arrives out of order, because it was published on the other side of a network partition that
    * has since healed.
@@ -64,7 +69,7 @@ export type BusEvent<Body = Content> = Message<Body> | Gap
 /** A JSON frame that a node sends on any transport. The frame's `type` determines which fields are present. */
 export interface Frame
   extends Partial<
-    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender'> &
+    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender' | 'ephemeral'> &
       Pick<Gap, 'reason' | 'oldest'>
   > {
   readonly type?: string
@@ -72,6 +77,9 @@ export interface Frame
   /** The id of the client's request to which this frame responds. */
   readonly id?: unknown
   readonly cursor?: string
+  /** The sender of an ephemeral message, and the message's number. */
+  readonly producer?: string
+  readonly sequence?: number
   /**
    * True if the node has more messages than fit into a long poll's response. Appears only in the heartbeat frame at the
    * end of that response.
@@ -89,8 +97,8 @@ export const parseFrame = (text: string): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
   const hasTypeOrError = typeof frame?.type === 'string' || frame?.error
   if (!frame || !hasTypeOrError) return undefined
-  // A message must have an id. In other frames, the cursor is optional.
-  const cursor = frame.type === 'message' ? frame.message?.message_id : (frame.cursor ?? '')
+  // An ordinary message must have an id. In other frames, the cursor is optional.
+  const cursor = frame.type === 'message' && !frame.ephemeral ? frame.message?.message_id : (frame.cursor ?? '')
   return typeof cursor === 'string' ? frame : undefined
 }
 
@@ -141,22 +149,34 @@ const findPartEnd = (text: string, from: number): number => {
 
 /**
  * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is
- * given, the event also gets the message's original JSON text.
+ * given, the event also gets the message's original JSON text. `cursor` is the id for an ephemeral message.
  */
-export const createEvent = (frame: Frame, text: string | undefined): BusEvent | undefined => {
-  const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
+export const createEvent = (frame: Frame, text: string | undefined, cursor = ''): BusEvent | undefined => {
+  const {
+    type,
+    channel = '',
+    channels,
+    message,
+    late = false,
+    traceparent,
+    sender,
+    ephemeral,
+    reason = '',
+    oldest,
+  } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
 
   const messageText = text === undefined ? undefined : extractProperty(text, 'message')
-  const event = { type, channel, message, id: message.message_id, late } as const
-  const hasOptionalFields = (channels ?? traceparent ?? sender ?? messageText) !== undefined
+  const event = { type, channel, message, id: ephemeral ? cursor : message.message_id, late } as const
+  const hasOptionalFields = (channels ?? traceparent ?? sender ?? ephemeral ?? messageText) !== undefined
   if (!hasOptionalFields) return event
   return {
     ...event,
     ...(channels && { channels }),
     ...(traceparent && { traceparent }),
     ...(sender && { sender }),
+    ...(ephemeral && { ephemeral }),
     ...(messageText && { text: messageText }),
   }
 }

@@ -3,6 +3,7 @@
 
 import { ApiCall, type ApiRequest } from './api-call.js'
 import { Discovery } from './discovery.js'
+import { EphemeralSender, type ReportError } from './ephemeral.js'
 import { ClosedError } from './errors.js'
 import { Multiplexer, type PageState } from './multiplexer.js'
 import type { MultiplexedSubscriber } from './multiplexer-entry.js'
@@ -55,6 +56,7 @@ export class ClientMachine {
    * a batch with ordinary messages, and presence requests must not wait behind ordinary messages.
    */
   readonly #presenceOutbox: Outbox
+  readonly #ephemeral: EphemeralSender
   readonly #discovery: Discovery
   #calls: ApiCall[] = []
 
@@ -67,11 +69,20 @@ export class ClientMachine {
     random: () => number,
     private readonly createId: () => string,
     onPublishRetry: (reason: string) => void = () => {},
+    report: ReportError = () => {},
   ) {
     const network = new Network(options, random)
     this.#network = network
     this.#tokens = new Tokens(network)
-    this.#multiplexer = new Multiplexer(network, this.#tokens)
+    this.#multiplexer = new Multiplexer(network, this.#tokens, (frame, connection) =>
+      this.#ephemeral.onErrorFrame(frame, connection),
+    )
+    this.#ephemeral = new EphemeralSender(
+      network,
+      new Outbox(network, this.#tokens, createId, () => {}),
+      createId,
+      report,
+    )
     this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#multiplexer)
@@ -117,11 +128,13 @@ export class ClientMachine {
     switch (input.type) {
       case 'publish': {
         const outbox = input.publish.presence ? this.#presenceOutbox : this.#outbox
-        outbox.add(input.publish)
+        if (input.publish.options.ephemeral) this.#ephemeral.add(input.publish, this.#multiplexer.socket)
+        else outbox.add(input.publish)
         break
       }
       case 'cancel':
         this.#outbox.cancel(input.reason, input.publish)
+        this.#ephemeral.cancel(input.reason, input.publish)
         break
       case 'subscribe':
         this.#multiplexer.add(input.subscriber)
@@ -152,6 +165,7 @@ export class ClientMachine {
     for (const call of this.#calls) call.cancel()
     this.#outbox.cancel(new ClosedError())
     this.#presenceOutbox.cancel(new ClosedError())
+    this.#ephemeral.outbox.cancel(new ClosedError())
     this.#discovery.close()
   }
 
@@ -164,6 +178,7 @@ export class ClientMachine {
     this.#multiplexer.evaluate()
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
+    this.#ephemeral.outbox.evaluate()
     const earlierBans = new Map<string, unknown>()
     for (const call of this.#calls) call.evaluate(earlierBans)
     this.#calls = this.#calls.filter(({ isOver }) => !isOver)
@@ -172,7 +187,11 @@ export class ClientMachine {
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
     // that has just ended may have left a deadline behind.
     const isIdle =
-      this.#multiplexer.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0
+      this.#multiplexer.isEmpty &&
+      this.#outbox.isEmpty &&
+      this.#presenceOutbox.isEmpty &&
+      this.#ephemeral.outbox.isEmpty &&
+      this.#calls.length === 0
     if (isIdle) network.wakeAt = Number.POSITIVE_INFINITY
     network.scheduleTimeouts()
   }

@@ -1,6 +1,7 @@
 // One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns
 // the node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
+import { EphemeralFilter } from './ephemeral.js'
 import type { CarillonError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'
 import type { Network } from './network.js'
@@ -106,6 +107,7 @@ export class MultiplexerEntry {
   /** The channel and id of the last message, which the next compact frame refers to. */
   lastChannel = ''
   lastId = ''
+  #ephemeralFilter: EphemeralFilter | undefined
 
   constructor(
     private readonly network: Network,
@@ -167,6 +169,19 @@ export class MultiplexerEntry {
       this.awaitsState = false
       backlog.add(event, cursor, text.length)
     } else backlog.advance(cursor)
+  }
+
+  /**
+   * Adds an ephemeral message to the backlog, and leaves the cursor as it is. Returns false if the message is dropped,
+   * because the application is slow, or because another node has delivered it or a later one.
+   */
+  handleEphemeral(frame: Frame, text: string): boolean {
+    const { backlog, withText } = this.subscriber
+    const event = createEvent(frame, withText ? text : undefined, backlog.end)
+    this.#ephemeralFilter ??= new EphemeralFilter()
+    if (!event || !backlog.takesEphemeral || !this.#ephemeralFilter.tryAdvance(frame)) return false
+    backlog.add(event, backlog.end, text.length)
+    return true
   }
 
   /** Records that a node has accepted the subscription, and tells the application if the server has changed. */

@@ -57,6 +57,8 @@ export class Multiplexer {
   constructor(
     private readonly network: Network,
     private readonly tokens: Tokens,
+    /** Handles the refusal of a publish that was sent on the WebSocket. */
+    private readonly onPublishRefused: (frame: Frame, connection: MultiplexedConnection) => void,
   ) {
     this.#failover = new Failover(network, tokens)
     this.#transport = new TransportChoice(network)
@@ -65,6 +67,12 @@ export class Multiplexer {
 
   get isEmpty(): boolean {
     return this.#entries.size === 0
+  }
+
+  /** The connection, if it is a WebSocket that works. */
+  get socket(): MultiplexedConnection | undefined {
+    const connection = this.#connection
+    return connection?.transport === 'ws' && connection.isLive ? connection : undefined
   }
 
   get server(): string | undefined {
@@ -314,6 +322,7 @@ export class Multiplexer {
       const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#onFailure(connection, { reason: 'the response is not from a node', inDoubt: true })
+      else if (frame.error && typeof frame.id === 'string') this.onPublishRefused(frame, connection)
       else if (frame.error && frame.subscription === undefined) this.#onErrorFrame(connection, frame)
       else if (frame.type === 'ping' || frame.type === 'nodes') this.#onPing(connection, frame)
       else if (frame.type === 'unsubscribed') this.#liveness.passCheck()
@@ -350,6 +359,7 @@ export class Multiplexer {
     const { network } = this
     const { server, transport, exchange } = connection
     const { backlog } = entry.subscriber
+    if (frame.ephemeral) return entry.handleEphemeral(frame, text)
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {
@@ -426,7 +436,7 @@ export class Multiplexer {
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
   #onErrorFrame(connection: MultiplexedConnection, frame: Frame): void {
     const failure = parseErrorFrame(frame)
-    // The client's only request with an `id` is `authenticate`.
+    // The client's only request with a numeric `id` is `authenticate`.
     const refusesNewToken = frame.id !== undefined
     const isAboutToken = refusesNewToken || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)

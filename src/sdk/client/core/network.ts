@@ -27,7 +27,8 @@ export type ClientEffect =
       isUnsent?: boolean
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
-  | { readonly type: 'send'; readonly io: number; readonly text: string }
+  /** Sends a frame on a WebSocket. An ephemeral frame is dropped if the socket has much unsent data. */
+  | { readonly type: 'send'; readonly io: number; readonly text: string; readonly isEphemeral?: true }
   /**
    * Tells `Client` to close a request or socket, if it is still open. The state machine asks for this exactly once for
    * every request and socket.

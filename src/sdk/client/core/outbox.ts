@@ -36,6 +36,14 @@ export interface PublishOptions {
    */
   readonly ttlMs?: number | undefined
   /**
+   * Sends the message only to the subscribers that are connected now, as for a live cursor. It is not stored, and may
+   * be lost without a gap. The promise resolves when the message is sent or dropped, with an empty `id`, and failures go
+   * to `onError`. It cannot be combined with `key`, `ack` or `minReplicas`. `timeoutMs` defaults to 5 s.
+   */
+  readonly ephemeral?: boolean | undefined
+  /** Receives the failure of an ephemeral message. Default: the client's `onError`. */
+  readonly onError?: ((error: CarillonError) => unknown) | undefined
+  /**
    * How long the publish is retried before it is rejected, in milliseconds. Default: the client's `publishTimeoutMs`.
    */
   readonly timeoutMs?: number | undefined
@@ -272,7 +280,7 @@ export class Outbox {
    */
   add(publish: PublishCall): void {
     const { network } = this
-    const { ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = publish.options
+    const { ack, minReplicas, ephemeral, timeoutMs = network.options.publishTimeoutMs } = publish.options
     const isQueueFull = this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize
     if (isQueueFull) {
       network.notify(() =>
@@ -298,8 +306,8 @@ export class Outbox {
     this.#addedWallMs = network.now.wall
 
     const text = encodeProperties(publish)
-    const hasRequestOptions = (ack ?? minReplicas) !== undefined
-    const terms = hasRequestOptions ? encodeFields({ ack, min_replicas: minReplicas }) : ''
+    const hasRequestOptions = (ack ?? minReplicas ?? ephemeral) !== undefined
+    const terms = hasRequestOptions ? encodeFields({ ack, min_replicas: minReplicas, ephemeral }) : ''
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, new QueuedMessage(publish, text, terms, endMs))
     this.#size += text.length + publish.json.length
@@ -754,7 +762,7 @@ export class Outbox {
 }
 
 /** Serializes the properties that precede a message's payload in a request. See `QueuedMessage.text`. */
-const encodeProperties = ({ channel, options, presence }: PublishCall): string => {
+export const encodeProperties = ({ channel, options, presence }: PublishCall): string => {
   const { traceparent, ttlMs } = options
   const { field = 'message', ...member } = presence ?? {}
   const channelField = Array.isArray(channel) ? '"channels":' : '"channel":'

@@ -74,6 +74,8 @@ class BaseClient:
         min_replicas: int,
         ttl: float | None,
         traceparent: str | None,
+        *,
+        ephemeral: bool = False,
     ) -> PublishCall | None:
         """Return the call that publishes `messages`, or None if there are no messages."""
         items = []
@@ -88,7 +90,7 @@ class BaseClient:
         if not items:
             return None
 
-        fields = omit_none(min_replicas=min_replicas, traceparent=traceparent)
+        fields = omit_none(min_replicas=min_replicas, traceparent=traceparent, ephemeral=ephemeral or None)
         return self._prepare_batch(items, fields, timeout, is_presence=False)
 
     def _prepare_state(
@@ -112,9 +114,9 @@ class BaseClient:
     ) -> PublishCall:
         """Return the call that publishes serialized items at the next server in turn."""
         self._servers.rotate()
-        # Presence requests use separate producer ids, because nodes track their sequence numbers separately from those
-        # of messages.
-        idle_producers = self._producers.setdefault((identify_process(), is_presence), [])
+        # Presence requests and ephemeral messages use separate producer ids, because nodes track their sequence numbers
+        # separately from those of ordinary messages.
+        idle_producers = self._producers.setdefault((identify_process(), is_presence, 'ephemeral' in fields), [])
         result_field = 'versions' if is_presence else 'message_ids'
         return PublishCall(
             self._servers,

@@ -35,6 +35,7 @@ class Client(BaseClient):
         *,
         ttl: float | None = None,
         traceparent: str | None = None,
+        ephemeral: bool = False,
     ) -> Published:
         """Publish a message to one or more channels, and return once at least `min_replicas` nodes have stored it.
 
@@ -42,9 +43,14 @@ class Client(BaseClient):
         published to several channels reaches each subscription once. If `ttl` is given, the message expires after that
         many seconds. Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if
         the message cannot be encoded as a JSON object.
+
+        An `ephemeral` message reaches only the subscribers that are waiting now. It is not stored, may be lost without
+        a gap, and takes neither `key` nor `min_replicas`. Its result has an empty `id`.
         """
         batch = [(channel, message, key)]
-        results = self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent)
+        results = self.publish_batch(
+            batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
+        )
         return results[0]
 
     def publish_batch(
@@ -55,13 +61,14 @@ class Client(BaseClient):
         *,
         ttl: float | None = None,
         traceparent: str | None = None,
+        ephemeral: bool = False,
     ) -> list[Published]:
         """Publish up to 1,000 messages in one request. If the request is refused, none of the messages is stored.
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
         PartialBatchError if a concurrent request uses one of the idempotency keys for a different message.
         """
-        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
+        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent, ephemeral=ephemeral)
         if not call:
             return []
         response = self._run(call)

@@ -21,6 +21,10 @@ REREAD_SECONDS = 25
 # How long close() tries to tell a node that the member leaves. If that fails, the cluster removes the member later, as
 # it does after a lost connection.
 LEAVE_SECONDS = 3
+# How many pairs of a sender and a channel a subscription remembers, to keep their ephemeral messages in order.
+MAX_SENDERS = 10_000
+# Ephemeral messages are dropped while this many responses are unprocessed, so that they never pause a subscription.
+MAX_PAGES_BEFORE_EPHEMERAL = 16
 
 
 class Reader(Generic[Item]):
@@ -61,14 +65,20 @@ class EventReader(Reader[Event]):
         # The received events, interleaved with cursors (str) that take effect once the preceding events are processed.
         # None marks the point at which the subscription has caught up.
         self._queue: collections.deque[Event | str | None] = collections.deque()
+        # The sequence number of the last ephemeral message of each sender and channel, least recently used first.
+        self._sequences: dict[tuple[str, str], int] = {}
 
     def _receive(self, page: JsonObject) -> None:
         """Queue the events of a poll response, with the cursor that follows each message and the whole response."""
         entries: list[Event | str] = []
         if page.get('gap'):
             entries.append(Gap(page['reason']))
-        for message in read_messages(page):
-            entries += [message, message.id]
+        for frame in page['messages']:
+            if not frame.get('ephemeral'):
+                message = _read_message(frame, frame['message']['message_id'])
+                entries += [message, message.id]
+            elif self._accept_ephemeral(frame):
+                entries.append(_read_message(frame, self._position))
 
         has_nothing_to_replay = self._position == 'now' or not entries
         if not self._has_started and has_nothing_to_replay:
@@ -91,6 +101,17 @@ class EventReader(Reader[Event]):
         # Mark the point at which `on_caught_up` is due, unless an earlier response has marked it.
         if self._on_caught_up and not self._is_behind and None not in self._queue:
             self._queue.append(None)
+
+    def _accept_ephemeral(self, frame: JsonObject) -> bool:
+        """Return false if the application is slow, or if another node has delivered this message or a later one."""
+        key = (frame['producer'], frame['channel'])
+        if self._pages_ahead >= MAX_PAGES_BEFORE_EPHEMERAL or frame['sequence'] <= self._sequences.get(key, -1):
+            return False
+        self._sequences.pop(key, None)
+        self._sequences[key] = frame['sequence']
+        if len(self._sequences) > MAX_SENDERS:
+            del self._sequences[next(iter(self._sequences))]
+        return True
 
     def _dequeue(self) -> Event | None:
         """Return the next event. On the way, apply the cursors before that event, and call `on_caught_up` if due."""
@@ -276,17 +297,19 @@ def read_history(pages: list[JsonObject]) -> History:
 
 
 def read_messages(page: JsonObject) -> list[Message]:
-    """Return the messages of a poll response."""
-    return [_read_message(frame) for frame in page['messages']]
+    """Return the messages of a poll response, except the ephemeral ones."""
+    stored = [frame for frame in page['messages'] if not frame.get('ephemeral')]
+    return [_read_message(frame, frame['message']['message_id']) for frame in stored]
 
 
-def _read_message(frame: JsonObject) -> Message:
+def _read_message(frame: JsonObject, cursor: str) -> Message:
     return Message(
         channel=frame['channel'],
         message=frame['message'],
-        id=frame['message']['message_id'],
+        id=cursor,
         late=frame.get('late', False),
         channels=tuple(frame.get('channels', ())),
         traceparent=frame.get('traceparent'),
         sender=frame.get('sender'),
+        ephemeral=frame.get('ephemeral', False),
     )

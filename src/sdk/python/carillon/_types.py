@@ -26,7 +26,7 @@ class Message:
     `late` is true if the message arrives out of order, because it was published on the other side of a network
     partition. If the subscription includes several of the message's channels, `channels` lists them and `channel` is
     the first; otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has
-    the claim `sender`.
+    the claim `sender`. An `ephemeral` message has no `message_id`, and its `id` repeats the subscription's cursor.
     """
 
     channel: str
@@ -36,6 +36,7 @@ class Message:
     channels: tuple[str, ...] = ()
     traceparent: str | None = None
     sender: str | None = None
+    ephemeral: bool = False
 
 
 @dataclass(frozen=True)

@@ -73,10 +73,13 @@ class AsyncClient(BaseClient):
         *,
         ttl: float | None = None,
         traceparent: str | None = None,
+        ephemeral: bool = False,
     ) -> Published:
         """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
         batch = [(channel, message, key)]
-        results = await self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent)
+        results = await self.publish_batch(
+            batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
+        )
         return results[0]
 
     async def publish_batch(
@@ -87,9 +90,10 @@ class AsyncClient(BaseClient):
         *,
         ttl: float | None = None,
         traceparent: str | None = None,
+        ephemeral: bool = False,
     ) -> list[Published]:
         """Publish up to 1,000 messages in one request, like Client.publish_batch()."""
-        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
+        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent, ephemeral=ephemeral)
         loop_state = await self._get_loop_state()
         if not call:
             return []

@@ -1,13 +1,14 @@
 // Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
 import {
   type Announcement,
+  type EphemeralBroadcast,
   type JetStreamBatch,
   maxMessages,
   type OpenTenant,
   type SavedValue,
 } from '../../../core/jetstream-messages.js'
 import type { Block } from '../../../core/log/record.js'
-import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
+import { attempt, ephemeralMessages, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
 import { messageList, tenantName } from '../wire/records.js'
@@ -40,6 +41,8 @@ const announcement = struct<Announcement>({
     4096,
   ),
 })
+
+const broadcast = struct<EphemeralBroadcast>({ from: nodeId, messages: ephemeralMessages })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
 
@@ -75,3 +78,7 @@ export const decodeValue = (bytes: Uint8Array, tenant: string): SavedValue | und
 export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)
 
 export const decodeAnnouncement = (bytes: Uint8Array): Announcement | undefined => parse(announcement, bytes)
+
+export const encodeBroadcast = (value: EphemeralBroadcast): Uint8Array => pack(broadcast, value)
+
+export const decodeBroadcast = (bytes: Uint8Array): EphemeralBroadcast | undefined => parse(broadcast, bytes)

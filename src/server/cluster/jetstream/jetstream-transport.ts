@@ -7,7 +7,7 @@ import { LRUCache } from 'lru-cache'
 import { describeTenant } from '../../../core/channels/names.js'
 import { Engine } from '../../../core/engine.js'
 import { JetStreamLog } from '../../../core/jetstream/jetstream-log.js'
-import type { LogEvent, LogRequest } from '../../../core/jetstream-messages.js'
+import type { EphemeralBroadcast, LogEvent, LogRequest } from '../../../core/jetstream-messages.js'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 import type { CoreOptions } from '../../../core/options.js'
@@ -18,7 +18,7 @@ import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { ClusterTransport, ClusterTransportOptions, CreateClusterTransport, NatsLogin } from '../transport.js'
 import { decode, encode } from '../wire/codec.js'
-import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
+import { decodeAnnouncement, decodeBroadcast, encodeAnnouncement, encodeBroadcast } from './codec.js'
 import { JetStreamConsumer } from './consumer.js'
 import { erase } from './erase.js'
 import {
@@ -33,7 +33,14 @@ import {
   requestMs,
 } from './nats.js'
 import { fetchPage } from './pages.js'
-import { formatAnnouncementSubject, formatSurveySubject, openStream, store, type TenantResult } from './streams.js'
+import {
+  formatAnnouncementSubject,
+  formatEphemeralSubject,
+  formatSurveySubject,
+  openStream,
+  store,
+  type TenantResult,
+} from './streams.js'
 import { restoreValues, saveValues } from './values.js'
 
 /** The delay before the next attempt if the initial connection to NATS fails. */
@@ -50,7 +57,7 @@ const deniedMs = 60_000
 const probeMs = 200
 
 /** A request from the core to NATS for which the core expects a result. */
-type RequestWithResult = Exclude<LogRequest, { type: 'announce' | 'close' }>
+type RequestWithResult = Exclude<LogRequest, { type: 'announce' | 'ephemeral' | 'close' }>
 
 interface JetStreamDependencies extends ClusterTransportOptions {
   readonly nats: Nats
@@ -128,6 +135,7 @@ class JetStreamTransport implements ClusterTransport {
     const { request } = effect
     if (request.type === 'announce')
       this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
+    else if (request.type === 'ephemeral') this.#broadcast(request.broadcast)
     else if (request.type === 'close') this.#closeConsumer(request.tenant)
     else void this.#runAndReport(request)
   }
@@ -139,6 +147,19 @@ class JetStreamTransport implements ClusterTransport {
   sendSurvey(survey: Survey, to?: NodeId): void {
     if (to || survey.asker === this.#dependencies.self.id)
       this.#publish(formatSurveySubject(this.#prefix, to), encode(survey))
+  }
+
+  /** Sends ephemeral messages in parts that fit into `max_payload`. A single message that does not fit is dropped. */
+  #broadcast({ from, messages }: EphemeralBroadcast): void {
+    const bytes = encodeBroadcast({ from, messages })
+    const maxBytes = this.#connection?.info?.max_payload ?? Number.POSITIVE_INFINITY
+    if (bytes.length <= maxBytes) {
+      this.#publish(formatEphemeralSubject(this.#prefix), bytes)
+    } else if (messages.length > 1) {
+      const half = Math.ceil(messages.length / 2)
+      this.#broadcast({ from, messages: messages.slice(0, half) })
+      this.#broadcast({ from, messages: messages.slice(half) })
+    }
   }
 
   #publish(subject: string, bytes: Uint8Array): void {
@@ -170,7 +191,7 @@ class JetStreamTransport implements ClusterTransport {
   }
 
   /**
-   * Sets up a new NATS connection: subscribes to announcements and surveys, and tells the core that NATS is reachable.
+   * Sets up a new NATS connection: subscribes to what other nodes send, and tells the core that NATS is reachable.
    */
   async #setUpConnection(connection: NatsConnection): Promise<void> {
     const { nats } = this.#dependencies
@@ -181,6 +202,13 @@ class JetStreamTransport implements ClusterTransport {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
         if (announcement) this.#notifyCore({ type: 'announcement', announcement })
+      },
+    })
+
+    connection.subscribe(formatEphemeralSubject(this.#prefix), {
+      callback: (error, message) => {
+        const broadcast = error ? undefined : decodeBroadcast(message.data)
+        if (broadcast) this.#notifyCore({ type: 'ephemeral', broadcast })
       },
     })
 

@@ -83,6 +83,8 @@ const channelOf = ({ messages }: JetStreamBatch): string | undefined => {
 /** Returns the subject on which nodes announce themselves. */
 export const formatAnnouncementSubject = (prefix: string): string => `${prefix}.nodes`
 
+export const formatEphemeralSubject = (prefix: string): string => `${prefix}.ephemeral`
+
 /** Returns the NATS subject for survey queries, or the subject for survey replies to the node `to`. */
 export const formatSurveySubject = (prefix: string, to = 'all'): string => `${prefix}.survey.${encodeToken(to)}`
 

@@ -32,6 +32,8 @@ export const peerDefaults = {
    * The maximum size of a link's send queue, in bytes. If the queue grows larger, the link is closed with code 1013.
    */
   maxQueueBytes: 64 * 2 ** 20,
+  /** While a link's send queue is larger than this, the ephemeral messages for its peer are dropped. */
+  maxEphemeralQueueBytes: 2 ** 18,
   /** The maximum number of links that a node accepts. Further peers are refused with close code 1013. */
   maxLinks: 512,
   /** The maximum number of addresses that a node dials, including the `--join` addresses. */

@@ -165,7 +165,11 @@ export class Links {
 
   /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
   send(to: readonly NodeId[], message: LinkMessage): void {
-    const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
+    // Ephemeral messages must not delay the records on a slow link, or make its queue overflow.
+    const isEphemeral = (message.type === 'relay' ? message.message : message).type === 'ephemeral'
+    const hasRoom = ({ queuedBytes }: Link): boolean => queuedBytes <= this.dependencies.options.maxEphemeralQueueBytes
+    const linked = to.flatMap((peer) => this.#links.get(peer) ?? [])
+    const links = isEphemeral ? linked.filter(hasRoom) : linked
     if (links.length === 0) return
     const bytes = encode(message)
     if (bytes.length <= this.dependencies.options.maxPeerFrameBytes) {

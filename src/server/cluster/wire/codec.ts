@@ -5,6 +5,7 @@
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
+import { ephemeralLimits } from '../../../core/ephemeral/limits.js'
 import { lastSeqOf, lastTimeOf } from '../../../core/log/block.js'
 import type { Retirement } from '../../../core/log/record.js'
 import {
@@ -13,6 +14,7 @@ import {
   type CommittedRun,
   type DeadEnd,
   type Direct,
+  type EphemeralMessage,
   type Fetch,
   type Floor,
   type Forward,
@@ -36,6 +38,7 @@ import { BinaryReader, BinaryWriter } from './binary.js'
 import {
   array,
   ascends,
+  byteString,
   clock,
   count,
   type Field,
@@ -54,6 +57,7 @@ import {
 import { badFrame, PeerError } from './peer-error.js'
 import {
   channelName,
+  maxAttributesBytes,
   messageList,
   packRecords,
   parseBlock,
@@ -70,6 +74,7 @@ const maxRuns = 65_536
 const maxMessages = 65_536
 const maxSettings = 64
 const maxIdBytes = 6144
+const maxPrincipalBytes = 2 ** 20
 
 /** The messages that are sent as MessagePack. */
 type PackedMessage = Exclude<LinkMessage, RecordBatch>
@@ -114,6 +119,22 @@ const run: Field<CommittedRun> = {
     return { origin: nodeId.parse(origin), first, records: parseConsecutive(records, first) }
   },
 }
+
+/** The messages of an ephemeral batch. A producer goes into JSON without escaping, so its characters are checked. */
+export const ephemeralMessages = list(
+  struct<EphemeralMessage>({
+    tenant: tenantName,
+    channel: channelName,
+    tail: byteString(ephemeralLimits.maxMessageBytes),
+    attributes: byteString(maxAttributesBytes),
+    principal: text(maxPrincipalBytes),
+    producer: where(text(64), 'a producer', (producer) => /^[\w-]*$/.test(producer)),
+    sequence: count,
+    ttlMs: count,
+    ageMs: count,
+  }),
+  maxMessages,
+)
 
 const ack: Field<Forward['ack']> = oneOf('all', 'local')
 
@@ -407,6 +428,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
   pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count, have: logEnds })],
   directory: [23, shape<'directory'>({ observers })],
   survey: [24, shape<'survey'>({ asker: nodeId, number: count, isReply: flag, text: text(2 ** 20) })],
+  ephemeral: [25, shape<'ephemeral'>({ messages: ephemeralMessages })],
 }
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PackedMessage['type']]))

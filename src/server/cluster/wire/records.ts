@@ -41,7 +41,7 @@ const maxNameBytes = 257
  */
 const maxChannelBytes = 1000 * maxNameBytes
 const maxOrigins = 4096
-const maxAttributesBytes = 4096
+export const maxAttributesBytes = 4096
 /**
  * The expected size, in bytes, of the encoded metadata for one block. It determines the initial size of the write
  * buffer.

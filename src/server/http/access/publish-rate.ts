@@ -44,13 +44,19 @@ export class PublishRate {
   /**
    * Charges a publish to the client's token bucket. The cost is `count` (the number of messages), or `bytes` divided by
    * `publishUnitBytes` if that is more. If the client must wait, this throws NodeError `too_many_requests` and charges
-   * nothing.
+   * nothing. Ephemeral messages leave half of the bucket to ordinary ones.
    */
-  charge(count: number, { identity, principal }: { identity: Identity; principal: string }, bytes = 0): void {
+  charge(
+    count: number,
+    { identity, principal }: { identity: Identity; principal: string },
+    bytes = 0,
+    isEphemeral = false,
+  ): void {
     if (identity.isServer) return
     const messages = Math.max(count, bytes / this.options.publishUnitBytes)
     const bucket = this.#openBucket(principal)
-    const missing = Math.min(messages, this.options.publishBurst) - bucket.available
+    const reserve = isEphemeral ? this.options.publishBurst / 2 : 0
+    const missing = Math.min(messages + reserve, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
     bucket.available -= messages
   }

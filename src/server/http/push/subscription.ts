@@ -18,6 +18,9 @@ import type { CompressionContext } from '../websocket/compressor.js'
 /** The value of `unsentSinceMs` while the socket has sent everything. It is later than every time. */
 export const allSent = Number.POSITIVE_INFINITY
 
+/** Ephemeral messages are dropped while a socket holds more unsent bytes than this. */
+export const maxUnsentBeforeEphemeral = 8192
+
 /** Why the node ends a push connection or a subscription: an error, or a client that reads too slowly. */
 export type EndReason = ErrorResponse | 'slow'
 
@@ -223,6 +226,7 @@ export class PushSubscription implements ResultHandler {
    * - `deferred`: the engine cannot serve the subscription now, so it is resumed later.
    * - `page`: a batch of stored messages, after which the next batch is requested.
    * - `push`: new messages, which are skipped for now if the client has too much unread data.
+   * - `ephemeral`: messages without a cursor, which are dropped if the client has unread data.
    * - `refuse`: the subscription ends with an error.
    */
   settle(effect: Effect): void {
@@ -267,6 +271,9 @@ export class PushSubscription implements ResultHandler {
         } else if (this.#flow !== 'blocked') {
           this.#deliver(effect.delivery)
         }
+        break
+      case 'ephemeral':
+        this.#deliverEphemeral(effect.delivery)
         break
       case 'refuse':
         this.end(createErrorResponse(effect.code, effect.reason, effect))
@@ -411,6 +418,18 @@ export class PushSubscription implements ResultHandler {
     this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
     this.#counts.delivered += delivery.messages.length
     this.#cursor = delivery.cursor
+  }
+
+  /** Writes ephemeral messages, unless they could delay or displace an ordinary message. */
+  #deliverEphemeral(delivery: Delivery): void {
+    const { socket, writtenMs } = this
+    const hasMemory = this.request.context.connections.unsentCopyBytes < this.#scheduler.options.maxOutboundTotalBytes
+    const keepsUp = socket.writableLength <= maxUnsentBeforeEphemeral && !this.#scheduler.isBacklogged(this)
+    if (!this.isCurrent || !keepsUp || !hasMemory) return
+    this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
+    this.#counts.delivered += delivery.messages.length
+    // These messages must not postpone the heartbeat, without which the client's cursor would grow old.
+    this.writtenMs = writtenMs
   }
 
   /** Drops a delivery that the client cannot take now, and counts its size. Its messages are fetched again later. */

@@ -28,22 +28,29 @@ export const emptyRoom = { count: 0, members: new Map<string, Member>() } satisf
 /** The total length of the member lists that are cached, so that all subscribers of a room share one parsed list. */
 export const maxCachedListBytes = 2 ** 23
 
-/** Returns a message's JSON, with the field `message_id`, as the native transports deliver it. */
-const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer =>
-  Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1')
+/** Returns a message's JSON, as the native transports deliver it: with the field `message_id`, if it has an id. */
+const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer => {
+  if (id === '') return Buffer.from(`{${tail}`, 'latin1')
+  return Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1')
+}
 
-/** Converts a message to the protocol's `Publication`. */
+/** Converts a message to the protocol's `Publication`. An ephemeral one has no offset, so no SDK moves its position. */
 export const toPublication = (message: DeliveredMessage) => {
   const { id, late, attributes } = message
   // `attributes` is a fragment of a JSON object that begins with a comma.
-  const { sender, traceparent } = attributes
+  const { sender, traceparent, ephemeral } = attributes
     ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
     : noAttributes
+  const tags = {
+    ...(late && { late: 'true' }),
+    ...(ephemeral && { ephemeral: 'true' }),
+    ...(traceparent && { traceparent }),
+  }
   return {
     data: toPayload(message),
-    offset: computeOffset(id),
+    offset: ephemeral ? undefined : computeOffset(id),
     info: sender === undefined ? undefined : { user: sender },
-    tags: late || traceparent ? { ...(late && { late: 'true' }), ...(traceparent && { traceparent }) } : undefined,
+    tags: late || ephemeral || traceparent ? tags : undefined,
   }
 }
 

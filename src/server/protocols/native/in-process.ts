@@ -102,7 +102,7 @@ class InProcessRequest extends HttpRequest {
   }
 }
 
-/** Opens the in-process counterpart of a WebSocket. The client uses it only to add and remove subscriptions. */
+/** Opens the in-process counterpart of a WebSocket. It serves subscriptions and ephemeral publishes. */
 const openSocket = (server: HttpServer, context: RequestContext, effect: ConnectEffect, emit: Emit): Io => {
   const { io, url } = effect
   const connection = createConnection(server, (bytes) =>
@@ -122,8 +122,23 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   const pushConnection = new PushConnection(server.pushRegistry, request, transport)
   const subscriptions = new Subscriptions(pushConnection, frames)
 
+  /** Passes a frame to the publish route, and responds only to a refusal, as a WebSocket does. */
+  const publishEphemeral = (id: string, body: string): void => {
+    const onResponse: Emit = (input) => {
+      if (input.type !== 'response' || input.reply.status === 200) return
+      emit({ type: 'frames', io, texts: [`{"type":"error","id":"${id}",${input.reply.text.slice(1)}`] })
+    }
+    const route = `${inProcessUrl}/${encodeURIComponent(request.tenant)}/bus/publish`
+    const headers = { 'content-type': 'application/json' }
+    new InProcessRequest(context, connection, { io, url: route, method: 'POST', headers, body }, onResponse).run()
+  }
+
   const onFrame = (text: string): void => {
-    const { type, subscription } = JSON.parse(text)
+    const { type, id, subscription } = JSON.parse(text)
+    if (type === 'publish') {
+      publishEphemeral(id, text)
+      return
+    }
     const reader = new JsonReader(Buffer.from(text), context.options)
     try {
       if (type === 'subscribe') subscriptions.add(readSubscribeRequest(reader, context.options))

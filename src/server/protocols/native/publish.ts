@@ -7,7 +7,7 @@ import type { NewMessage } from '../../../core/log/record.js'
 import { type MessageError, NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
-import { Fields, readInteger, readList, readString, refuse } from '../../json/fields.js'
+import { Fields, readBoolean, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
@@ -24,12 +24,16 @@ import {
 } from '../publishing.js'
 import { readTokens } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
+import { toEphemeral } from './ephemeral.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
 
-const misplaced = 'min_replicas applies to the whole request: put it beside messages'
+const misplaced = (name: string): string => `${name} applies to the whole request: put it beside messages`
 
-export const nativeItemFields = new Fields(nativeReaders, { min_replicas: misplaced })
+export const nativeItemFields = new Fields(nativeReaders, {
+  min_replicas: misplaced('min_replicas'),
+  ephemeral: misplaced('ephemeral'),
+})
 
 /** One message of a batch, or the reason why it could not be parsed. */
 type BatchItem = (PublishItem & MemberFields) | NodeError
@@ -121,6 +125,7 @@ export const publishFields = new Fields({
   ack: readAck,
   min_replicas: readMinReplicas,
   tokens: (reader: JsonReader, { options }: PublishContext) => readTokens(reader, options),
+  ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
 })
 
 /** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
@@ -148,6 +153,8 @@ export const publish = (
   const key = readHeaderKey(headers)
   if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
     refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
+  if (item.ephemeral && (item.ack !== undefined || (item.min_replicas ?? 1) > 1))
+    refuse('no node stores an ephemeral message: leave out ack and min_replicas')
 
   const parsed = { request, grant, item, publishContext, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
@@ -220,8 +227,16 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
 }
 
 /** Passes the messages to the core, with the request's options for acknowledgement. */
-const send = ({ request, grant, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
-  const { ack = 'all', min_replicas: minReplicas = 1 } = item
+const send = ({ request, grant, item }: ParsedPublish, parsed: NewMessage[], format: PublishFormat): void => {
+  const { ack = 'all', min_replicas: minReplicas = 1, ephemeral: isEphemeral } = item
+  const messages = isEphemeral ? parsed.map((message) => toEphemeral(message, request)) : parsed
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
-  request.publish({ messages, ack, minReplicas, grant, format: isPresence ? withVersions(format) : format })
+  request.publish({
+    messages,
+    ack,
+    minReplicas,
+    isEphemeral,
+    grant,
+    format: isPresence ? withVersions(format) : format,
+  })
 }

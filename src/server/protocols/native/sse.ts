@@ -51,7 +51,7 @@ const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
   for (const message of messages) {
     builder.add(`data: {${encodeData(encodeMessageStart(message))}`)
     builder.add(encodeData(message.tail))
-    builder.add(`${encodeMessageEnd(message)}${encodeEventEnd(message.id)}`)
+    builder.add(`${encodeMessageEnd(message)}${encodeEventEnd(message.id || undefined)}`)
   }
   return builder.end()
 }

@@ -12,7 +12,7 @@ import type { EndReason, SubscriptionTransport } from '../../http/push/subscript
 import type { HttpRequest, Route } from '../../http/request.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { checkUpgrade, formatUpgrade, isWebSocketRequest, upgrade } from '../../http/websocket/upgrade.js'
-import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
+import { Fields, readBoolean, readString, readStringOrInteger, refuse } from '../../json/fields.js'
 import { JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
@@ -56,6 +56,7 @@ export const requestFields = new Fields({
   id: readRequestId,
   type: readRequestType,
   subscription: readSubscriptionId,
+  ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
   message: skipPayload,
   messages: skipPayload,
   state: skipPayload,
@@ -193,7 +194,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     try {
       if (type === 'subscribe') this.#addSubscription(data)
       else if (type === 'unsubscribe') this.#removeSubscription(subscription)
-      else if (type === 'publish') this.#publish(id, data)
+      else if (type === 'publish') this.#publish(id, data, fields.ephemeral)
       else void this.#authenticate(id, data)
     } catch (error) {
       if (fields.id === undefined) this.#endWith(this.request.toRefusal(error))
@@ -251,17 +252,20 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     return new JsonReader(data, this.request.context.options)
   }
 
-  /** Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. */
-  #publish(id: RequestId, data: Buffer): void {
+  /**
+   * Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. Ephemeral
+   * messages get only an error.
+   */
+  #publish(id: RequestId, data: Buffer, isEphemeral = false): void {
     this.publish(
       data.length,
       // Pass no headers. If the upgrade request had an `Idempotency-Key`, every message on this socket would get that
       // same key, and count as a duplicate.
       (request) => publish(request, this.#read(data), {}),
       (result) => {
-        if (typeof result === 'string')
+        if (typeof result !== 'string') this.#refuse(result, id)
+        else if (!isEphemeral)
           this.pushConnection.write(encodeMergedFrame(`"type":"published"${encodeIdField(id)}`, result))
-        else this.#refuse(result, id)
       },
     )
   }

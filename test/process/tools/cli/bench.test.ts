@@ -25,7 +25,16 @@ test('every workload runs, with two generators, and claims only what it has read
     Object.keys(workloads),
   )
   // Of the ten visits of `catch-up`, six may run together. A busy machine may have no time left to start the others.
-  const checked = { app: 10, 'fan-out': 60, channels: 10, publish: 6, mixed: 11, 'catch-up': 6000, connect: 0 }
+  const checked = {
+    app: 10,
+    'fan-out': 60,
+    channels: 10,
+    publish: 6,
+    mixed: 11,
+    rooms: 60,
+    'catch-up': 6000,
+    connect: 0,
+  }
   for (const { settings, runs } of results) {
     const { workload } = settings
     t.match(settings, { transport: workload === 'catch-up' ? 'poll' : 'ws', tokens: true, server: { length: 0 } })

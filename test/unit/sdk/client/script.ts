@@ -140,6 +140,7 @@ export class Script {
       () => 0.5,
       () => `producer${producers++}`,
       (reason) => this.troubles.push(reason),
+      (error) => this.reports.push(error),
     )
   }
 

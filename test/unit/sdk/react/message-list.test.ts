@@ -34,3 +34,14 @@ test('a message expires by its own time of arrival', (t) => {
   t.strictSame([idsOf(list), list.expiresAt], [[], Number.POSITIVE_INFINITY])
   t.end()
 })
+
+test('an ephemeral message replaces no message with its id, and is dropped first', (t) => {
+  const list = listOf({ limit: 3 }, ['a1'])
+  const live = { type: 'message', channel: 'a', id: 'a1', late: false, ephemeral: true } as const
+  for (const n of [1, 2, 3]) list.add({ ...live, message: { message_id: '', n } }, n)
+  t.strictSame(
+    list.toArray().map(({ message }) => message['n']),
+    [undefined, 2, 3],
+  )
+  t.end()
+})

@@ -186,6 +186,20 @@ test('a peer that does not read is disconnected', async (t) => {
   await node.waitFor('unlinked', idOf(2))
 })
 
+test('ephemeral messages for a peer that does not read are dropped, and its link stays open', async (t) => {
+  const node = await startPeer(t, { id: idOf(1), options: { maxQueueBytes: 2 ** 20, closeMs: 10 } })
+  const stalled = await connectAsPeer(t, node)
+  await greet(stalled, handshakeOf(idOf(2)))
+  stalled.pause()
+  const names = { tenant: 'main', channel: 'a', attributes: '', principal: '', producer: 'p' }
+  const messages = [{ ...names, tail: 'x'.repeat(60_000), sequence: 0, ttlMs: 1, ageMs: 0 }]
+  const message = { type: 'ephemeral', messages } as const
+  for (let i = 0; i < 300; i++) node.links.send([idOf(2)], message)
+  for (let i = 0; i < 300; i++) node.links.send([idOf(2)], { type: 'relay', from: idOf(1), to: idOf(3), message })
+  t.strictSame(node.reports('peer_too_slow'), [])
+  t.ok(node.links.status().links[0]?.queued)
+})
+
 test('a frame that exceeds the size limit is not sent', async (t) => {
   const { a, b } = await pairOf(t, { maxPeerFrameBytes: 100_000 })
   a.links.dial(b.id, b.address)

@@ -166,6 +166,21 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   observers: { observers },
   directory: { observers },
   survey: { asker: member.id, number: 3, isReply: true, text: '{}' },
+  ephemeral: {
+    messages: [
+      {
+        tenant: 'main',
+        channel: 'news',
+        tail: '"n":"\xc3\xa9"}',
+        attributes,
+        principal: 'ann',
+        producer: 'p-1',
+        sequence: 2,
+        ttlMs: 500,
+        ageMs: 7,
+      },
+    ],
+  },
 }
 
 const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fields }) as LinkMessage)

@@ -254,6 +254,23 @@ const direct: readonly Arbitrary<Direct>[] = [
     parts: fc.array(part, { maxLength: 3 }),
   }),
   fc.record({ type: fc.constant('leave'), promised: viewId }),
+  fc.record({
+    type: fc.constant('ephemeral'),
+    messages: fc.array(
+      fc.record({
+        tenant: fc.constant('main'),
+        channel: fc.constantFrom('a', 'a\nb', 'é'),
+        tail: fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes).toString('latin1')),
+        attributes: fc.constantFrom('', ',"sender":"\xc3\xa9"'),
+        principal: fc.constantFrom('', 'ann'),
+        producer: fc.stringMatching(/^[\w-]{1,26}$/),
+        sequence: count,
+        ttlMs: count,
+        ageMs: count,
+      }),
+      { maxLength: 3 },
+    ),
+  }),
 ]
 
 export const anyDirect: Arbitrary<Direct> = fc.oneof(...direct)

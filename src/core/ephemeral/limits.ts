@@ -1,0 +1,50 @@
+// The limits of ephemeral messages, and what one of them costs.
+import type { EphemeralMessage } from '../peer-messages.js'
+
+export const ephemeralLimits = {
+  /** A busy node sends and delivers at the multiples of this time on the wall clock. */
+  tickMs: 25,
+  /** How long after a tick a busy node delivers. By then, the frames of the other nodes have usually arrived. */
+  deliveryOffsetMs: 4,
+  /** A node is quiet while it sees at most this many messages in a tick. */
+  maxQuietMessages: 4,
+  /** A message is dropped when it has waited for this long in the queues of all nodes together. */
+  maxAgeMs: 5000,
+  /** The largest message that a client may publish, with the names of its channels. */
+  maxMessageBytes: 2 ** 16,
+  /** The messages for other nodes are sent before the next tick when they have reached this size. */
+  maxFrameBytes: 2 ** 17,
+  /** When a user's undelivered messages exceed this size, its oldest are dropped. */
+  maxUserBytes: 2 ** 18,
+  /**
+   * The undelivered messages and the sequence numbers of senders may each use this fraction of `maxMemory`, within
+   * these bounds. That is in addition to `maxMemory`.
+   */
+  memoryShare: 1 / 64,
+  minBytes: 2 ** 19,
+  maxBytes: 2 ** 23,
+  /** The last sequence number of a sender is remembered for at least this long, unless memory is short. */
+  minRememberedMs: 60_000,
+  /** The work of a delivery is counted in writes to a socket. This many bytes are as much work as one more write. */
+  bytesPerWrite: 4096,
+  /** After each write, the node pauses its deliveries for this long, so that most of its time is left for other work. */
+  nodePauseMs: 0.02,
+  /** After each write that a user has caused, that user's further messages wait for this long. */
+  userPauseMs: 0.08,
+  /** The most writes that the subscriptions of one user get in a tick. */
+  maxSubscriberWrites: 1000,
+}
+
+/** The heap memory of a waiting message, or of a remembered sequence number, apart from its strings. */
+export const overheadBytes = 128
+
+export const sizeOfEphemeral = (message: EphemeralMessage): number => {
+  const { tenant, channel, tail, attributes, principal } = message
+  return overheadBytes + tenant.length + channel.length + tail.length + attributes.length + principal.length
+}
+
+/** A message at this node. `acceptedMs` is the latest time of this node's clock at which it may have been published. */
+export interface Arrival {
+  readonly message: EphemeralMessage
+  readonly acceptedMs: number
+}

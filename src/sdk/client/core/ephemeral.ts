@@ -1,0 +1,137 @@
+// Ephemeral messages in the client: how they are sent, and how a subscription keeps each sender's in order.
+import { CarillonError, RefusedError } from './errors.js'
+import type { Frame } from './event.js'
+import { parseErrorFrame, rateLimitCode } from './failure.js'
+import type { Exchange, Network } from './network.js'
+import { encodeProperties, type Outbox, PublishCall, type PublishOptions } from './outbox.js'
+
+export const ephemeralClientLimits = {
+  /** The default of `timeoutMs`. */
+  timeoutMs: 5000,
+  /** A frame with more characters goes over HTTP, because a node closes a WebSocket whose frame is too large. */
+  maxFrameSize: 4096,
+  /** After this long without a message, the client takes a new producer id, because its process may have been cloned. */
+  maxPauseMs: 10_000,
+  /** How many messages on the WebSocket are remembered for their refusals. */
+  maxSent: 100,
+  /** How many pairs of a sender and a channel a subscription remembers. */
+  maxSenders: 10_000,
+}
+
+/** Throws TypeError if a publish has options that contradict `ephemeral`, or that need it. */
+export const checkEphemeral = ({ ephemeral, key, ack, minReplicas, onError }: PublishOptions): void => {
+  if (ephemeral && (key ?? ack ?? minReplicas) !== undefined)
+    throw new TypeError('no node stores an ephemeral message: leave out key, ack and minReplicas')
+  if (onError && !ephemeral) throw new TypeError('onError needs ephemeral: catch the rejection instead')
+}
+
+/** The open WebSocket of the client's subscriptions. */
+interface OpenSocket {
+  readonly server: string
+  readonly exchange: Exchange
+}
+
+export type ReportError = (error: CarillonError, onError: PublishOptions['onError']) => void
+
+/** An error frame has no HTTP status. */
+const statusByCode: { readonly [code: string]: number } = { forbidden: 403, too_many_requests: 429 }
+
+/** The shortest producer id that a node accepts. It stores a longer one as a hash, which takes time for each message. */
+const producerLength = 16
+
+const unstored = { id: '', replicas: 0 }
+
+/** Sets an entry as the newest one of a map, and removes the oldest one if there are more than `max`. */
+const setNewest = <Value>(map: Map<string, Value>, key: string, value: Value, max: number): void => {
+  map.delete(key)
+  map.set(key, value)
+  if (map.size > max) map.delete(map.keys().next().value as string)
+}
+
+/**
+ * Sends ephemeral messages on the subscriptions' WebSocket, or else through an outbox of their own. On both routes, the
+ * key of a message has the client's producer id and a sequence number, by which nodes drop what arrives late or twice.
+ */
+export class EphemeralSender {
+  #producer = ''
+  #sequence = 0
+  #addedWallMs = Number.NEGATIVE_INFINITY
+  /** The latest messages on the WebSocket, by the id of their frames. */
+  readonly #sent = new Map<string, PublishCall>()
+  /** For each of the application's calls that waits in the outbox, its copy with a key. */
+  readonly #queued = new WeakMap<PublishCall, PublishCall>()
+
+  constructor(
+    private readonly network: Network,
+    readonly outbox: Outbox,
+    private readonly createId: () => string,
+    /** Passes an error to the application's `onError`. It is called only outside the steps of the state machine. */
+    private readonly report: ReportError,
+  ) {}
+
+  /** Sends a message on `socket` immediately, or queues it for a request. */
+  add(publish: PublishCall, socket: OpenSocket | undefined): void {
+    const { network } = this
+    const { wall } = network.now
+    const hasPaused = Math.abs(wall - this.#addedWallMs) > ephemeralClientLimits.maxPauseMs
+    if (hasPaused) this.#producer = `${Math.floor(wall).toString(36)}${this.createId()}`.slice(0, producerLength)
+    this.#addedWallMs = wall
+
+    const id = `${this.#sequence++}`
+    const keyed = this.#withKey(publish, `carillon:${this.#producer}:${id}`)
+    const properties = `"id":"${id}","ephemeral":true,"key":"${keyed.options.key}",${encodeProperties(keyed)}`
+    const text = `{"type":"publish",${properties}${keyed.json}}`
+    if (socket && text.length <= ephemeralClientLimits.maxFrameSize) {
+      setNewest(this.#sent, id, keyed, ephemeralClientLimits.maxSent)
+      network.effects.push({ type: 'send', io: socket.exchange.io, text, isEphemeral: true })
+      network.notify(() => publish.resolve(unstored))
+    } else {
+      this.#queued.set(publish, keyed)
+      this.outbox.add(keyed)
+    }
+  }
+
+  /** Returns a copy of a call that has a key, and whose failure goes to `onError` instead of the promise. */
+  #withKey({ channel, json, options, resolve }: PublishCall, key: string): PublishCall {
+    const { timeoutMs = ephemeralClientLimits.timeoutMs, onError } = options
+    const fail = (error: unknown): void => {
+      const isIntended = !(error instanceof CarillonError) || error.code === 'closed' || options.signal?.aborted
+      if (!isIntended) this.report(error, onError)
+      resolve(unstored)
+    }
+    return new PublishCall(channel, json, { ...options, key, timeoutMs }, resolve, fail)
+  }
+
+  cancel(reason: unknown, publish: PublishCall): void {
+    const keyed = this.#queued.get(publish)
+    if (keyed) this.outbox.cancel(reason, keyed)
+  }
+
+  /**
+   * Handles the refusal of a message on the WebSocket. If the cause is load, the message is dropped. Otherwise the
+   * outbox tries a newer token or another node, as for any publish, and reports what is final.
+   */
+  onErrorFrame(frame: Frame, { server }: OpenSocket): void {
+    const { code = '', reason, status = statusByCode[code] ?? 503 } = parseErrorFrame(frame)
+    const publish = this.#sent.get(frame.id as string)
+    const isLoad = code === rateLimitCode || code === 'overloaded'
+    if (publish && !isLoad) {
+      this.outbox.add(publish)
+      return
+    }
+    this.network.notify(() => this.report(new RefusedError(code, reason, status, server), publish?.options.onError))
+  }
+}
+
+/** Drops the messages that a subscription has already received at another node, or that have been overtaken there. */
+export class EphemeralFilter {
+  readonly #sequences = new Map<string, number>()
+
+  /** Records a message, and returns true, unless it or a later one of its sender and channel has been recorded. */
+  tryAdvance({ producer, channel, sequence = 0 }: Frame): boolean {
+    const key = `${producer} ${channel}`
+    if (sequence <= (this.#sequences.get(key) ?? -1)) return false
+    setNewest(this.#sequences, key, sequence, ephemeralClientLimits.maxSenders)
+    return true
+  }
+}

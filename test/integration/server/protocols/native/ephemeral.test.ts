@@ -1,0 +1,163 @@
+// Ephemeral messages at whole nodes: their format on each transport, their refusals, and what they leave to others.
+import { type Test, test } from 'tap'
+import { ephemeralLimits } from '../../../../../src/core/ephemeral/limits.js'
+import { signToken } from '../../../../../src/index.js'
+import { type BusEvent, type CarillonError, type ConnectOptions, connect } from '../../../../../src/sdk/client/index.js'
+import { sheddingDefaults, WorkQueue } from '../../../../../src/server/runtime/work-queue.js'
+import { compare } from '../../../../support/compare.js'
+import { NodeClient } from '../../../../support/node-client.js'
+import { Inbox } from '../../../../support/push-clients.js'
+import { embed, poll, startNode } from '../../../../support/test-nodes.js'
+import { unhurried } from '../../../../support/unhurried.js'
+import { until } from '../../../../support/until.js'
+
+const ephemeral = { ephemeral: true }
+const jwtSecret = 'a secret that signs the tokens of these tests'
+
+const send = (server: NodeClient, fields: object): Promise<Response> =>
+  server.post('publish', JSON.stringify({ channel: 'a', message: { n: 1 }, ephemeral: true, ...fields }))
+
+const open = (t: Test, options: ConnectOptions) => {
+  const errors = new Inbox<CarillonError>()
+  const bus = connect({ ...unhurried, onError: (error) => errors.put(error), ...options })
+  t.teardown(() => bus.close())
+  return { bus, errors }
+}
+
+test('a WebSocket, SSE and a waiting poll get the message without an id', async (t) => {
+  const node = await startNode(t)
+  const server = new NodeClient(t, node)
+  const cursor = await server.publish('a', { n: 0 })
+  const socket = server.socket('?channel=a')
+  const sse = server.events('channel=a')
+  const polled = poll(node, { channels: ['a'], cursor })
+  await until('all three wait', async () => (await server.count('subscribers')) === 3)
+
+  t.strictSame(await (await send(server, { message: {}, ttl: 1 })).json(), { message_id: '', replicas: 0 })
+  const { type, ...frame } = await socket.frames.nth(1)
+  t.strictSame(Object.keys(frame), ['channel', 'message', 'ephemeral', 'producer', 'sequence'])
+  t.strictSame([type, frame['message'], frame['ephemeral']], ['message', {}, true])
+  const event = await sse.events.nth(1)
+  t.strictSame([event.id, JSON.parse(event.data)], [undefined, frame])
+  t.strictSame(await polled, { messages: [frame], cursor })
+  t.equal(await server.count('ephemeral_published'), 1)
+})
+
+test('a WebSocket gets a response only if the message is refused', async (t) => {
+  const socket = new NodeClient(t, await startNode(t)).socket()
+  await socket.send({ type: 'publish', id: 1, channel: 'a', message: {}, ephemeral: true })
+  await socket.send({ type: 'publish', id: 2, channel: 'presence:a', message: {}, ephemeral: true })
+  t.match(await socket.frames.nth(0), { type: 'error', id: 2, error: { code: 'bad_channel' } })
+})
+
+test('what cannot apply to an ephemeral message is refused', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const one = { channel: undefined, message: undefined }
+  const cases = [
+    [{ key: 'k' }, 400, /leave out the key/],
+    [{ ack: 'local' }, 400, /leave out ack/],
+    [{ min_replicas: 2 }, 400, /min_replicas/],
+    [{ ephemeral: 'yes' }, 400, /true or false/],
+    [{ channel: 'presence:a', message: undefined, member: 'ann', state: {} }, 400, /cannot be ephemeral/],
+    [{ ...one, messages: [{ channel: 'a', message: {}, ephemeral: true }] }, 400, /whole request/],
+    [{ message: { text: 'x'.repeat(ephemeralLimits.maxMessageBytes) } }, 413, /at most 65536 bytes/],
+  ] as const
+  for (const [fields, status, advice] of cases) {
+    const response = await send(server, fields)
+    t.match([response.status, await response.text()], [status, advice])
+  }
+  const { bus } = open(t, { servers: [server.url] })
+  await t.rejects(bus.publish('a', {}, { ...ephemeral, key: 'k' }), TypeError)
+  await t.rejects(bus.publish('a', {}, { onError: () => {} }), TypeError)
+})
+
+test("a user cannot suppress another user's messages with the same producer id", async (t) => {
+  const node = await startNode(t, { auth: 'jwt', jwtSecret })
+  const tokenOf = (sub: string) => signToken({ sub, publish: 'a', subscribe: 'a', sender: true }, jwtSecret)
+  const events = new Inbox<BusEvent>()
+  const { bus } = open(t, { servers: [node.url], token: await tokenOf('cy') })
+  await bus.subscribe('a', (event) => events.put(event)).ready
+  for (const [sub, sequence] of [
+    ['bo', 100],
+    ['bo', 99],
+    ['ann', 1],
+  ] as const) {
+    const headers = { authorization: `Bearer ${await tokenOf(sub)}`, 'content-type': 'application/json' }
+    const fields = { channel: 'a', message: { sequence }, ephemeral: true, producer: 'p'.repeat(16), sequence }
+    await fetch(`${node.url}/main/bus/publish`, { method: 'POST', headers, body: JSON.stringify(fields) })
+  }
+  t.match(await events.first(2), [{ sender: 'bo' }, { sender: 'ann' }])
+})
+
+test('ephemeral messages leave half of the burst of the publish rate to ordinary ones', async (t) => {
+  const node = await startNode(t, { publishBurst: 10, limits: { http: { publishRate: 0.001, publishPauseMs: 0 } } })
+  const { bus, errors } = open(t, { servers: [node.url] })
+  await bus.subscribe('a').ready
+  for (let n = 0; n < 8; n++) await bus.publish('a', { n }, ephemeral)
+  t.match(await errors.first(3), Array(3).fill({ name: 'RefusedError', code: 'too_many_requests' }))
+  for (let n = 0; n < 5; n++) await t.resolves(bus.publish('a', { n }))
+})
+
+test('a request that has waited in the work queue is refused long before an ordinary one', async (t) => {
+  let nowMs = 0
+  const queue = new WorkQueue({ turnMs: 1, shedding: sheddingDefaults }, () => nowMs)
+  const shedsAfter = (ms: number): Promise<boolean> =>
+    new Promise((resolve) => {
+      queue.defer(() => resolve(queue.shedsEphemeral), 'ann')
+      nowMs += ms
+    })
+  const { maxEphemeralDelayMs, targetMs } = sheddingDefaults
+  t.strictSame([await shedsAfter(maxEphemeralDelayMs - 1), await shedsAfter(maxEphemeralDelayMs)], [false, true])
+  t.notOk(queue.shedsEphemeral, 'a request that has not waited is not affected')
+  compare(t, maxEphemeralDelayMs, '<', targetMs)
+})
+
+test('a client that does not read loses ephemeral messages, but neither its connection nor another one', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowMs: 600_000, maxSkippedBytes: 1000 } } }))
+  const socket = server.socket('?channel=a')
+  await socket.frames.first(1)
+  socket.ws.pause()
+  const count = 600
+  for (let n = 0; n < count; n++) await send(server, { message: { n, text: 'x'.repeat(60_000) } })
+  const id = await server.publish('a', {})
+  socket.ws.resume()
+  t.match((await socket.frames.find((frame) => JSON.stringify(frame['message'] ?? '').includes(id))).type, 'message')
+  compare(t, socket.frames.items.length, '<', count / 2)
+  t.equal(await server.count('streams_slow'), 0)
+})
+
+test('ephemeral messages do not postpone the heartbeat, which keeps the cursor fresh', async (t) => {
+  const server = new NodeClient(
+    t,
+    await startNode(t, { limits: { http: { heartbeatIntervalMs: 500, pushCheckMs: 50 } } }),
+  )
+  const socket = server.socket('?channel=a')
+  await socket.frames.first(1)
+  const id = await server.publish('other', {})
+  await until('a heartbeat arrives', async () => {
+    await send(server, {})
+    return socket.frames.items.some(({ type, cursor }) => type === 'heartbeat' && cursor === id)
+  })
+  t.ok(socket.frames.items.some((frame) => frame['ephemeral']))
+})
+
+test('an embedded node sends and receives them, with and without a subscription', async (t) => {
+  const node = await embed(t)
+  await t.resolves(node.publish('a', { n: 0 }, ephemeral))
+  const events = new Inbox<BusEvent>()
+  const errors = new Inbox<CarillonError>()
+  const subscription = node.subscribe('a', (event) => events.put(event))
+  await subscription.ready
+  const { cursor } = subscription
+  await node.publish('a', { n: 1 }, ephemeral)
+  await node.publish('presence:a', {}, { ...ephemeral, onError: (error) => errors.put(error) })
+  t.strictSame(await events.nth(0), {
+    type: 'message',
+    channel: 'a',
+    message: { n: 1 },
+    id: cursor,
+    late: false,
+    ...ephemeral,
+  })
+  t.match(await errors.nth(0), { code: 'bad_channel' })
+})

@@ -1,0 +1,245 @@
+// Ephemeral messages at one node: when they are delivered, to whom, and what a flood can take.
+import { test } from 'tap'
+import { joinNames, patternName } from '../../../../src/core/channels/names.js'
+import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
+import { Sequences } from '../../../../src/core/ephemeral/sequences.js'
+import type { EphemeralMessage } from '../../../../src/core/peer-messages.js'
+import type { Delivery, Subscriber } from '../../../../src/core/step.js'
+import { compare } from '../../../support/compare.js'
+import { type MessageFields, message, nodeId, SingleNode, textsOf } from '../../../support/single-node.js'
+
+const { tickMs, maxQuietMessages, maxAgeMs, maxUserBytes, minBytes } = ephemeralLimits
+
+class Node extends SingleNode {
+  listen(channels: readonly string[] = ['a'], principal?: string): Subscriber {
+    return this.poll('now', channels, { isPush: true, subscriber: { principal } }).subscriber
+  }
+
+  send(text: unknown, principal?: string, channel = 'a', more: MessageFields = {}) {
+    const dedupKey = { user: '', key: principal ?? 'server' }
+    return this.publish({ ...message(channel, text, more), dedupKey }, { isEphemeral: true, principal })
+  }
+
+  /** Makes the node busy with messages on a channel without subscribers. */
+  warmUp(): void {
+    for (let i = 0; i <= maxQuietMessages; i++) this.send(i, undefined, 'other')
+  }
+
+  writesTo(subscriber: Subscriber): Delivery[] {
+    return this.effects.flatMap((each) =>
+      each.type === 'ephemeral' && each.subscribers.includes(subscriber) ? each.delivery : [],
+    )
+  }
+
+  textsTo(subscriber: Subscriber): unknown[] {
+    return this.writesTo(subscriber).flatMap(textsOf)
+  }
+
+  get dropped(): number {
+    return this.engine.status(this.now).counters.ephemeral_dropped ?? Number.NaN
+  }
+}
+
+const fromPeer = (sequence: number, more: Partial<EphemeralMessage> = {}): EphemeralMessage => ({
+  ...{ tenant: 'main', channel: 'a', tail: `"text":${sequence}}`, attributes: '', principal: '' },
+  ...{ producer: 'p', sequence, ttlMs: maxAgeMs, ageMs: 0, ...more },
+})
+
+test('a quiet node delivers immediately, and a busy one in one write for each tick', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  t.strictSame(node.send(0), { ok: true, ids: [''], replicas: 0, duplicates: [] })
+  t.strictSame(node.textsTo(subscriber), [0])
+  node.warmUp()
+  for (const n of [1, 2, 3]) node.send(n, `user-${n}`)
+  t.strictSame(node.textsTo(subscriber), [0])
+  node.pass(tickMs)
+  node.pass(2 * tickMs)
+  node.send(4)
+  t.strictSame(node.writesTo(subscriber).map(textsOf), [[0], [1, 2, 3], [4]])
+  t.end()
+})
+
+test('a message is not retained, creates no channel, and ends a poll at its cursor', (t) => {
+  const node = new Node()
+  node.publish(message('a', 'stored'))
+  const { cursor } = node.poll('earliest', ['a'])
+  const poll = node.poll({ cursor }, ['a'])
+  const tryton = node.poll({ cursor }, ['a'], { lenientMs: 1000 })
+  node.send('live')
+  node.send('unheard', undefined, 'b')
+  t.strictSame([poll.texts, poll.cursor], [['live'], cursor])
+  t.equal(tryton.delivery, undefined)
+  t.strictSame(node.poll('earliest', ['a', 'b']).texts, ['stored'])
+  t.equal(node.gauge('channels'), 1)
+  t.end()
+})
+
+test('a poll gets as many of the newest messages as its limit allows', (t) => {
+  const node = new Node()
+  const polls = [1, 2, 100].map((limit) => node.poll('now', ['a'], { limit }))
+  node.warmUp()
+  for (const n of [1, 2, 3]) node.send(n)
+  node.pass(tickMs)
+  t.strictSame(
+    polls.map(({ texts }) => texts),
+    [[3], [2, 3], [1, 2, 3]],
+  )
+  t.end()
+})
+
+test('a subscriber that catches up gets none, and one that is ahead of the node keeps its place', (t) => {
+  const other = new Node()
+  other.publish(message('a', 'elsewhere'))
+  const node = new Node({}, other.ms - 1)
+  node.publish(message('b', 'stored'))
+  const behind = node.poll('earliest', ['b'], { isPush: true }).subscriber
+  const ahead = node.poll({ cursor: other.poll('earliest', ['a']).cursor }, ['a'], { isPush: true })
+  node.send('live', undefined, joinNames(['a', 'b']))
+  t.strictSame([node.textsTo(behind), node.textsTo(ahead.subscriber), ahead.delivery], [[], ['live'], undefined])
+  t.end()
+})
+
+test('a subscription gets a message once, and learns only the channels that it follows', (t) => {
+  const node = new Node()
+  const wanted = [['a1'], [patternName('a*'), 'a1'], [patternName('*')], ['c']]
+  const subscribers = wanted.map((channels) => node.listen(channels))
+  node.send('x', undefined, joinNames(['a1', 'a2', 'b']))
+  node.send('of another tenant', undefined, 'a1', { tenant: 'other' })
+  const seen = subscribers.map((each) =>
+    node.writesTo(each).flatMap(({ messages }) => messages.map(({ channel, channels }) => `${channels ?? channel}`)),
+  )
+  t.strictSame(seen, [['a1'], ['a1,a2'], ['a1,a2,b'], []])
+  t.end()
+})
+
+test('a repeated or overtaken message is dropped, for each sender and channel', (t) => {
+  const node = new Node()
+  const subscriber = node.listen(['a', 'b'])
+  const messages = [5, 5, 4, 6].map((n) => fromPeer(n))
+  messages.push(fromPeer(1, { channel: 'b' }), fromPeer(2, { producer: 'q' }))
+  node.received(nodeId(9), { type: 'ephemeral', messages })
+  node.pass(tickMs)
+  t.strictSame(node.textsTo(subscriber), [5, 6, 1, 2])
+  t.end()
+})
+
+test('a subscriber gets nothing from before its subscription, which another node may have delivered', (t) => {
+  const node = new Node()
+  const early = node.listen()
+  node.pass(20)
+  const late = node.listen()
+  const poll = node.poll('now', ['a'])
+  node.received(nodeId(9), { type: 'ephemeral', messages: [fromPeer(1, { ageMs: 10 }), fromPeer(2)] })
+  t.strictSame([node.textsTo(early), node.textsTo(late), poll.texts], [[1, 2], [2], [2]])
+  t.end()
+})
+
+test('a waiting message expires by its time to live, and by the maximum age', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.warmUp()
+  node.send('brief', undefined, 'a', { ttlMs: 1 })
+  node.send('lasting')
+  node.pass(tickMs)
+  node.warmUp()
+  node.send('paused', undefined, 'a', { ttlMs: 60_000 })
+  node.ms += maxAgeMs
+  node.pass(1)
+  t.strictSame(node.textsTo(subscriber), ['lasting'])
+  t.end()
+})
+
+test('a node that is not ready neither accepts nor delivers', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.warmUp()
+  node.send('waiting')
+  node.step({ type: 'drain', share: 0 })
+  t.match(node.send('new'), { ok: false, code: 'draining' })
+  node.pass(tickMs)
+  t.strictSame(node.textsTo(subscriber), [])
+  t.end()
+})
+
+test("a flood replaces its own oldest messages, and the flooder's last one arrives", (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.warmUp()
+  node.send('light', 'ann')
+  for (let n = 0; n < 1000; n++) node.send(`${n}`.padEnd(1000), 'flooder')
+  compare(t, node.engine.measureMemory().clientBytes, '>', maxUserBytes / 2)
+  node.pass(tickMs)
+  const texts = node.textsTo(subscriber)
+  t.strictSame([texts[0], texts.at(-1)], ['light', '999'.padEnd(1000)])
+  compare(t, texts.length, '<=', maxUserBytes / 1000)
+  t.equal(node.dropped, 1001 - texts.length)
+  t.end()
+})
+
+test('when the memory for waiting messages is full, a light user still gets in', (t) => {
+  const node = new Node({ maxMemory: 2 ** 22 })
+  const subscriber = node.listen()
+  node.warmUp()
+  for (let n = 0; n < 1000; n++) node.send('x'.repeat(1000), `flooder-${n % 4}`)
+  node.send('light', 'ann')
+  node.pass(tickMs)
+  t.equal(node.textsTo(subscriber).at(-1), 'light')
+  compare(t, node.textsTo(subscriber).length, '<=', minBytes / 1000)
+  t.end()
+})
+
+test("a flood to many subscribers slows down its own user, and delays nobody else's messages", (t) => {
+  const node = new Node()
+  const [crowd] = Array.from({ length: 1000 }, () => node.listen(['large']))
+  const subscriber = node.listen()
+  const ticks = 40
+  for (let n = 0; n < ticks; n++) {
+    node.warmUp()
+    node.send(n, 'flooder', 'large')
+    node.send(n, 'ann')
+    node.pass(tickMs)
+    t.equal(node.textsTo(subscriber).at(-1), n)
+  }
+  node.pass(1000)
+  compare(t, node.writesTo(crowd ?? {}).length, '<=', ticks / 3)
+  t.equal(node.textsTo(crowd ?? {}).at(-1), ticks - 1)
+  t.end()
+})
+
+test('after much work, the node leaves time for other work, whoever has caused it', (t) => {
+  const node = new Node()
+  const [subscriber = {}] = Array.from({ length: 5000 }, () => node.listen())
+  node.send(1)
+  node.send(2)
+  node.pass(5000 * ephemeralLimits.nodePauseMs - 1)
+  t.strictSame(node.textsTo(subscriber), [1])
+  node.pass(tickMs)
+  t.strictSame(node.textsTo(subscriber), [1, 2])
+  t.end()
+})
+
+test("one user's subscriptions get a limited number of writes in a tick", (t) => {
+  const node = new Node()
+  const { maxSubscriberWrites } = ephemeralLimits
+  const greedy = Array.from({ length: 2 * maxSubscriberWrites }, () => node.listen(['a'], 'greedy'))
+  const subscriber = node.listen(['a'], 'ann')
+  node.send(1)
+  const served = node.effects.flatMap((each) => (each.type === 'ephemeral' ? each.subscribers : []))
+  t.ok(served.includes(subscriber) && served.includes(greedy[0] ?? {}))
+  compare(t, served.length, '<=', maxSubscriberWrites + 1)
+  t.end()
+})
+
+test('the sequence numbers of senders stay within their memory, and are forgotten in time', (t) => {
+  const { minRememberedMs } = ephemeralLimits
+  const sequences = new Sequences(10_000)
+  for (let n = 0; n < 1000; n++) sequences.tryAdvance(fromPeer(1, { producer: `p${n}` }))
+  compare(t, sequences.bytes, '<=', 11_000)
+  sequences.tryAdvance(fromPeer(1))
+  for (const ms of [0, minRememberedMs - 1]) sequences.expire(ms)
+  t.notOk(sequences.tryAdvance(fromPeer(1)))
+  sequences.expire(minRememberedMs)
+  t.equal(sequences.bytes, 0)
+  t.end()
+})

@@ -1,0 +1,102 @@
+// Ephemeral messages in the client's state machine: their two routes, their refusals, and a subscription's filter.
+import { test } from 'tap'
+import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
+import { EphemeralFilter, ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
+import { errorFrame, messageFrame, Script } from './script.js'
+
+const ephemeral = { ephemeral: true }
+const unstored = { id: '', replicas: 0 }
+
+const frameOf = (sequence: number, producer = 'p'): object => ({
+  ...{ type: 'message', subscription: 0, channel: 'news', message: { sequence } },
+  ...{ ephemeral: true, producer, sequence },
+})
+
+/** Returns a client whose subscription is open on a WebSocket. */
+const connect = (backlog = new Backlog('now', 1000)) => {
+  const script = new Script({ transport: 'ws' })
+  const subscription = script.subscribe('news', { backlog })
+  const socket = script.last.accept()
+  const published = () => socket.sent.filter(({ type }) => type === 'publish') as unknown as Record<string, string>[]
+  return { script, subscription, socket, published }
+}
+
+test('a message goes on the open WebSocket, and a large one over HTTP, with the same producer', (t) => {
+  const { script, published } = connect()
+  t.strictSame(script.publish('news', ephemeral).value, unstored)
+  t.equal(script.callsTo('publish').length, 0)
+  script.publish('news', ephemeral, { json: JSON.stringify({ text: 'x'.repeat(ephemeralClientLimits.maxFrameSize) }) })
+  const key = published()[0]?.['key'] ?? ''
+  t.match(script.lastTo('publish').body, { ephemeral: true, messages: [{ key: key.replace(/0$/, '1') }] })
+  t.equal(published().length, 1)
+  t.end()
+})
+
+test('a client that has paused takes a new producer id', (t) => {
+  const { script, published } = connect()
+  script.publish('news', ephemeral)
+  script.run(ephemeralClientLimits.maxPauseMs + 1)
+  script.publish('news', ephemeral)
+  t.equal(new Set(published().map((frame) => frame['key']?.split(':')[1])).size, 2)
+  t.end()
+})
+
+test('over HTTP, a message delays no ordinary one, and its timeout goes to onError', (t) => {
+  const script = new Script()
+  const waiting = script.publish('news', ephemeral)
+  const ordinary = script.publish('news')
+  t.match(script.last.confirm().body, { sequence: 0 })
+  t.ok(ordinary.value)
+  t.equal(
+    script.runUntil(() => waiting.value),
+    ephemeralClientLimits.timeoutMs,
+  )
+  t.strictSame([waiting.value, waiting.error, script.reports.length], [unstored, undefined, 1])
+  t.end()
+})
+
+test('a refusal for load goes to onError, any other is tried over HTTP, and the WebSocket stays open', (t) => {
+  const { script, socket, published } = connect()
+  for (const _ of [1, 2]) script.publish('news', ephemeral)
+  const [first, second] = published()
+  socket.send(errorFrame('too_many_requests', { id: first?.['id'] }))
+  t.match(script.reports, [{ name: 'RefusedError', code: 'too_many_requests', status: 429 }])
+  socket.send(errorFrame('forbidden', { id: second?.['id'] }))
+  t.match(script.callsTo('publish'), [{ body: { messages: [{ key: second?.['key'] }] } }])
+  t.ok(socket.isOpen)
+  t.end()
+})
+
+test('the refusal of a message that is no longer remembered is reported', (t) => {
+  const { script, socket, published } = connect()
+  for (let n = 0; n <= ephemeralClientLimits.maxSent; n++) script.publish('news', ephemeral)
+  socket.send(errorFrame('forbidden', { id: published()[0]?.['id'] }))
+  t.match(script.reports, [{ code: 'forbidden', status: 403 }])
+  t.end()
+})
+
+test('an event repeats the cursor, and no message comes twice or late, also from another node', (t) => {
+  const { script, subscription, socket } = connect()
+  socket.send(frameOf(1), messageFrame(0, 'c1'), frameOf(3)).fail()
+  script.awaitRetry()
+  t.match(script.last.accept().subscriptions, [{ from: 'c1' }])
+  script.last.send(frameOf(2), frameOf(3), frameOf(0, 'q'))
+  const events = subscription.take().map(({ id, message }) => `${id} ${message?.['sequence']}`)
+  t.strictSame(events, ['c0 1', 'c1 undefined', 'c1 3', 'c0 0'])
+  t.end()
+})
+
+test('a slow application loses ephemeral messages, and its subscription does not pause for them', (t) => {
+  const { subscription, socket } = connect(new Backlog('now', 10))
+  socket.send(...Array.from({ length: 100 }, (_, n) => frameOf(n)), messageFrame(0, 'c1'))
+  t.notOk(subscription.backlog.isFull)
+  t.equal(subscription.take().length, 6)
+  t.end()
+})
+
+test('a subscription forgets the sender that has been silent longest', (t) => {
+  const filter = new EphemeralFilter()
+  for (let n = 0; n <= ephemeralClientLimits.maxSenders; n++) filter.tryAdvance({ producer: `${n}` })
+  t.strictSame([filter.tryAdvance({ producer: '1' }), filter.tryAdvance({ producer: '0' })], [false, true])
+  t.end()
+})
