@@ -1,6 +1,6 @@
 // Sends a random mix of messages to WebSocket clients, directly and through each shipped proxy configuration, and
 // checks that they have decoded every message exactly. The mix has three channels, all sizes, a late join, resumes, and
-// stalls during which deliveries are skipped.
+// stalls during which ordinary messages are skipped and ephemeral ones are dropped.
 import { isDeepStrictEqual } from 'node:util'
 import type { Test } from 'tap'
 import type { NodeRuntime } from '../../../src/server/node/node.js'
@@ -39,6 +39,7 @@ export class Mix {
   readonly #prng = new Prng(`${seed}/compression`)
   readonly #sent: Payload[] = []
   readonly #receivers: Receiver[] = []
+  #stalls = 0
   /** The words of each channel's latest message. */
   readonly #states = new Map<string, string[]>()
 
@@ -116,6 +117,11 @@ export class Mix {
         all.filter(({ channel, isEphemeral }) => channel === name && !isEphemeral).map(({ n }) => n),
       )
     t.strictSame(listOrdinary(received), listOrdinary(this.#sent), `${name}: none is missing`)
+    t.ok(
+      received.some(({ isEphemeral, text }) => isEphemeral && text.length > 2000),
+      `${name}: ephemeral ones arrive`,
+    )
+    t.ok(received.length < this.#sent.length, `${name}: and some are dropped`)
   }
 
   get #connections() {
@@ -136,9 +142,11 @@ export class Mix {
     await this.#waitForSubscriptions(3)
   }
 
-  /** Holds back the output of some connections until their send buffers are full, and publishes meanwhile. */
+  /** Holds back the output of connections until their send buffers are full, and publishes meanwhile. */
   async #stall(): Promise<void> {
-    const stalled = this.#connections.filter((_, i) => i % 4 > 0)
+    // The first stall affects all connections. The next one spares some, whose dictionaries then differ.
+    const stalled = this.#connections.filter((_, i) => i % 4 >= this.#stalls)
+    this.#stalls++
     for (const { socket } of stalled) socket.cork()
     while (!stalled.every(({ socket }) => socket.writableNeedDrain)) await this.#publish('b', 100_000)
     await this.#publishSome(6)
@@ -154,6 +162,7 @@ export class Mix {
       if (prng.chance(0.3)) channel = prng.pick(names)
       const length = prng.pick([10, 450, 3000, 3000, 3000, 12_000, 28_000, 45_000])
       await this.#publish(channel, length)
+      if (i % 2 === 0) await this.#publish(channel, prng.pick([10, 3000, 3000]), { isEphemeral: true })
     }
   }
 
