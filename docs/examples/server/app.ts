@@ -9,7 +9,7 @@ export const app = express().use(login, express.json())
 
 app.get('/api/session', (_request, response) => response.json({ user: response.locals.user, servers }))
 
-app.get('/api/token', async (_request, response) => response.type('text').send(await tokenFor(response.locals.user)))
+app.post('/api/token', async (_request, response) => response.type('text').send(await tokenFor(response.locals.user)))
 
 app.post('/api/chat', async (request, response) => {
   const { text, key } = request.body ?? {}

@@ -94,7 +94,10 @@ export const computeRetryMs = ({ atMs }: Revocation, { issuedMs, checkedVersion 
   const { maxSkewMs, minRetryMs, maxRetryMs } = revocationLimits
   if (checkedVersion !== undefined) return minRetryMs
   if (issuedMs === undefined) return undefined
-  const waitMs = Math.ceil(atMs + maxSkewMs - issuedMs)
+  // Most signers round `iat` down to a whole second, so their tokens stay covered until the next one.
+  const coveredUntilMs = atMs + maxSkewMs
+  const isRounded = issuedMs % 1000 === 0
+  const waitMs = Math.ceil((isRounded ? 1000 * Math.floor(coveredUntilMs / 1000 + 1) : coveredUntilMs) - issuedMs)
   return Math.min(maxRetryMs, Math.max(minRetryMs, waitMs))
 }
 

@@ -132,7 +132,7 @@ const sharedOptions = ['signal', 'connectTimeoutMs', 'onStatus', 'onError']
 
 const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'ephemeral', 'onError', 'timeoutMs', 'signal'],
-  subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', ...sharedOptions],
+  subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', 'onRemoved', ...sharedOptions],
   history: ['from', 'text', 'connectTimeoutMs', 'signal'],
   presence: ['member', 'info', 'onJoin', 'onLeave', 'onUpdate', 'onChange', ...sharedOptions],
   selection: ['channels', 'patterns'],
@@ -264,7 +264,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /**
    * Publishes a JSON object to one or more channels. The message is delivered once, even if the client has to retry at
    * another node. Messages published in the same tick are batched into one request, and all messages of a client keep
-   * their order. A message published to several channels has one id, and reaches each subscription once.
+   * their order. Only while the token function fails, a channel that awaits its grant lets other channels pass. A message published to several channels has one id, and reaches each subscription once.
    *
    * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
    * message again with that error's `key`. After `RefusedError`, `UnreachableError` or `ClosedError`, the message was
@@ -745,10 +745,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /** Calls the application's token function in a microtask, and passes the result to the state machine. */
-  #fetchToken({ call, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
+  #fetchToken({ call, channels, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
     const { token: source } = this.#options
     Promise.resolve()
-      .then(() => (typeof source === 'function' ? source(isRefused) : source))
+      .then(() => (typeof source === 'function' ? source({ channels, isRefused }) : source))
       .then(
         (token) => this.#step({ type: 'token', call, token }),
         (error) => this.#step({ type: 'tokenFailed', call, error }),

@@ -17,7 +17,14 @@ export type { ConnectionStatus } from './connection-status.js'
 export * from './core/errors.js'
 export type { BusEvent, Content, Gap, Message } from './core/event.js'
 export type { SubscriptionStatus } from './core/multiplexer-entry.js'
-export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
+export type {
+  BackoffOptions,
+  ConnectOptions,
+  Token,
+  TokenRequest,
+  TokenResponse,
+  TransportName,
+} from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'
 export type { ChannelEvent, Occupancy, OccupancyQuery, UserEvent, Watcher, WatchOptions } from './occupancy.js'
 export type { Member, Presence, PresenceOptions, Room } from './presence.js'

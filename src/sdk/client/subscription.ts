@@ -2,7 +2,7 @@
 // a node, and hands them to the application one at a time, through `for await` or a handler. It advances and saves its
 // cursor only after an event has been processed.
 import { Backlog } from './core/backlog.js'
-import { CarillonError, ClosedError } from './core/errors.js'
+import { CarillonError, ClosedError, type RefusedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
 import { getErrorMessage } from './core/failure.js'
 import type { ClientInput } from './core/machine.js'
@@ -52,6 +52,11 @@ export interface SubscribeOptions {
    * delivered.
    */
   readonly onCaughtUp?: (() => unknown) | undefined
+  /**
+   * Called if the user has lost access to some of the subscription's channels or patterns, which `error.channels` lists.
+   * The subscription continues with the others. By default, the error goes to `onError`.
+   */
+  readonly onRemoved?: ((error: RefusedError) => unknown) | undefined
   /**
    * Receives the error that ends the subscription. Also receives errors from the handler and from saving the cursor,
    * which do not end the subscription.
@@ -253,6 +258,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
       connectTimeoutMs,
       onReceived: received,
       onStatus: changed,
+      onRemoved: (error) => this.#onRemoved(error),
     }
     this.#owner.step({ type: 'subscribe', subscriber: this.#subscriber })
   }
@@ -326,6 +332,13 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#owner.report(status.error, onError, isReadByLoop)
     this.#wake()
     if (!this.#isRead) void this.close()
+  }
+
+  #onRemoved(error: RefusedError): void {
+    const { onRemoved, onError } = this.#options
+    if (this.#state !== 'open') return
+    if (onRemoved) void this.#owner.call('onRemoved', () => onRemoved(error), onError)
+    else this.#owner.report(error, onError)
   }
 
   #notifyStatus(status: SubscriptionStatus): void {

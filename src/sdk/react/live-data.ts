@@ -4,15 +4,15 @@ import { checkOptions } from '../client/core/options.js'
 import type { Bus, CarillonError } from '../client/public.js'
 import type { Target } from './channels.js'
 import { useProvided } from './context.js'
-import { Source, useSource } from './source.js'
+import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
 export interface LiveDataOptions {
   /** Sends the requests. Wrap the global `fetch` to add headers or credentials. */
   readonly fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined
 }
 
-export interface LiveDataResult<Data> {
-  /** The latest response. Undefined until the first one has arrived. */
+export interface LiveDataResult<Data> extends HookStatus {
+  /** The latest response. Undefined until the first one has arrived, and after the user has lost access. */
   readonly data: Data | undefined
   /**
    * Why `data` may be out of date. A `CarillonError` means that the subscription has ended. Any other error is that of
@@ -72,9 +72,14 @@ class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions>
     const reload = this.#createLoader(signal)
     this.bus.subscribe(this.target, reload, {
       signal,
+      // The subscription continues with its other channels, and the API returns what the user may still see.
+      onRemoved: (error) => {
+        this.end(error)
+        if (!this.runPendingRetry()) reload()
+      },
       onStatus: (status) => {
         if (status.type === 'connected') reload()
-        this.checkEnd(status, signal)
+        this.onStatus(status, signal)
       },
     })
     reload()
@@ -82,7 +87,7 @@ class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions>
 
   protected end(error: CarillonError): void {
     this.#endedBy = error
-    this.set({ error })
+    this.set(isAccessLost(error) ? { error, data: undefined } : { error })
   }
 
   /**

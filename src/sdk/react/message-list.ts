@@ -52,6 +52,15 @@ export class MessageList {
     while (this.expiresAt <= nowMs) this.#dropOldest(this.#arrivals)
   }
 
+  /** Drops the messages of the channels for which `isLost` returns true. */
+  dropChannels(isLost: (channel: string) => boolean): void {
+    for (const [key, { channel }] of this.#messages) {
+      if (!isLost(channel)) continue
+      this.#messages.delete(key)
+      this.#arrivals.delete(key)
+    }
+  }
+
   clear(): void {
     this.#messages.clear()
     this.#arrivals.clear()

@@ -4,14 +4,14 @@ import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
 import type { Bus, CarillonError, Content, Presence, PresenceOptions, Room } from '../client/public.js'
 import { useProvided } from './context.js'
-import { Source, useSource } from './source.js'
+import { type HookStatus, Source, useSource } from './source.js'
 
 export interface UsePresenceOptions<Info = Content> extends Pick<PresenceOptions<Info>, 'info'> {
   /** False to watch the room without joining it. A provider without a user always only watches. Default: true. */
   readonly join?: boolean | undefined
 }
 
-export interface PresenceResult<Info = Content> extends Room<Info> {
+export interface PresenceResult<Info = Content> extends Room<Info>, HookStatus {
   /** True until the first member list arrives. */
   readonly isLoading: boolean
   /** Why the room is no longer followed, such as a missing permission or a ban. The list is then empty. */
@@ -67,11 +67,12 @@ class PresenceSource<Info extends object> extends Source<PresenceResult<Info>> {
 
   protected subscribe(signal: AbortSignal): void {
     if (!this.room) return
+    if (this.state.members.length === 0) this.set({ isLoading: true })
     this.#presence = this.bus.presence(this.room, {
       ...this.membership,
       signal,
       onChange: (room) => this.set({ ...room, isLoading: false, error: undefined }),
-      onStatus: (status) => this.checkEnd(status, signal),
+      onStatus: (status) => this.onStatus(status, signal),
     })
   }
 

@@ -2,19 +2,21 @@
 
 // The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
 import { connect } from 'carillon/client'
-import type { Bus, CarillonError, ConnectOptions } from '../client/public.js'
+import { decodeClaims } from '../client/core/claims.js'
+import type { Bus, CarillonError, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
 
-type TokenResult = string | null | undefined
+type TokenResult = TokenResponse | null | undefined
 
 export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'> {
   /**
-   * The URL of your route that returns a token for the signed-in user, as text or as `{ "token": "…" }`. The client
-   * sends a GET request with the page's cookies, and repeats it before each token expires. Status 401 or 403, or a
-   * redirect to an HTML page, means that the user is signed out. Other failures are retried.
+   * The URL of your token route, such as one from `createTokenRoute`. The client posts `{ "channels": […] }` with the
+   * page's cookies, when it needs another channel and before its tokens expire. The response is a token as text, or
+   * `{ "token": "…", "grants": […] }`. Status 401 or 403, or a redirect to an HTML page, means that the user is signed
+   * out. Other failures are retried.
    */
   readonly tokenUrl?: string | undefined
   /** Replaces `tokenUrl`, and works as in `connect`. A function returns null if the user is signed out. */
-  readonly token?: string | ((isRefused: boolean) => TokenResult | PromiseLike<TokenResult>) | undefined
+  readonly token?: string | ((request: TokenRequest) => TokenResult | PromiseLike<TokenResult>) | undefined
   /**
    * Called if `user` gets no more tokens, because the session has expired or another tab has changed the user. The
    * client disconnects when its token expires, and resumes if the same user signs in again.
@@ -47,7 +49,7 @@ export class Session {
     const hasTokens = (token ?? tokenUrl) !== undefined
     this.bus = connect({
       ...others,
-      token: hasTokens ? (isRefused) => this.#getToken(isRefused) : undefined,
+      token: hasTokens ? (request) => this.#getToken(request) : undefined,
       onError: this.report,
       onPublishRetry: (reason) => this.options.onPublishRetry?.(reason),
     })
@@ -63,23 +65,23 @@ export class Session {
    * Returns the user's next token, and throws if the user is signed out. The client then keeps asking, so it recovers
    * if the user signs in again, also in another tab.
    */
-  async #getToken(isRefused: boolean): Promise<string> {
-    const token = this.#isClosed ? undefined : await this.#requestToken(isRefused)
+  async #getToken(request: TokenRequest): Promise<TokenResponse> {
+    const token = this.#isClosed ? undefined : await this.#requestToken(request)
     // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
     if (this.#isClosed) return new Promise(() => {})
     if (token === null || token === undefined) throw this.#signOut('the user is signed out')
 
-    const subject = readSubject(token)
+    const subject = decodeClaims(typeof token === 'string' ? token : token.token).sub?.toString()
     const isOtherUser = this.user !== undefined && subject !== undefined && subject !== this.user
     if (isOtherUser) throw this.#signOut(`the token's sub is "${subject}", but the provider's user is "${this.user}"`)
     this.#isSignedOut = false
     return token
   }
 
-  #requestToken(isRefused: boolean): TokenResult | PromiseLike<TokenResult> {
+  #requestToken(request: TokenRequest): TokenResult | PromiseLike<TokenResult> {
     const { token, tokenUrl = '' } = this.options
-    if (typeof token === 'function') return token(isRefused)
-    return token ?? fetchToken(tokenUrl)
+    if (typeof token === 'function') return token(request)
+    return token ?? fetchToken(tokenUrl, request)
   }
 
   /** Tells the application once that the user is signed out, and returns an error with this reason. */
@@ -95,9 +97,13 @@ export class Session {
 export const logError = (error: unknown): void => console.error('carillon:', error)
 
 /** Requests a token from the application's route. Returns null if the user is signed out. */
-const fetchToken = async (url: string): Promise<string | null> => {
-  const request = { cache: 'no-store', signal: AbortSignal.timeout(tokenTimeoutMs) } as const
-  const response = await fetch(url, request)
+const fetchToken = async (url: string, { channels }: TokenRequest): Promise<TokenResponse | null> => {
+  const response = await fetch(url, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify({ channels }),
+    signal: AbortSignal.timeout(tokenTimeoutMs),
+  })
   const type = response.headers.get('content-type') ?? ''
   const isLoginPage = response.ok && response.redirected && type.includes('html')
   if (isLoginPage || response.status === 401 || response.status === 403) return null
@@ -106,18 +112,7 @@ const fetchToken = async (url: string): Promise<string | null> => {
   const text = await response.text()
   if (!/^\s*[{"]/.test(text)) return text
   const body = JSON.parse(text)
-  const token: unknown = body.token ?? body
-  if (typeof token !== 'string') throw new Error(`${url} must respond with a token, as text or as {"token":"…"}`)
-  return token
-}
-
-/** Returns the `sub` claim of a JSON Web Token, without verifying it. Returns undefined for any other kind of token. */
-const readSubject = (token: string): string | undefined => {
-  try {
-    const base64 = (token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/')
-    const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0))
-    return JSON.parse(new TextDecoder().decode(bytes)).sub?.toString()
-  } catch {
-    return undefined
-  }
+  const hasToken = typeof (body.token ?? body) === 'string'
+  if (!hasToken) throw new Error(`${url} must respond with a token, as text or as {"token":"…"}`)
+  return body
 }

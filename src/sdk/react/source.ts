@@ -1,7 +1,24 @@
 // `Source`, the state of one hook for one channel or room, and `useSource`, which renders that state.
-import { ClosedError } from 'carillon/client'
+import { ClosedError, RefusedError } from 'carillon/client'
 import { useEffect, useInsertionEffect, useState } from 'react'
 import type { Bus, CarillonError, SubscriptionStatus } from '../client/public.js'
+
+/** What every hook that subscribes says about its subscription. */
+export interface HookStatus {
+  /** True while the hook waits for a node or for the application's token route. It needs no action of yours. */
+  readonly isWaiting: boolean
+  /**
+   * Subscribes again after an `error`, for example when the user has been granted access. Without an error, it changes
+   * nothing that the hook shows. It is the same function until the hook's arguments change.
+   */
+  readonly retry: () => void
+}
+
+type SourceState = HookStatus & { readonly error: Error | undefined }
+
+/** True if the user has no access any more, so that a hook must drop what it has received. */
+export const isAccessLost = (error: unknown): boolean =>
+  error instanceof RefusedError && (error.code === 'forbidden' || error.code === 'unauthorized')
 
 /**
  * A hook creates a new source for each client and channel, and renders only the state of its current source. So the
@@ -9,32 +26,52 @@ import type { Bus, CarillonError, SubscriptionStatus } from '../client/public.js
  *
  * React may open a source again after closing it, in StrictMode or when a hidden Activity is shown. The state remains.
  */
-export abstract class Source<State extends { readonly error: Error | undefined }, Callbacks = object> {
+export abstract class Source<State extends SourceState, Callbacks = object> {
   /**
    * The callbacks of the latest rendering. Undefined as soon as React has committed another source, although this one
    * is closed a little later. Otherwise a message of the old channel could reach a handler after the change.
    */
   callbacks: Callbacks | undefined
+  readonly initial: State
   #state: State
+  #opened: AbortController | undefined
+  /**
+   * True if `retry` was called without an error. The application's earlier "no" may still be on its way, and must then
+   * not be the last word.
+   */
+  #isRetryPending = false
   #render: ((state: State) => void) | undefined
 
   constructor(
     protected readonly bus: Bus,
-    readonly initial: State,
+    initial: Omit<State, keyof HookStatus>,
   ) {
-    this.#state = initial
+    this.initial = { ...initial, isWaiting: false, retry: () => this.#retry() } as State
+    this.#state = this.initial
   }
 
   /** Subscribes, and renders each new state until the returned function is called. */
   open(render: (state: State) => void): () => void {
-    const opened = new AbortController()
     this.#render = render
-    if (this.bus.status.type === 'closed') this.end(new ClosedError())
-    else this.subscribe(opened.signal)
+    this.#restart()
     return () => {
       this.#render = undefined
-      opened.abort()
+      this.#opened?.abort()
     }
+  }
+
+  #restart(): void {
+    this.#opened?.abort()
+    this.#opened = new AbortController()
+    this.#isRetryPending = false
+    this.set({ error: undefined, isWaiting: false } as Partial<State>)
+    if (this.bus.status.type === 'closed') this.end(new ClosedError())
+    else this.subscribe(this.#opened.signal)
+  }
+
+  #retry(): void {
+    if (this.#render && this.#state.error) this.#restart()
+    else this.#isRetryPending = true
   }
 
   /** Starts the work, which must stop when the signal aborts. */
@@ -55,9 +92,27 @@ export abstract class Source<State extends { readonly error: Error | undefined }
     this.#render?.(this.#state)
   }
 
-  /** Calls `end` if a subscription has failed, or if its client was closed. `signal` is the subscription's own. */
-  protected checkEnd(status: SubscriptionStatus, signal: AbortSignal): void {
-    if (status.type === 'ended' && !signal.aborted) this.end(status.error ?? new ClosedError())
+  /**
+   * Shows a subscription's status, and calls `end` if it has failed or its client was closed. `signal` is the
+   * subscription's own.
+   */
+  protected onStatus(status: SubscriptionStatus, signal: AbortSignal): void {
+    if (signal.aborted) return
+    this.set({ isWaiting: status.type === 'waiting' } as Partial<State>)
+    if (status.type !== 'ended') return
+    this.end(status.error ?? new ClosedError())
+    if (!isAccessLost(status.error)) return
+    // The abort also ends the source's other work, which could bring the data back.
+    queueMicrotask(() => {
+      if (!signal.aborted && !this.runPendingRetry()) this.#opened?.abort()
+    })
+  }
+
+  /** Subscribes again and returns true if `retry` was called before the current error arrived. */
+  protected runPendingRetry(): boolean {
+    const isPending = this.#isRetryPending
+    if (isPending) this.#restart()
+    return isPending
   }
 }
 
@@ -65,7 +120,7 @@ export abstract class Source<State extends { readonly error: Error | undefined }
  * Keeps a source open while the component is mounted, and returns its state. This uses `useState` rather than
  * `useSyncExternalStore`, which would render synchronously for each message, and keep interrupting transitions.
  */
-export const useSource = <State extends { readonly error: Error | undefined }, Callbacks>(
+export const useSource = <State extends SourceState, Callbacks>(
   source: Source<State, Callbacks>,
   callbacks: Callbacks,
 ): State => {

@@ -1,5 +1,6 @@
 // `useSubscription`, which turns a subscription into a list of messages, or passes its events to a handler.
 import { useMemo } from 'react'
+import { covers } from '../client/core/claims.js'
 import { checkOptions } from '../client/core/options.js'
 import type {
   Bus,
@@ -8,24 +9,29 @@ import type {
   Gap,
   Handler,
   Message,
+  RefusedError,
   SubscribeOptions,
   Subscription,
 } from '../client/public.js'
 import type { MessageOf, Target } from './channels.js'
 import { useProvided } from './context.js'
 import { type ListOptions, MessageList } from './message-list.js'
-import { checkPositive, Source, useSource } from './source.js'
+import { checkPositive, type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
 export interface UseSubscriptionOptions extends ListOptions, Pick<SubscribeOptions, 'from' | 'onStatus'> {}
 
-export interface SubscriptionResult<Messages = Message> {
+export interface SubscriptionResult<Messages = Message> extends HookStatus {
   /** The messages so far, oldest first. Each has an `id`, which can be its key in a list. */
   readonly messages: readonly Messages[]
   /** The latest gap, if the subscription has ever missed messages. */
   readonly gap: Gap | undefined
   /** True until the subscription is established and has replayed the messages that `from` asks for. */
   readonly isLoading: boolean
-  /** Why the subscription has ended, such as a missing permission or a ban. A lost connection is no error. */
+  /**
+   * Why the subscription has ended, such as a missing permission or a ban. A lost connection is no error. If the user has
+   * lost access, `messages` is empty. If the user has lost only the channels in `error.channels`, the hook drops their
+   * messages, and continues with the others.
+   */
   readonly error: CarillonError | undefined
 }
 
@@ -132,7 +138,7 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
   /** A source that is opened again resumes from its cursor, so it neither misses nor repeats a message. */
   protected subscribe(signal: AbortSignal): void {
     const previous = this.#subscription
-    this.set({ error: undefined })
+    if (!previous) this.set({ isLoading: Boolean(this.target) })
     this.#subscribeFrom(previous?.cursor ?? this.options.from, signal)
 
     signal.addEventListener('abort', () => clearTimeout(this.#expiry))
@@ -141,6 +147,17 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
 
   protected end(error: CarillonError): void {
     this.set({ error, isLoading: false })
+    if (!isAccessLost(error) || this.hasHandler) return
+    // Without its cursor, a retry fills the list anew.
+    this.#subscription = undefined
+    this.#list.clear()
+    this.set({ messages: [], gap: undefined })
+  }
+
+  #onRemoved(error: RefusedError): void {
+    this.#list.dropChannels((channel) => covers(error.channels, channel))
+    this.set({ error, messages: this.#list.toArray() })
+    this.runPendingRetry()
   }
 
   #subscribeFrom(from: string | undefined, signal: AbortSignal): void {
@@ -149,9 +166,10 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
       from,
       signal,
       onCaughtUp: () => queueMicrotask(() => this.set({ isLoading: false })),
+      onRemoved: (error) => this.#onRemoved(error),
       onStatus: (status) => {
         if (subscription !== this.#subscription || signal.aborted) return undefined
-        this.checkEnd(status, signal)
+        this.onStatus(status, signal)
         return this.callbacks?.onStatus?.(status)
       },
     })

@@ -1,4 +1,4 @@
-// The arguments of `signToken`, which `index.ts` and `server/auth/sign-token.ts` share. It imports nothing, because
+// The arguments of `signToken`, which `sign.ts` and `server/auth/sign-token.ts` share. It imports nothing, because
 // edge runtimes load it.
 
 /**

@@ -25,7 +25,7 @@ const printedFiles = {
   'app/api/chat/route.ts': guide('waitUntil: after'),
   'app/realtime.tsx': serverlessGuide('<CarillonProvider'),
   'app/layout.tsx': serverlessGuide('function Layout'),
-  'app/api/token/route.js': serverlessGuide('signToken').replace("SECRET ?? ''", '$&, { expiresIn: 10 }'),
+  'app/api/token/route.js': serverlessGuide('createTokenRoute').replace("SECRET ?? '',", '$& expiresIn: 10,'),
 }
 
 /** What the guide leaves to the application. A request is from Ann, unless its cookie `user` says otherwise. */

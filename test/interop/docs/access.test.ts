@@ -60,7 +60,7 @@ test('the printed node and API key serve the whole application', async (t) => {
         }
       },
       UnauthorizedError,
-      fetch: async () => (isBanned ? new Response(null, { status: 401 }) : new Response(await sign())),
+      fetch: async () => (isBanned ? new Response(null, { status: 401 }) : Response.json({ token: await sign() })),
       console: { log: (first: { text?: string }) => lines.push(first.text ?? first) },
     })
     await until('it has subscribed', () => lines.length > 0)

@@ -170,7 +170,7 @@ test('two users get everything once, while tokens expire and a node is stopped a
   await ann.page.waitForSelector('.members li:has-text("Bo")', { state: 'detached' })
   t.strictSame(bo.errors, [])
   const { request } = bo.page
-  t.equal((await request.get(`${url}/api/token`)).status(), 401, 'a user who has logged out gets no token')
+  t.equal((await request.post(`${url}/api/token`)).status(), 401, 'a user who has logged out gets no token')
   t.equal((await request.post(`${url}/login`, { form: { name: '*' } })).status(), 400, 'a name is not a pattern')
   t.equal((await request.get(`${url}/@fs${folder}/jwt-secret`)).status(), 403, 'Vite does not serve the secret')
 })

@@ -6,7 +6,6 @@ import { signToken } from '../../../src/index.js'
 import { connect } from '../../../src/sdk/client/index.js'
 import { Cli } from '../../support/cli.js'
 import { ProcessCluster } from '../../support/node-processes.js'
-import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
@@ -84,45 +83,4 @@ test('the example subscriber', async (t) => {
     }
     await receivesAll('each of its nodes has crashed')
   })
-})
-
-test('the design for a SaaS product isolates customers and projects, and can remove access', async (t) => {
-  const apiKey = 'the-key-of-the-backend'
-  const { url } = await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKey })
-  const example = blockWith('docs/guides/channels-and-permissions.md', 'createToken')
-    .replace('http://127.0.0.1:7400', url)
-    .replace("'jwt-secret'", "new URL('jwt-secret', import.meta.url)")
-    .replace('process.env.CARILLON_API_KEY', `'${apiKey}'`)
-  const folder = projectWith(t, { 'backend.js': example, 'jwt-secret': secret })
-  const { createToken, busFor } = await import(join(folder, 'backend.js'))
-  const user = { id: 42, customerId: 1, projectIds: [7] }
-  const connectTo = (tenant: string) => {
-    const bus = connect({ servers: [url], tenant, token: () => createToken(user), onError: () => {} })
-    t.teardown(() => bus.close())
-    return bus
-  }
-  const bus = connectTo('customer-1')
-  const forbidden = { code: 'forbidden' }
-  await t.rejects(connectTo('customer-2').subscribe('announcements').ready, forbidden, 'another customer')
-  await t.rejects(bus.subscribe('project:70:tasks').ready, forbidden, 'another project')
-  await t.rejects(bus.publish('project:7:tasks', {}), forbidden, 'a channel of the backend')
-  await t.resolves(bus.publish('project:7:typing', {}))
-  await t.resolves(bus.presence('project:7', { member: '42' }).ready)
-
-  const received: unknown[] = []
-  const news = bus.subscribe('announcements', ({ message }) => void received.push(message?.['customerId']))
-  const tasks = bus.subscribe('project:7:tasks')
-  await Promise.all([news.ready, tasks.ready])
-  user.projectIds = [8]
-  await t.resolves(bus.subscribe('project:8:tasks').ready, 'new access needs no reload')
-  await t.rejects(tasks.done, forbidden, 'a token refresh removes access')
-
-  const current = bus.subscribe('project:8:tasks')
-  await current.ready
-  user.projectIds = []
-  await busFor(1).revoke('42')
-  await t.rejects(current.done, forbidden, 'a revocation removes access')
-  for (const customerId of [2, 1]) await busFor(customerId).publish('announcements', { customerId })
-  await until('the announcement', () => received.length > 0)
-  t.strictSame(received, [1], 'the other subscriptions continue, within their tenant')
 })

@@ -62,12 +62,16 @@ test('the route handlers work beside a node with workers', async (t) => {
   const node = await startProcess(t, [...flags, '--presence-timeout', '6', '--presence-grace', '0.5'], secrets)
   await node.answers('/readyz', 200)
   const env = { NEXT_PUBLIC_CARILLON_SERVERS: node.url, CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey }
-  const issue = await loadAtEdge(route.folder, 'signToken', env)
+  const issue = await loadAtEdge(route.folder, 'createTokenRoute', env)
   const notify = await loadAtEdge(route.folder, 'bus.publish', env)
   t.equal((await issue(undefined)).status, 401)
   t.equal((await notify({ id: 'ann' })).status, 403)
 
-  const browser = connect({ ...unhurried, servers: [node.url], token: async () => (await issue({ id: 'zoë' })).text() })
+  const browser = connect({
+    ...unhurried,
+    servers: [node.url],
+    token: async () => (await issue({ id: 'zoë' })).json() as Promise<{ token: string }>,
+  })
   const backend = connect({ ...unhurried, servers: [node.url], token: apiKey })
   t.teardown(() => Promise.all([browser.close(), backend.close()]))
   const texts: unknown[] = []

@@ -76,13 +76,18 @@ import('carillon/streams').then(({ readStream }) => readStream(bus, 'response:1'
 
 /** The modules that the routes for Next.js expect from the application. */
 const session = `declare module '@/session' {
-  export function currentUser(): Promise<{ id: string; isEditor: boolean } | undefined>
+  export function currentUser(request?: Request): Promise<{ id: string; isEditor: boolean } | undefined>
 }
 declare module '@/email' {
   export function sendEmail(userId: string, text: string): Promise<void>
 }
-declare module '@/boards' {
-  export function findPermittedBoards(userId: string, requested: string[]): Promise<string[]>
+declare module '@/members' {
+  export function findMemberships(user: string, ids: string[]): Promise<{ id: string; role: string }[]>
+  export function addMember(user: string, id: string): Promise<void>
+  export function deleteMember(user: string, id: string): Promise<void>
+}
+declare module '@/backend' {
+  export const bus: import('carillon/client').Bus
 }
 declare module '@/payments' {
   export function refundOrder(order: string): Promise<string>
@@ -230,6 +235,7 @@ bus./*^*/history({ patterns: 'a*' })
 bus./*^*/presence('a')
 carillon./*^*/signToken({}, 'secret')
 token./*^*/signToken({}, 'secret')
+token./*^*/createTokenRoute({ secret: '', user: () => 'a' })
 hooks./*^*/CarillonProvider({ bus, user: 'a' })
 hooks./*^*/useBus()
 hooks./*^*/useConnectionStatus()

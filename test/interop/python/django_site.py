@@ -1,36 +1,18 @@
-"""Uses the two Django recipes of docs/guides/python.md, which the test saves as views.py and publishing.py."""
+"""Uses the Django recipe of docs/guides/python.md, which the test saves as publishing.py."""
 import contextlib
-import types
 import uuid
 
 import django
 from django.conf import settings
 from django.db import transaction
-from django.test import RequestFactory
 
-import carillon
-from bus import SERVERS, bus
+from bus import bus
 from publishing import publish_on_commit
-from views import token
 
 settings.configure(DATABASES={'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}})
 django.setup()
 
-
-def get_token(**user):
-    request = RequestFactory().get('/token')
-    request.user = types.SimpleNamespace(**user)
-    return token(request)
-
-
-print(get_token(is_authenticated=False).status_code)
-page = carillon.Client(SERVERS, token=get_token(is_authenticated=True, pk=7).content.decode())
-try:
-    page.subscribe('user:8')
-except carillon.RefusedError as error:
-    print(error.code)
-
-subscription = page.subscribe('user:7')
+subscription = bus.subscribe('user:7')
 with contextlib.suppress(KeyError), transaction.atomic():
     publish_on_commit('user:7', {'text': 'rolled back'})
     raise KeyError

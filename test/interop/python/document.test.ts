@@ -20,7 +20,6 @@ const files = [
   'presence.py',
   'occupancy.py',
   'signed.py',
-  'views.py',
   'publishing.py',
   'with_asyncio.py',
   'write_and_read.py',
@@ -117,7 +116,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
 
   copyFileSync(fromRoot('test/interop/python/django_site.py'), join(folder, 'django_site.py'))
   const django = await python('django_site.py')
-  t.equal(django.stdout, '401\nforbidden\nbefore the commit\nafter the commit\n', 'Django')
+  t.equal(django.stdout, 'before the commit\nafter the commit\n', 'Django')
   t.match(django.stderr, /may be lost/)
 
   await t.test('while all nodes are down, each program raises, and a Django transaction commits', async (t) => {

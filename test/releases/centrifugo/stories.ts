@@ -303,7 +303,7 @@ const presence: readonly Story[] = [
     difference: {
       row: '`chanInfo`',
       centrifugo: ['ann presence:roles join info={chanInfo={role=host} client connInfo={name=Ann} user=ann}'],
-      carillon: ['ann presence:roles join info={client connInfo={name=Ann} user=ann}'],
+      carillon: ['ann presence:roles join info={client connInfo={role=host} user=ann}'],
     },
     async run(stage) {
       const ann = await stage.connect('ann', { connInfo: { name: 'Ann' }, chanInfo: { role: 'host' } })
@@ -403,7 +403,6 @@ const access: readonly Story[] = [
   },
   {
     title: 'a connection token grants no channel',
-    difference: { row: 'Connection token', centrifugo: ['ann connected'], carillon: ['ann disconnected code=3507'] },
     async run(stage) {
       const ann = await stage.start('ann', { carillonClaims: { subscribe: undefined, publish: undefined } })
       await ann.waitFor(/^(dis)?connected/)

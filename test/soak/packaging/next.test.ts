@@ -74,7 +74,7 @@ const createProject = (t: Test, port: number): string => {
     'app/realtime.js': withoutTypes(guide('<CarillonProvider')),
     'app/notifications.js': withoutTypes(blockWith('docs/guides/react.md', 'useLiveData')),
     'app/api/notify/route.js': guide('bus.publish'),
-    'app/api/token/route.js': guide('signToken'),
+    'app/api/token/route.js': guide('createTokenRoute'),
     'app/node/route.js': nodeRoute,
   }
   for (const [name, text] of Object.entries(files)) {
@@ -107,7 +107,7 @@ test('the recipe for Next.js builds, and its page gets messages', async (t) => {
     await view.page.route('**/api/notifications', (route) => route.fulfill({ json: titles }))
     await view.page.goto(url)
     await view.shows('li', /earlier/)
-    const token = await fetch(`${url}/api/token`, { headers: { 'x-user': 'nobody' } })
+    const token = await fetch(`${url}/api/token`, { method: 'POST', headers: { 'x-user': 'nobody' } })
     t.equal(token.status, 401, 'a token needs a login')
     const body = JSON.stringify({ to: 'ann', text: bundler })
     const notify = (user: string) => fetch(`${url}/api/notify`, { method: 'POST', headers: { 'x-user': user }, body })

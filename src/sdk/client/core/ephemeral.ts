@@ -4,6 +4,7 @@ import type { Frame } from './event.js'
 import { parseErrorFrame, rateLimitCode } from './failure.js'
 import type { Exchange, Network } from './network.js'
 import { encodeProperties, type Outbox, PublishCall, type PublishOptions } from './outbox.js'
+import type { Tokens } from './tokens.js'
 
 export const ephemeralClientLimits = {
   /** The default of `timeoutMs`. */
@@ -63,6 +64,7 @@ export class EphemeralSender {
 
   constructor(
     private readonly network: Network,
+    private readonly tokens: Tokens,
     readonly outbox: Outbox,
     private readonly createId: () => string,
     /** Passes an error to the application's `onError`. It is called only outside the steps of the state machine. */
@@ -80,8 +82,9 @@ export class EphemeralSender {
     const id = `${this.#sequence++}`
     const keyed = this.#withKey(publish, `carillon:${this.#producer}:${id}`)
     const properties = `"id":"${id}","ephemeral":true,"key":"${keyed.options.key}",${encodeProperties(keyed)}`
-    const text = `{"type":"publish",${properties}${keyed.json}}`
-    if (socket && text.length <= ephemeralClientLimits.maxFrameSize) {
+    const grantsField = this.#encodeGrants(publish)
+    const text = `{"type":"publish",${grantsField}${properties}${keyed.json}}`
+    if (socket && grantsField !== undefined && text.length <= ephemeralClientLimits.maxFrameSize) {
       setNewest(this.#sent, id, keyed, ephemeralClientLimits.maxSent)
       network.effects.push({ type: 'send', io: socket.exchange.io, text, isEphemeral: true })
       network.notify(() => publish.resolve(unstored))
@@ -89,6 +92,16 @@ export class EphemeralSender {
       this.#queued.set(publish, keyed)
       this.outbox.add(keyed)
     }
+  }
+
+  /** Returns the field with the grants that a message needs, or undefined if it must wait for the token function. */
+  #encodeGrants({ channel }: PublishCall): string | undefined {
+    const { tokens } = this
+    if (!tokens.grants.isOnRequest) return ''
+    const channels = [channel].flat().map(String)
+    if (channels.some((name) => tokens.awaitsGrant(name))) return undefined
+    const grants = tokens.grants.select('publish', channels)
+    return grants.length > 0 ? `"tokens":${JSON.stringify(grants)},` : ''
   }
 
   /** Returns a copy of a call that has a key, and whose failure goes to `onError` instead of the promise. */

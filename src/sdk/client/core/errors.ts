@@ -40,6 +40,8 @@ export class RefusedError extends CarillonError {
     readonly server: string,
     /** True if the user is banned, so that a new token is refused too. `code` is then `unauthorized`. */
     readonly banned = false,
+    /** If a subscription is `forbidden`, the channels and patterns to which the user has no access. */
+    readonly channels: readonly string[] = [],
   ) {
     super(code, server === '' ? message : `${server} refused: ${message}`)
   }

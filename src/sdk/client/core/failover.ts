@@ -95,11 +95,6 @@ export class Failover {
   #refusals = 0
   /** The value of `Network.pageReturns` at the previous attempt, to detect that it has changed. */
   #pageReturns = 0
-  /**
-   * Makes the next attempt wait for a new token. The client numbers its calls of the application's token function, and
-   * this is the number of the call that must finish first.
-   */
-  #awaitedCall = 0
 
   constructor(
     private readonly network: Network,
@@ -121,8 +116,7 @@ export class Failover {
     if (!network.isDue(this.retryMs)) return undefined
 
     const token = this.tokens.getForAttempt()
-    const awaitsNewerToken = this.tokens.settledCall < this.#awaitedCall
-    if (token === undefined || awaitsNewerToken) return undefined
+    if (token === undefined) return undefined
 
     const excluded = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
     return { server: network.pool.pick(network.now.ms, excluded), token }
@@ -142,16 +136,15 @@ export class Failover {
   }
 
   /**
-   * Returns true if publishes or subscriptions that were refused as `forbidden` should be retried with a fresh token,
-   * because the user may have gained the permission after the current token was issued. Each publish or subscription
-   * gets only one such retry.
+   * Requests a fresh token for publishes or subscriptions that were refused as `forbidden`, because the user may have
+   * gained the permission after the current token was issued. Each of them gets only one such retry. Returns the number
+   * of the token function's call to wait for, or 0 if the refusal is final.
    */
-  retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
-    if (code !== 'forbidden' || !this.tokens.canRenew) return false
-    if (refused.every(({ hasRenewed }) => hasRenewed)) return false
+  requestNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): number {
+    if (code !== 'forbidden' || !this.tokens.canRenew) return 0
+    if (refused.every(({ hasRenewed }) => hasRenewed)) return 0
     for (const each of refused) each.hasRenewed = true
-    this.#awaitedCall = this.tokens.requestNewer()
-    return true
+    return this.tokens.requestNewer()
   }
 
   /**
@@ -238,16 +231,18 @@ export class Failover {
     if (failure.banned) {
       // A ban is final immediately, because every node knows the ban. The application may also never issue another
       // token to a banned user, so waiting for a new token would hide the error.
-      tokens.refuse(token, true)
+      tokens.refuse(token, failure)
       return new RefusedError(code, reason, status, server, true)
     }
 
     // Replace a refused token and retry. Stop doing so once the replacement, still unexpired, is refused too.
     const isAboutToken = status === 401 || code === 'unauthorized'
     const wasReplacementRefused = this.#hasRenewed && tokens.isLive(token)
-    if (isAboutToken && tokens.canRenew && !wasReplacementRefused) {
+    // A revocation also covers the tokens of the following second, and may be repeated. So new tokens can still help.
+    const isTooEarly = retryAfterMs > 0 && !tokens.wasRefused(token)
+    if (isAboutToken && tokens.canRenew && (isTooEarly || !wasReplacementRefused)) {
       this.#hasRenewed = true
-      tokens.refuse(token)
+      tokens.refuse(token, failure)
       return undefined
     }
 

@@ -17,6 +17,8 @@ export interface Failure {
   readonly isRefusal?: boolean
   /** True if the node has refused the token because its user is banned, so that a new token cannot help. */
   readonly banned?: true | undefined
+  /** The channels and patterns for which a node has refused a subscription. */
+  readonly channels?: readonly string[] | undefined
   /** True if the attempt timed out because nothing arrived from the server. */
   readonly isTimeout?: boolean
   readonly code?: string
@@ -62,7 +64,7 @@ export const rateLimitCode = 'too_many_requests'
 const maxRetryAfterMs = 3_600_000
 
 interface ErrorBody {
-  readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown }>
+  readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown; channels?: string[] }>
   readonly outcome?: string
   /**
    * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
@@ -71,9 +73,9 @@ interface ErrorBody {
   readonly retry_after?: number
 }
 
-/** Returns how many milliseconds the server asks the client to wait, from `Retry-After` or else from the body. */
+/** Returns how many milliseconds the server asks the client to wait, from the body or else from the rounded `Retry-After`. */
 const readRetryAfterMs = (body: ErrorBody, header?: string | null): number => {
-  const seconds = Number(header) || Number(body.retry_after) || 0
+  const seconds = Number(body.retry_after) || Number(header) || 0
   return Math.min(maxRetryAfterMs, Math.max(0, seconds) * 1000)
 }
 
@@ -89,12 +91,13 @@ const inferStatus = (code: string): Pick<Failure, 'status'> => {
 
 /** Converts a node's error frame to a `Failure`. */
 export const parseErrorFrame = (frame: ErrorBody): Failure => {
-  const { code, banned, message: reason = 'the stream ended' } = frame.error ?? {}
+  const { code, banned, channels, message: reason = 'the stream ended' } = frame.error ?? {}
   if (!isNodeCode(code)) return { reason }
   return {
     reason,
     code,
     banned,
+    channels,
     ...inferStatus(code),
     isFromNode: true,
     isRefusal: !transientCodes.test(code),

@@ -79,10 +79,12 @@ export class ClientMachine {
     )
     this.#ephemeral = new EphemeralSender(
       network,
+      this.#tokens,
       new Outbox(network, this.#tokens, createId, () => {}),
       createId,
       report,
     )
+    this.#tokens.listSubscribed = () => this.#multiplexer.names
     this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#multiplexer)

@@ -82,7 +82,7 @@ export class MultiplexedConnection implements Attempt {
     this.drop(entry)
     const number = this.#nextNumber++
     this.entries.set(number, entry)
-    return entry.createRequest(number, isNextPoll)
+    return entry.createRequest(number, this.transport, isNextPoll)
   }
 
   /**
@@ -115,7 +115,7 @@ export class MultiplexedConnection implements Attempt {
     }
 
     for (const [subscription, entry] of entries) {
-      if (entry.state !== 'off' && !wanted.has(entry)) {
+      if (entry.state !== 'off' && (!wanted.has(entry) || entry.isOutdated)) {
         // Unsubscribe, but keep accepting the subscription's frames that are already in flight. Otherwise a
         // subscription that is merely paused because the application is slow would have to fetch those messages again.
         entry.state = 'off'
@@ -136,23 +136,24 @@ export class MultiplexedConnection implements Attempt {
   }
 
   /**
-   * True if an SSE connection or long poll must be reopened because the subscriptions or the token have changed.
+   * True if an SSE connection or long poll must be reopened because the subscriptions have changed, or their tokens are
+   * due for renewal.
    * Reopening is postponed (the result is false) until the node has responded to all subscriptions that are already
    * requested.
    */
-  isOutdated(wanted: ReadonlySet<MultiplexerEntry>, token: string): boolean {
+  isOutdated(wanted: ReadonlySet<MultiplexerEntry>): boolean {
     const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
     const awaitsResponse = requested.some((entry) => entry.state === 'pending' && wanted.has(entry))
     if (awaitsResponse) return false
 
-    const lacksSubscription = [...wanted].some(({ state }) => state === 'off')
+    const lacksSubscription = [...wanted].some(({ state, isOutdated }) => state === 'off' || isOutdated)
     if (wanted.size === 0 || lacksSubscription) return true
     // Reopen the SSE connection or long poll if this client has left a presence room. The node lists the client as
     // present for as long as the request with which it joined stays open.
     if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
 
-    // A long poll soon ends by itself, but an SSE connection would keep an old token or a surplus subscription.
-    return this.transport === 'sse' && (token !== this.token || requested.length > wanted.size)
+    // A long poll soon ends by itself, but an SSE connection would keep a surplus subscription.
+    return this.transport === 'sse' && requested.length > wanted.size
   }
 
   /**

@@ -2,10 +2,11 @@
 // the node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
 import { EphemeralFilter } from './ephemeral.js'
-import type { CarillonError } from './errors.js'
+import type { CarillonError, RefusedError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'
 import type { Network } from './network.js'
 import type { TransportName } from './options.js'
+import type { Tokens } from './tokens.js'
 
 /** The connection status of a subscription, as passed to `onStatus`. */
 export type SubscriptionStatus =
@@ -56,6 +57,8 @@ export interface MultiplexedSubscriber extends SubscriptionTarget {
   /** Called when the backlog has received new events or a new cursor. */
   onReceived(): void
   onStatus(status: SubscriptionStatus): void
+  /** Called when the subscription goes on without the channels and patterns in `error.channels`. */
+  onRemoved?(error: RefusedError): void
 }
 
 export class MultiplexerEntry {
@@ -92,9 +95,25 @@ export class MultiplexerEntry {
   hasTriedSecondNode = false
   /**
    * Makes this subscription wait for a newer token before it is requested again. The client numbers its calls of the
-   * application's token function, and this is the number of the call that must finish first.
+   * application's token function, and this is the number of the call that must succeed first.
    */
   awaitedCall = 0
+  /** The number of the call of the token function that returned the tokens with which the subscription was requested. */
+  tokenCall = 0
+  /** When those tokens are due for renewal. Infinity if renewing them needs no new request of this subscription. */
+  refreshMs = Number.POSITIVE_INFINITY
+  /** True if the subscription must be requested again, because it has lost channels, or its tokens were renewed. */
+  isOutdated = false
+  /** True if a node has refused the subscription's tokens as revoked or expired, and has not accepted newer ones yet. */
+  hasStaleTokens = false
+  /** What the subscription requests: all that the application has asked for, except what the user has lost. */
+  #channels: readonly string[]
+  #patterns: readonly string[] | undefined
+  /**
+   * How many times the client had called the application's token function when this subscription was created. All later
+   * calls name its channels.
+   */
+  readonly callsBefore: number
   /**
    * For a subscription that needs only its channel's newest message (`isState`): when it last asked the node for that
    * message.
@@ -112,21 +131,52 @@ export class MultiplexerEntry {
   constructor(
     private readonly network: Network,
     readonly subscriber: MultiplexedSubscriber,
-    /**
-     * How many times the client had called the application's token function when this subscription was created. Tokens
-     * from later calls are newer than the subscription.
-     */
-    readonly callsBefore: number,
+    private readonly tokens: Tokens,
   ) {
+    this.#channels = subscriber.channels
+    this.#patterns = subscriber.patterns
+    this.callsBefore = tokens.calls
     this.connectByMs = network.now.ms + (subscriber.connectTimeoutMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  /** The subscription's channels and patterns. */
+  get names(): readonly string[] {
+    return [...this.#channels, ...(this.#patterns ?? [])]
+  }
+
+  /** The rooms that the subscription joins, for which it needs the permission to publish. */
+  get #rooms(): readonly string[] {
+    return isMember(this) ? this.#channels : []
+  }
+
+  /** Returns the channels and patterns that the client's latest tokens do not permit. */
+  listDenied(): readonly string[] {
+    const { grants } = this.tokens
+    return [...new Set([...grants.listDenied('subscribe', this.names), ...grants.listDenied('publish', this.#rooms)])]
+  }
+
+  /**
+   * Continues without the channels and patterns that the user has lost, and tells the application. Returns false and
+   * changes nothing if the subscription must end instead, because it was never established or has nothing left.
+   */
+  tryRemove(error: RefusedError): boolean {
+    const isKept = (name: string): boolean => !error.channels.includes(name)
+    const { names } = this
+    if (!this.wasServed || !names.some(isKept) || names.every(isKept)) return false
+    this.#channels = this.#channels.filter(isKept)
+    this.#patterns = this.#patterns?.filter(isKept)
+    this.isOutdated = true
+    this.hasRenewed = false
+    this.network.notify(() => this.subscriber.onRemoved?.(error))
+    return true
   }
 
   /**
    * Builds the request that asks a node to start this subscription, and assigns a new number by which frames refer to
    * the subscription. `isNextPoll` is true for a long poll to the server that also served the previous poll.
    */
-  createRequest(subscription: number, isNextPoll: boolean): object {
-    const { channels, patterns, member, presenceSession, info, isState, backlog } = this.subscriber
+  createRequest(subscription: number, transport: TransportName, isNextPoll: boolean): object {
+    const { member, presenceSession, info, isState, backlog } = this.subscriber
     const { now, options } = this.network
     // Periodically ask again for the channel's newest message, if the subscription tracks only that message (as for a
     // presence room's member list). Behind a proxy, each long poll may reach a different node, whose newest message may
@@ -138,10 +188,19 @@ export class MultiplexerEntry {
     }
     this.number = subscription
     this.state = 'pending'
+
+    const { grants, tokenCall, refreshMs } = this.tokens
+    const tokens = new Set([...grants.select('subscribe', this.names), ...grants.select('publish', this.#rooms)])
+    // A WebSocket replaces its own token with a frame, and each long poll has the latest tokens.
+    const keepsTokens = transport === 'sse' || (transport === 'ws' && tokens.size > 0)
+    this.tokenCall = tokenCall
+    this.refreshMs = keepsTokens ? refreshMs : Number.POSITIVE_INFINITY
+    this.isOutdated = false
     return {
       subscription,
-      channels,
-      patterns,
+      channels: this.#channels,
+      patterns: this.#patterns,
+      tokens: tokens.size > 0 ? [...tokens] : undefined,
       member,
       presence_session: presenceSession,
       info,
@@ -196,6 +255,7 @@ export class MultiplexerEntry {
     this.reason = ''
     this.failures = 0
     this.hasRenewed = false
+    this.hasStaleTokens = false
     this.hasTriedSecondNode = false
   }
 

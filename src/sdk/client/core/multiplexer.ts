@@ -21,6 +21,12 @@ import { TransportChoice } from './transport-choice.js'
 export type PageState = 'active' | 'frozen' | 'left'
 
 /**
+ * How often in a row a node may refuse a subscription's tokens as revoked or expired before the subscription has the
+ * status `waiting`. A removal covers its own tokens, the client's latest ones, and those of the following second.
+ */
+export const maxSilentRefusals = 3
+
+/**
  * Serves all subscriptions over one connection. Each subscription is always requested from the cursor of the last event
  * that it received, so the connection can be replaced at any moment without losing or repeating a message.
  * 1. A subscription whose backlog of unprocessed events is full is paused, while the other subscriptions continue.
@@ -46,7 +52,8 @@ export class Multiplexer {
    */
   #reviewMs = 0
   #token: string | undefined
-  #settledCall = 0
+  /** The sum of the token function's latest finished call and its latest successful one. It grows with each result. */
+  #callCount = 0
   /**
    * The maximum number of new subscriptions (those that no node has accepted yet) in one request. When a node refuses a
    * whole request, this limit is halved repeatedly to isolate the subscription that caused the refusal.
@@ -75,6 +82,11 @@ export class Multiplexer {
     return connection?.transport === 'ws' && connection.isLive ? connection : undefined
   }
 
+  /** The channels and patterns of all subscriptions. */
+  get names(): readonly string[] {
+    return [...this.#entries.values()].flatMap(({ names }) => names)
+  }
+
   get server(): string | undefined {
     return this.#connection?.server
   }
@@ -93,7 +105,7 @@ export class Multiplexer {
   }
 
   add(subscriber: MultiplexedSubscriber): void {
-    this.#entries.set(subscriber, new MultiplexerEntry(this.network, subscriber, this.tokens.calls))
+    this.#entries.set(subscriber, new MultiplexerEntry(this.network, subscriber, this.tokens))
     this.scheduleReview()
   }
 
@@ -184,10 +196,11 @@ export class Multiplexer {
     }
 
     const token = this.#connection?.isLive ? this.tokens.get() : this.tokens.getForAttempt()
-    const hasTokenNews = token !== this.#token || this.tokens.settledCall !== this.#settledCall
+    const callCount = this.tokens.settledCall + this.tokens.tokenCall
+    const hasTokenNews = token !== this.#token || callCount !== this.#callCount
     if (hasTokenNews) this.scheduleReview()
     this.#token = token
-    this.#settledCall = this.tokens.settledCall
+    this.#callCount = callCount
     if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
   }
 
@@ -198,12 +211,13 @@ export class Multiplexer {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#collectWanted()
     const connection = this.#connection
-    const hasTokenFunctionFailed = token === undefined && this.tokens.hasFailed
-    if (hasTokenFunctionFailed) this.#reportTokenFailure(wanted)
+    const { hasFailed, tokenCall } = this.tokens
+    const awaitsToken = (entry: MultiplexerEntry): boolean =>
+      entry.awaitedCall > tokenCall || (token === undefined && wanted.has(entry))
+    if (hasFailed) this.#reportTokenFailure([...this.#entries.values()].filter(awaitsToken))
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
-    else if (connection && token !== undefined && connection.isOutdated(wanted, token))
-      this.#disconnect(connection.server)
+    else if (connection && token !== undefined && connection.isOutdated(wanted)) this.#disconnect(connection.server)
     if (!this.#connection && wanted.size > 0) this.#connect(wanted)
     if (this.isEmpty) this.#disconnect(undefined)
   }
@@ -228,9 +242,11 @@ export class Multiplexer {
     for (const entry of this.#entries.values()) {
       const isSuspended = this.#page === 'left' || (this.#page === 'frozen' && isMember(entry))
       if (isSuspended) continue
+      this.#checkTokens(entry)
+      if (entry.isRemoved) continue
 
-      const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
-      const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settledCall && !subscriber.backlog.isFull
+      const { connectByMs, retryMs, refreshMs, awaitedCall, server, subscriber } = entry
+      const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.tokenCall && !subscriber.backlog.isFull
       const isProven = server !== undefined
       if (connectByMs <= nowMs) {
         this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.createTimeoutError(false))
@@ -240,12 +256,32 @@ export class Multiplexer {
       }
 
       // Look at this subscription again when its next deadline is due.
-      for (const ms of [connectByMs, retryMs]) {
+      for (const ms of [connectByMs, retryMs, refreshMs]) {
         if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
       }
     }
     if (unproven === 0) this.#maxUnproven = Number.POSITIVE_INFINITY
     return wanted
+  }
+
+  /**
+   * Compares a subscription with the client's latest tokens. A channel that they do not permit is forbidden if the token
+   * function was told that channel. Otherwise the subscription waits for the next call.
+   */
+  #checkTokens(entry: MultiplexerEntry): void {
+    const { tokens } = this
+    if (entry.awaitedCall > tokens.tokenCall) return
+    if (entry.tokenCall < tokens.tokenCall && entry.refreshMs <= this.network.now.ms) entry.isOutdated = true
+
+    // Without grants, the node decides. After a removal it need not, because requesting a subscription in vain would
+    // reopen the SSE connection of all others.
+    const denied = tokens.grants.isOnRequest || entry.hasStaleTokens ? entry.listDenied() : []
+    if (denied.length === 0) return
+    if (tokens.tokenCall <= entry.callsBefore) entry.awaitedCall = tokens.requestNewer(entry.callsBefore)
+    else {
+      const reason = `the application has not granted ${denied.map((name) => JSON.stringify(name)).join(', ')}`
+      this.#refuse(entry, new RefusedError('forbidden', reason, 403, '', false, denied))
+    }
   }
 
   /** Opens a connection for the `wanted` subscriptions, unless the client must still wait for a back-off or a token. */
@@ -409,9 +445,19 @@ export class Multiplexer {
     const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
     const isForbidden = code === 'forbidden'
     const mayGetNewerCredentials = (tokens.canRenew || hasOldCookies) && !entry.hasRenewed
-    const mayTryAnotherNode = !entry.hasTriedSecondNode && (entry.wasServed || !servesOthers)
+    // The permissions of an API key may differ between nodes. Those of a token do not, and nor does a removal.
+    const isRemoval = isForbidden && retryAfterMs > 0
+    const mayDiffer = !isRemoval && !tokens.grants.isOnRequest
+    const mayTryAnotherNode = mayDiffer && !entry.hasTriedSecondNode && (entry.wasServed || !servesOthers)
+    const hasStaleTokens = isRemoval || (code === 'unauthorized' && !failure.banned)
 
-    if (isForbidden && mayGetNewerCredentials) {
+    if (hasStaleTokens && tokens.canRenew) {
+      // Only the application can say that access has ended, so request tokens until it says so or they are accepted.
+      entry.hasStaleTokens = true
+      entry.awaitedCall = tokens.replace(entry.tokenCall, retryAfterMs)
+      if (entry.failures < maxSilentRefusals) entry.failures++
+      else this.#retryLater(entry, server, reason, 0)
+    } else if (isForbidden && mayGetNewerCredentials) {
       entry.hasRenewed = true
       entry.awaitedCall = tokens.requestNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
@@ -423,14 +469,25 @@ export class Multiplexer {
       network.pool.recordDenial(server, network.now.ms)
       this.#disconnect(undefined)
     } else if (failure.isRefusal) {
-      this.#end(entry, new RefusedError(code, reason, isForbidden ? 403 : 400, server))
+      const { status = 400, banned, channels } = failure
+      this.#refuse(entry, new RefusedError(code, reason, isForbidden ? 403 : status, server, banned, channels))
     } else if (isBusy && servesOthers) {
-      // Keep the connection for the other subscriptions, and request this subscription again later.
-      const ms = retryAfterMs + network.computeBackoffMs(entry.failures, retryAfterMs)
-      entry.failures++
-      entry.retryMs = network.now.ms + ms
-      entry.notifyWaiting(server, reason, ms)
+      this.#retryLater(entry, server, reason, retryAfterMs)
     } else this.#failOver(connection, failure)
+  }
+
+  /** Keeps the connection for the other subscriptions, and requests this subscription again after a back-off. */
+  #retryLater(entry: MultiplexerEntry, server: string, reason: string, retryAfterMs: number): void {
+    const { network } = this
+    const ms = retryAfterMs + network.computeBackoffMs(entry.failures, retryAfterMs)
+    entry.failures++
+    entry.retryMs = network.now.ms + ms
+    entry.notifyWaiting(server, reason, ms)
+  }
+
+  /** Ends a subscription, unless it can continue without the channels that the error names. */
+  #refuse(entry: MultiplexerEntry, error: RefusedError): void {
+    if (!entry.tryRemove(error)) this.#end(entry, error)
   }
 
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
@@ -444,7 +501,7 @@ export class Multiplexer {
       // The node has refused the credentials of an open connection. Discard the token if it is invalid, and reconnect
       // without reporting an error. The new connection may carry a newer token or cookie, and only if it is refused too
       // has the client lost access.
-      if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
+      if (failure.code === 'unauthorized') this.tokens.refuse(connection.token, failure)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && connection.endsRoutinely && this.#failover.isSteady) {
       this.#failover.recordDisconnect()
@@ -479,8 +536,10 @@ export class Multiplexer {
     // can help until the ban is lifted.
     const mayNewTokenHelp = refusal?.status === 401 && tokens.canRenew && !failure.banned
     if (refusal && !mayNewTokenHelp) {
-      const isRetried = failover.retriesWithNewerToken(refusal, [...this.#entries.values()])
-      if (!isRetried) this.#endRefused(carried, refusal)
+      const entries = [...this.#entries.values()]
+      const awaitedCall = failover.requestNewerToken(refusal, entries)
+      if (awaitedCall === 0) this.#endRefused(carried, refusal)
+      else for (const entry of entries) entry.awaitedCall = awaitedCall
       return
     }
 

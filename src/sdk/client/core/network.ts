@@ -3,7 +3,7 @@
 // and sockets.
 import type { CarillonError } from './errors.js'
 import { type Failure, type HttpReply, parseErrorReply } from './failure.js'
-import type { ClientOptions } from './options.js'
+import type { ClientOptions, TokenRequest } from './options.js'
 import { Pool } from './pool.js'
 
 /** An action that the state machine asks `Client` to perform. `io` is the id of a request or a socket. */
@@ -34,7 +34,7 @@ export type ClientEffect =
    * every request and socket.
    */
   | { readonly type: 'abort'; readonly io: number }
-  | { readonly type: 'getToken'; readonly call: number; readonly isRefused: boolean }
+  | ({ readonly type: 'getToken'; readonly call: number } & TokenRequest)
   /** Passes a background error, which cannot be thrown to any caller, to the application's `onError` callback. */
   | { readonly type: 'report'; readonly error: CarillonError }
   /**

@@ -4,11 +4,22 @@ import type { CarillonError } from './errors.js'
 /** The transport on which the client receives messages: WebSocket, server-sent events (SSE) or long polling. */
 export type TransportName = 'ws' | 'sse' | 'poll'
 
+/** The argument of a token function. */
+export interface TokenRequest {
+  /** The channels and patterns that the client uses now. A room is listed as its channel, such as `presence:lobby`. */
+  readonly channels: readonly string[]
+  /** True if the previous token was refused or lacks a channel, so that a cached token will not do. */
+  readonly isRefused: boolean
+}
+
 /**
- * An access token, or a function that fetches a token. The function's argument `isRefused` is true if a node has
- * refused the previous token.
+ * The result of a token function: a token, or the response of a route from `createTokenRoute`. `grants` has a
+ * subscription token for each permitted channel or document.
  */
-export type Token = string | ((isRefused: boolean) => string | PromiseLike<string>)
+export type TokenResponse = string | { readonly token: string; readonly grants?: readonly string[] | undefined }
+
+/** An access token, or a function that fetches one. */
+export type Token = string | ((request: TokenRequest) => TokenResponse | PromiseLike<TokenResponse>)
 
 /** Exponential back-off for retries. Each delay is random, and its upper bound doubles from `firstMs` up to `maxMs`. */
 export interface BackoffOptions {
@@ -32,8 +43,8 @@ export interface ConnectOptions {
   readonly transport?: 'auto' | TransportName | undefined
   /**
    * The access token, or a function that fetches a token. The client calls the function to get the first token, shortly
-   * before a token expires, and after a node has refused a token. If the function fails or times out, the client calls
-   * it again.
+   * before a token expires, when it needs a channel that its tokens do not permit, and after a node has refused a
+   * token. If the function fails or times out, the client calls it again.
    */
   readonly token?: Token | undefined
   /**

@@ -113,6 +113,8 @@ class QueuedMessage {
   inDoubt = false
   /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
   hasRenewed = false
+  /** The number of the call of the token function that must succeed before the message is sent again. */
+  awaitedCall = 0
   /**
    * True if this message is being retried under a new producer id, because a clone of this process (restored from a
    * snapshot) had already used its old producer id and sequence number. Only one such retry is made.
@@ -135,6 +137,13 @@ class QueuedMessage {
   ) {
     this.key = publish.options.key
   }
+
+  /** The channels for which the message needs a permission. Leaving a room needs none. */
+  get guardedChannels(): readonly string[] {
+    const { channel, presence } = this.publish
+    // An invalid name is left to the node, which refuses it.
+    return presence?.field === 'leave' ? [] : [channel].flat().filter((name) => typeof name === 'string')
+  }
 }
 
 /**
@@ -149,6 +158,8 @@ export const outboxLimits = {
    * for each of its channels.
    */
   batchCount: 1000,
+  /** The maximum number of grants in one request, which is also the most that a node accepts. */
+  maxGrants: 256,
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
   /**
@@ -199,6 +210,8 @@ interface PublishRequest {
   /** The messages of this request that have not been resolved or rejected yet. */
   readonly open: Set<QueuedMessage>
   readonly exchange: Exchange
+  /** The number of the call of the token function that returned the request's tokens. */
+  readonly tokenCall: number
   /** For a pipelined request, the message that the node must store first. */
   readonly follows: QueuedMessage | undefined
 }
@@ -246,6 +259,8 @@ export class Outbox {
    * large message beyond that limit fails with the same error, and is not sent.
    */
   #tooLarge: { readonly maxBytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
+  /** The call of the token function that all messages wait for, after a node has refused a batch as a whole. */
+  #awaitedCall = 0
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
@@ -262,7 +277,7 @@ export class Outbox {
 
   constructor(
     private readonly network: Network,
-    tokens: Tokens,
+    private readonly tokens: Tokens,
     private readonly createId: () => string,
     private readonly onRetry: (reason: string) => void,
     private readonly lingerMs = 0,
@@ -309,9 +324,56 @@ export class Outbox {
     const hasRequestOptions = (ack ?? minReplicas ?? ephemeral) !== undefined
     const terms = hasRequestOptions ? encodeFields({ ack, min_replicas: minReplicas, ephemeral }) : ''
     const endMs = network.now.ms + timeoutMs
-    this.#items.set(publish, new QueuedMessage(publish, text, terms, endMs))
+    const item = new QueuedMessage(publish, text, terms, endMs)
+    const { canRenew, tokenCall, grants } = this.tokens
+    const mayNeedGrants = grants.isOnRequest || (canRenew && tokenCall === 0)
+    if (mayNeedGrants) this.#addChannels([item])
+    this.#items.set(publish, item)
     this.#size += text.length + publish.json.length
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
+  }
+
+  /** Makes the following calls of the token function name the channels of these messages. */
+  #addChannels(items: readonly QueuedMessage[]): void {
+    for (const channel of items.flatMap((item) => item.guardedChannels)) this.tokens.addPublished(channel)
+  }
+
+  /** Makes the messages that a node has named wait for a call of the token function, or all if it has named none. */
+  #waitForCall(call: number, named: readonly QueuedMessage[]): void {
+    if (named.length === 0) this.#awaitedCall = call
+    for (const item of named) item.awaitedCall = call
+  }
+
+  /** True if a message must wait for the token function. */
+  #awaitsToken(item: QueuedMessage): boolean {
+    const { tokens } = this
+    if (Math.max(item.awaitedCall, this.#awaitedCall) > tokens.tokenCall) return true
+    return tokens.grants.isOnRequest && item.guardedChannels.some((channel) => tokens.awaitsGrant(channel))
+  }
+
+  /**
+   * Moves the messages that wait for a failing token function to the end of the queue. Otherwise an outage of the
+   * application would also stop the channels that are granted already. The messages of each channel keep their order.
+   */
+  #letOthersPass(): void {
+    const [oldest] = this.#items.values()
+    if (!oldest || !this.#awaitsToken(oldest)) return
+    const blockedChannels = new Set<string>()
+    const waiting = [...this.#items.values()].filter((item) => {
+      const { guardedChannels } = item
+      const waits = this.#awaitsToken(item) || guardedChannels.some((channel) => blockedChannels.has(channel))
+      if (waits) for (const channel of guardedChannels) blockedChannels.add(channel)
+      return waits
+    })
+    if (waiting.length === this.#items.size) return
+
+    // Sequence numbers must be sent in order, so the messages that have one get a key instead.
+    if (waiting.some(isNumbered)) this.#retireProducer()
+    this.#forbiddenMs = Number.POSITIVE_INFINITY
+    for (const item of waiting) {
+      this.#items.delete(item.publish)
+      this.#items.set(item.publish, item)
+    }
   }
 
   /** Removes a message from the queue. Returns false if the message has already been resolved or rejected. */
@@ -349,6 +411,7 @@ export class Outbox {
     // This makes the state machine run again when the next message may time out.
     network.isDue(this.#firstEndMs)
 
+    if (this.tokens.hasFailed && this.#requests.length === 0) this.#letOthersPass()
     if (this.#maySendOldest() && !this.#shouldLinger()) {
       const attempt = failover.nextAttempt()
       if (attempt) this.#send(attempt, this.#selectBatch(0))
@@ -424,6 +487,10 @@ export class Outbox {
     }
     parts.push(`]${batch[0]?.requestOptions}`)
 
+    const { grants } = this.tokens
+    const tokens = grants.isOnRequest ? batch.flatMap((item) => grants.select('publish', item.guardedChannels)) : []
+    if (tokens.length > 0) parts.push(encodeFields({ tokens: [...new Set(tokens)] }))
+
     const sequence = batch.find(isNumbered)?.number
     if (sequence !== undefined) {
       producer.id ??= this.#createProducerId()
@@ -475,7 +542,15 @@ export class Outbox {
       onResponse: answered,
       onFailure: failed,
     })
-    const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange, follows: previous?.batch.at(-1) }
+    const { tokenCall } = this.tokens
+    const request: PublishRequest = {
+      attempt,
+      batch,
+      open: new Set(batch),
+      exchange,
+      tokenCall,
+      follows: previous?.batch.at(-1),
+    }
     this.#requests.push(request)
   }
 
@@ -509,6 +584,8 @@ export class Outbox {
     let channelCount = 0
     let index = 0
     let expectedNumber: number | undefined
+    const { grants } = this.tokens
+    const batchGrants = new Set<string>()
     for (const item of this.#items.values()) {
       index++
       if (index <= skip) continue
@@ -525,6 +602,9 @@ export class Outbox {
         continue
       }
 
+      if (this.#awaitsToken(item)) break
+      if (grants.isOnRequest) for (const grant of grants.select('publish', item.guardedChannels)) batchGrants.add(grant)
+
       // The first message is always taken, however large it is.
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
@@ -533,7 +613,8 @@ export class Outbox {
       if (first) {
         const exceedsLimit =
           batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > maxSize
-        if (exceedsLimit || item.requestOptions !== first.requestOptions) break
+        if (exceedsLimit || batchGrants.size > outboxLimits.maxGrants || item.requestOptions !== first.requestOptions)
+          break
         // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
         // too and get the batch refused again, so the older messages might never be stored.
         if (this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
@@ -578,8 +659,19 @@ export class Outbox {
 
     if (failure.isRefusal) this.#refusedBatch = request.open
     const nowMs = this.network.now.ms
-    const { code, reason, errors } = failure
+    const { code, reason, errors, retryAfterMs = 0 } = failure
     const namesForbidden = code === 'forbidden' && errors !== undefined
+    const named = errors?.flatMap(({ index }) => batch[index] ?? []) ?? []
+    const suspects = named.length > 0 ? named : batch
+    if (code === 'forbidden' && this.tokens.canRenew) {
+      this.#addChannels(suspects)
+      // After a removal, only the application can say whether the user has lost access, or was granted it again.
+      if (retryAfterMs > 0) {
+        const awaitedCall = this.tokens.replace(request.tokenCall, retryAfterMs)
+        this.#waitForCall(awaitedCall, named)
+        return
+      }
+    }
     if (namesForbidden && nowMs < this.#noRetryUntilMs) {
       this.#onRefused(batch, new RefusedError(code, reason, 403, attempt.server), failure)
       return
@@ -589,7 +681,11 @@ export class Outbox {
     const firstEndMs = Math.min(...batch.map(({ endMs }) => endMs))
     const refusal = failover.recordFailure(attempt, failure, firstEndMs)
     if (refusal) {
-      if (failover.retriesWithNewerToken(refusal, batch)) return
+      const awaitedCall = failover.requestNewerToken(refusal, suspects)
+      if (awaitedCall > 0) {
+        this.#waitForCall(awaitedCall, named)
+        return
+      }
       this.#onRefused(batch, refusal, failure)
       const haveOthersWaited = namesForbidden && !this.isEmpty
       if (haveOthersWaited) this.#noRetryUntilMs = nowMs + outboxLimits.noRetryFactor * (nowMs - this.#forbiddenMs)

@@ -1,9 +1,11 @@
-// Gets a client's access token from the application, and replaces the token before it expires or after a node has
-// refused it.
+// Gets a client's tokens from the application, and replaces them before they expire, after a node has refused them, or
+// when the client needs another channel. Each call of the token function names all channels in use, and its result
+// replaces all tokens.
 
-import { parseJson } from '../../../shared/parse-json.js'
+import type { Claims } from './claims.js'
 import { CarillonError } from './errors.js'
-import { getErrorMessage } from './failure.js'
+import { type Failure, getErrorMessage } from './failure.js'
+import { Grants } from './grants.js'
 import { type Network, noToken } from './network.js'
 
 /**
@@ -17,18 +19,13 @@ const maxMarginMs = 30_000
  */
 const minRefreshMs = 500
 
-const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
+/**
+ * A channel counts as in use for `ms` after a publish, so that its next publish need not wait for the application. The
+ * client remembers the latest `maxCount` such channels.
+ */
+export const publishedChannelLimits = { ms: 600_000, maxCount: 1000 }
 
-/** Decodes the claims of a JSON Web Token without verifying it. Returns an empty object for any other kind of token. */
-const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
-  try {
-    const base64url = token.split('.')[1] ?? ''
-    const base64 = base64url.replace(/-/g, '+').replace(/_/g, '/')
-    return parseJson(atob(base64)) ?? {}
-  } catch {
-    return {}
-  }
-}
+const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
 
 /**
  * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. `isNew` is true if the token
@@ -37,8 +34,7 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
  * 2. A token that seems to have expired already is assumed to have its total lifetime left.
  * 3. The same is assumed for a new token that seems to have less than half of its lifetime left.
  */
-const computeLifetimeMs = (token: string, wallMs: number, isNew: boolean): number => {
-  const { exp, iat } = decodeClaims(token)
+const computeLifetimeMs = ({ exp, iat }: Claims, wallMs: number, isNew: boolean): number => {
   // A missing claim makes these NaN, which is not plausible.
   const totalMs = (Number(exp) - Number(iat)) * 1000
   const leftMs = Number(exp) * 1000 - wallMs
@@ -73,20 +69,32 @@ export class Tokens {
   readonly canRenew: boolean
   /** True once a node has accepted this client's token. Reset when the nodes refuse the token and no retry is left. */
   wasAccepted = false
+  /** Which channels the latest tokens permit. */
+  grants = new Grants(noToken)
+  /** Returns the channels and patterns of the client's subscriptions. */
+  listSubscribed = (): readonly string[] => []
+  /**
+   * The channels that the client publishes to, the least recently used first. `callsBefore` is the value of `calls` when
+   * the channel was added, so all later calls name it.
+   */
+  readonly #published = new Map<string, { readonly callsBefore: number; readonly usedMs: number }>()
   #token: string | undefined
+  /** When the current token has arrived. It was issued before that. */
+  #receivedMs = 0
   /** The token that a node has refused last. It is used again, as an expired one, when the token function fails. */
   #discarded: string | undefined
-  #refreshMs = Number.POSITIVE_INFINITY
+  /** When the current tokens are due for renewal. */
+  refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
   #isRefused = false
   /**
    * Calls of the application's token function are numbered. This is the number of the call that returned the current
    * token.
    */
-  #tokenCall = 0
+  tokenCall = 0
   /**
    * Identifies the call of the application's token function that is expected to bring a newer token (calls are numbered
-   * 1, 2, 3, …). Requests that were refused as `forbidden` are retried once that call has finished.
+   * 1, 2, 3, …). The function is called until that call or a later one succeeds.
    */
   #awaitedCall = 0
   /** The deadline of the running call of the token function. Undefined if no call is running. */
@@ -110,10 +118,9 @@ export class Tokens {
    */
   get(): string | undefined {
     const { network } = this
-    const needsNewerToken = this.calls < this.#awaitedCall
-    const needsCall = this.#token === undefined || needsNewerToken || network.isDue(this.#refreshMs)
+    const needsNewerToken = this.tokenCall < this.#awaitedCall
+    const needsCall = this.#token === undefined || needsNewerToken || network.isDue(this.refreshMs)
     if (needsCall) this.#call()
-    else if (this.settledCall < this.#awaitedCall) this.#checkCallTimeout()
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
@@ -137,17 +144,63 @@ export class Tokens {
     return token === this.#token && this.network.now.ms < this.#expiresMs
   }
 
+  /** True if the token function has returned this token again, although a node had refused it. */
+  wasRefused(token: string): boolean {
+    return token === this.#discarded && token === this.#token
+  }
+
   /**
    * Discards a token that a node has refused. If several requests used the same token, only the first refusal has an
    * effect. The token of a banned user is never used again, because the next call may be made for another user.
    */
-  refuse(token: string, isBanned?: boolean): void {
+  refuse(token: string, { banned: isBanned, retryAfterMs }: Pick<Failure, 'banned' | 'retryAfterMs'> = {}): void {
     if (!this.canRenew || token !== this.#token) return
+    this.#postponeCall(retryAfterMs)
     this.#discarded = isBanned ? undefined : token
     this.#expiresMs = 0
-    this.#refreshMs = 0
+    this.refreshMs = 0
     this.#token = undefined
     this.#isRefused = true
+  }
+
+  /**
+   * Requests a replacement for the tokens from call number `call`, which a node has refused for some channels only.
+   * They stay in use for all others. Returns the number of the call to wait for.
+   */
+  replace(call: number, retryAfterMs: number): number {
+    if (call < this.tokenCall) return this.tokenCall
+    this.#postponeCall(retryAfterMs)
+    return this.requestNewer(call)
+  }
+
+  /**
+   * A revocation also covers the tokens of the following second, because clocks differ. A node's `retry_after` then says
+   * how much later than the refused token a new one must be issued.
+   */
+  #postponeCall(retryAfterMs = 0): void {
+    this.retryMs = Math.max(this.retryMs, this.#receivedMs + retryAfterMs)
+  }
+
+  /** Makes the following calls of the token function name this channel. Returns the number of the calls before those. */
+  addPublished(channel: string): number {
+    const published = this.#published
+    const callsBefore = published.get(channel)?.callsBefore ?? this.calls
+    published.delete(channel)
+    published.set(channel, { callsBefore, usedMs: this.network.now.ms })
+    const [oldest = ''] = published.keys()
+    if (published.size > publishedChannelLimits.maxCount) published.delete(oldest)
+    return callsBefore
+  }
+
+  /**
+   * True if a publish to this channel must wait, because the application has yet to say whether it grants the channel.
+   * The token function is then called.
+   */
+  awaitsGrant(channel: string): boolean {
+    const callsBefore = this.addPublished(channel)
+    const isUndecided = this.tokenCall <= callsBefore && this.grants.listDenied('publish', [channel]).length > 0
+    if (isUndecided) this.requestNewer(callsBefore)
+    return isUndecided
   }
 
   /**
@@ -157,10 +210,12 @@ export class Tokens {
    * function. If a call with a number above `after` is already pending, no further call is made.
    */
   requestNewer(after = this.calls): number {
-    const isAlreadyPending = this.#awaitedCall > Math.max(after, this.settledCall)
+    const isAlreadyPending = this.#awaitedCall > Math.max(after, this.tokenCall)
     if (!this.canRenew || isAlreadyPending) return this.#awaitedCall
     this.#isRefused = true
     this.#awaitedCall = this.calls + 1
+    // The next step calls the function, with all channels that this step has added.
+    this.network.wakeAt = this.network.now.ms
     return this.#awaitedCall
   }
 
@@ -185,30 +240,42 @@ export class Tokens {
     this.#callDeadlineMs = network.now.ms + network.options.attemptTimeoutMs
     // This makes the state machine run again at the call's deadline.
     network.isDue(this.#callDeadlineMs)
-    network.effects.push({ type: 'getToken', call: this.calls, isRefused: this.#isRefused })
+    network.effects.push({ type: 'getToken', call: this.calls, channels: this.#listUsed(), isRefused: this.#isRefused })
+  }
+
+  /** Returns the channels and patterns that are in use, and forgets those whose last publish was long ago. */
+  #listUsed(): readonly string[] {
+    for (const [channel, { usedMs }] of this.#published) {
+      if (usedMs + publishedChannelLimits.ms < this.network.now.ms) this.#published.delete(channel)
+    }
+    return [...new Set([...this.listSubscribed(), ...this.#published.keys()])]
   }
 
   /** Accepts the result of a call of the token function, even if that call has already timed out. */
   onResult(call: number, value: unknown): void {
     const { ms, wall } = this.network.now
-    const token = typeof value === 'string' ? value.trim() : value
-    if (call <= this.#tokenCall) return
-    if (!isValid(token)) {
-      this.onFailure(call, 'it must return the token as a string without spaces')
+    const { token: text = value, grants } = Object(value)
+    const token = typeof text === 'string' ? text.trim() : text
+    if (call <= this.tokenCall) return
+    const areGrantsValid = grants === undefined || (Array.isArray(grants) && grants.every(isValid))
+    if (!isValid(token) || !areGrantsValid) {
+      this.onFailure(call, 'it must return the token as a string without spaces, or { token, grants }')
       return
     }
 
     const isNew = this.#token !== undefined && token !== this.#token
-    const lifetimeMs = computeLifetimeMs(token, wall, isNew)
+    this.grants = new Grants(token, grants)
+    const lifetimeMs = Math.min(...this.grants.allClaims.map((claims) => computeLifetimeMs(claims, wall, isNew)))
     const marginMs = Math.min(maxMarginMs, lifetimeMs / 4)
     this.#token = token
-    this.#tokenCall = call
+    this.tokenCall = call
+    this.#receivedMs = ms
     this.#expiresMs = ms + lifetimeMs
-    this.#refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
+    this.refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
 
     this.settledCall = Math.max(this.settledCall, call)
-    this.#isRefused = this.calls < this.#awaitedCall
-    if (call === this.calls || this.settledCall >= this.#awaitedCall) this.#callDeadlineMs = undefined
+    this.#isRefused = call < this.#awaitedCall
+    if (call === this.calls || call >= this.#awaitedCall) this.#callDeadlineMs = undefined
     this.#failures = 0
     this.reason = ''
   }

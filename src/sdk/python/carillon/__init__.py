@@ -7,6 +7,7 @@ docs/guides/python.md.
 from ._blocking import Client, Presence, Subscription, Watcher
 from ._queue import PublishQueue
 from ._stream_writer import StreamWriter
+from ._token_route import Grant, TokenRoute
 from ._tokens import sign_token
 from ._types import (
     CarillonError,
@@ -31,6 +32,7 @@ __all__ = [
     'Change',
     'Client',
     'Gap',
+    'Grant',
     'History',
     'Message',
     'Occupancy',
@@ -45,6 +47,7 @@ __all__ = [
     'StreamError',
     'StreamWriter',
     'Subscription',
+    'TokenRoute',
     'UnknownOutcomeError',
     'UnreachableError',
     'Watcher',

@@ -25,12 +25,12 @@ def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float
     """Sign `claims` as a JSON Web Token (HS256) that expires after `expires_in` seconds.
 
     The claims `publish`, `subscribe`, `tenants`, `patterns`, `revoke`, `purge` and `admin` say what the token permits.
-    The claims `iat` and `exp` are added. `secret` is the content of the nodes' secret file.
+    The claims `iat` and `exp` are added if missing. `secret` is the content of the nodes' secret file.
     """
     key = _read_signing_key(secret)
     now = int(time.time())
     header = _to_base64url(encode({'alg': 'HS256', 'typ': 'JWT'}))
-    payload = _to_base64url(encode({**claims, 'iat': now, 'exp': now + expires_in}))
+    payload = _to_base64url(encode({'iat': now, 'exp': now + expires_in, **claims}))
     signed_part = f'{header}.{payload}'
     signature = _to_base64url(hmac.digest(key.encode(), signed_part.encode(), 'sha256'))
     return f'{signed_part}.{signature}'

@@ -63,7 +63,7 @@ test('the error names bad messages of every kind', async (t) => {
   await findErrors({ key: 'k', message: { n: 1 } })
   t.strictSame(await findErrors({}, { key: 'k' }), ['1 key_conflict 409'])
 
-  const renew = (isRefused: boolean) => (isRefused ? signToken({ publish: '*' }, jwtSecret) : token)
+  const renew = ({ isRefused }: { isRefused: boolean }) => (isRefused ? signToken({ publish: '*' }, jwtSecret) : token)
   const bus = connect({ ...unhurried, servers: [node.url], token: renew })
   t.teardown(() => bus.close())
   const outcomes = await Promise.all(['', 'b'].map((channel) => outcomeOf(bus.publish(channel, {}))))

@@ -36,6 +36,7 @@ interface ClientFrame {
   readonly subscription: number
   readonly channels: readonly string[]
   readonly from: string
+  readonly tokens?: readonly string[]
 }
 
 /** A request or socket that the client has opened. */
@@ -128,6 +129,8 @@ export class Script {
   readonly calls: Call[] = []
   /** The argument `isRefused` of each call of the token function. */
   readonly tokenCalls: boolean[] = []
+  /** The argument `channels` of the latest call of the token function. */
+  wanted: readonly string[] = []
   readonly reports: CarillonError[] = []
   readonly troubles: string[] = []
   #ms = 0
@@ -164,8 +167,10 @@ export class Script {
     for (const effect of this.machine.step(input, { ms: this.#ms, wall: this.#ms })) {
       if (effect.type === 'notify') effect.notify()
       else if (effect.type === 'report') this.reports.push(effect.error)
-      else if (effect.type === 'getToken') this.tokenCalls.push(effect.isRefused)
-      else if (effect.type === 'abort') (this.calls[effect.io - 1] as Call).isOpen = false
+      else if (effect.type === 'getToken') {
+        this.tokenCalls.push(effect.isRefused)
+        this.wanted = effect.channels
+      } else if (effect.type === 'abort') (this.calls[effect.io - 1] as Call).isOpen = false
       else if (effect.type === 'send') this.calls[effect.io - 1]?.sent.push(JSON.parse(effect.text))
       else this.calls.push(new Call(this, effect))
     }

@@ -172,18 +172,19 @@ test('the refusal of a token that was replaced meanwhile does not discard its su
   t.end()
 })
 
-test('a forbidden message waits for a newer token, but not for a token function that hangs', (t) => {
+test('a message is forbidden only with a newer token, and times out if the token function hangs', (t) => {
   const script = new Script({ token: () => '' })
-  for (const calls of [2, 3]) {
-    const sent = script.publish()
-    script.giveToken('old', 1)
-    for (const _ of [1, 2]) script.last.reply(errorReply(403, 'forbidden'))
-    t.equal(script.tokenCalls.length, calls)
-    t.equal(script.awaitRetry(), 5000)
-    script.last.reply(errorReply(403, 'forbidden'))
-    t.equal(sent.error?.code, 'forbidden')
-    script.run(1000)
-  }
+  const refused = script.publish()
+  script.giveToken('old')
+  for (const _ of [1, 2]) script.last.reply(errorReply(403, 'forbidden'))
+  script.giveToken('new')
+  script.last.reply(errorReply(403, 'forbidden'))
+  t.equal(refused.error?.code, 'forbidden')
+
+  const waiting = script.publish()
+  for (const _ of [1, 2]) script.last.reply(errorReply(403, 'forbidden'))
+  script.run(30_000)
+  t.match(waiting.error, { code: 'unreachable', message: /the token function failed/ })
   t.end()
 })
 

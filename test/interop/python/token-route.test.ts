@@ -1,0 +1,32 @@
+// Python's token route runs the same table of cases as JavaScript's, and the views of the guide to permissions.
+import { test } from 'tap'
+import { fromRoot } from '../../support/paths.js'
+import { requirePackage } from '../debian.js'
+import { blockWith } from '../docs/markdown.js'
+import { pythons, runCases, startSite } from './python.js'
+
+const printed = (text: string): string => blockWith('docs/guides/channels-and-permissions.md', text)
+
+const permissions = `import views
+async def authorize(user, channels):
+    return views.authorize(user, channels)
+def current_user_id(user: int = None):
+    return user`
+
+test('the token route for Python', async (t) => {
+  for (const name of ['python3-django', 'python3-fastapi', 'python3-httpx']) requirePackage(name)
+  const { env } = await startSite(t)
+  const project = t.testdir({
+    'views.py': printed('csrf_exempt'),
+    'main.py': printed('respond_async'),
+    'members.py':
+      "def find_memberships(user, ids):\n    return [('1', 'editor')] if user == '7' and '1' in ids else []",
+    'permissions.py': permissions,
+  })
+  await runCases(t, pythons.Debian(), 'token_route.py', {
+    ...env,
+    CARILLON_JWT_SECRET: env['SECRET'],
+    CASES: fromRoot('test/unit/sdk/token/route-cases.json'),
+    PROJECT: project,
+  })
+})
