@@ -198,3 +198,15 @@ test('with a subject mapping, a node on a leaf node uses the streams of the hub'
     [undefined, undefined],
   )
 })
+
+test('ephemeral messages are split to fit into max_payload, and one that cannot fit stops no node', async (t) => {
+  const servers = await startNats(t, 1, 'max_payload: 16384')
+  const [one, two] = await Promise.all([start(t, servers, 'one'), start(t, servers, 'two')])
+  const received: unknown[] = []
+  await clientOf(t, two).subscribe('a', ({ message }) => received.push(message?.['n'])).ready
+  const sizes = [10_000, 10_000, 20_000, 10_000]
+  const messages = sizes.map((size, n) => ({ channel: 'a', message: { n, text: 'x'.repeat(size) } }))
+  await askAnew(one.http.port, '/main/bus/publish', { messages, ephemeral: true })
+  await until('the last message arrives', () => received.includes(3))
+  t.strictSame(received, [0, 1, 3])
+})

@@ -3,6 +3,7 @@ import { channelsMutants } from './channels.js'
 import { clusterMutants } from './cluster.js'
 import { deliveryMutants } from './delivery.js'
 import { engineMutants } from './engine.js'
+import { ephemeralMutants } from './ephemeral.js'
 import { jetStreamMutants } from './jetstream.js'
 import { logMutants } from './log.js'
 import { memoryMutants } from './memory.js'
@@ -19,6 +20,7 @@ export const mutantsByFolder: readonly Mutants[] = [
   clusterMutants,
   deliveryMutants,
   engineMutants,
+  ephemeralMutants,
   jetStreamMutants,
   logMutants,
   memoryMutants,

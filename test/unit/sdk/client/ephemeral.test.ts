@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
 import { EphemeralFilter, ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
+import { createNetworkIo, maxUnsentBytes } from '../../../../src/sdk/client/io.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
 const ephemeral = { ephemeral: true }
@@ -99,4 +100,18 @@ test('a subscription forgets the sender that has been silent longest', (t) => {
   for (let n = 0; n <= ephemeralClientLimits.maxSenders; n++) filter.tryAdvance({ producer: `${n}` })
   t.strictSame([filter.tryAdvance({ producer: '1' }), filter.tryAdvance({ producer: '0' })], [false, true])
   t.end()
+})
+
+test('a WebSocket with much unsent data drops ephemeral frames, and no others', async (t) => {
+  const sent: string[] = []
+  const listeners = { onopen: null, onmessage: null, onclose: null, onerror: null }
+  const socket = { ...listeners, bufferedAmount: 0, send: (text: string) => void sent.push(text), close() {} }
+  const open = createNetworkIo({ openSocket: () => socket, describeFailure: () => ({ reason: '' }) })
+  const io = open({ type: 'connect', io: 1, url: 'ws://a', token: '' }, () => {})
+  await Promise.resolve()
+  io.send?.('first', true)
+  socket.bufferedAmount = maxUnsentBytes + 1
+  io.send?.('second', true)
+  io.send?.('subscribe')
+  t.strictSame(sent, ['first', 'subscribe'])
 })

@@ -3,6 +3,7 @@ import { type Test, test } from 'tap'
 import { ephemeralLimits } from '../../../../../src/core/ephemeral/limits.js'
 import { signToken } from '../../../../../src/index.js'
 import { type BusEvent, type CarillonError, type ConnectOptions, connect } from '../../../../../src/sdk/client/index.js'
+import { HttpRequest } from '../../../../../src/server/http/request.js'
 import { sheddingDefaults, WorkQueue } from '../../../../../src/server/runtime/work-queue.js'
 import { compare } from '../../../../support/compare.js'
 import { NodeClient } from '../../../../support/node-client.js'
@@ -160,4 +161,45 @@ test('an embedded node sends and receives them, with and without a subscription'
     ...ephemeral,
   })
   t.match(await errors.nth(0), { code: 'bad_channel' })
+})
+
+test('a grant permits ephemeral messages on the WebSocket, and a removal ends them in both directions', async (t) => {
+  const node = await startNode(t, { auth: 'jwt', jwtSecret })
+  const claims = { publish: 'doc', subscribe: 'doc', sender: true }
+  const editors = new Set(['ann', 'bo'])
+  const join = async (sub: string) => {
+    const token = async () => ({
+      token: await signToken({ sub, subscribe: 'lobby', sender: true }, jwtSecret),
+      grants: editors.has(sub) ? [await signToken({ sub, ...claims }, jwtSecret)] : [],
+    })
+    const { bus, errors } = open(t, { servers: [node.url], token })
+    const events = new Inbox<BusEvent>()
+    for (const channel of ['lobby', 'doc'])
+      await bus.subscribe(channel, (event) => events.put(event), { onError() {} }).ready
+    return { bus, errors, events, received: () => events.items.map(({ message }) => message?.['text']) }
+  }
+  const ann = await join('ann')
+  const bo = await join('bo')
+
+  const fetches = t.capture(HttpRequest.prototype, 'begin', HttpRequest.prototype.begin)
+  await ann.bus.publish('doc', { text: 'granted' }, ephemeral)
+  t.match(await Promise.all([ann.events.nth(0), bo.events.nth(0)]), [{ sender: 'ann' }, { sender: 'ann' }])
+  t.equal(fetches().length, 0, 'no HTTP request was needed')
+
+  editors.delete('ann')
+  const backend = open(t, { servers: [node.url], token: await signToken({ revoke: true, publish: '*' }, jwtSecret) })
+  await backend.bus.revoke('ann', { channels: ['doc'] })
+  await ann.bus.publish('doc', { text: 'removed' }, { ...ephemeral, timeoutMs: 60_000 })
+  t.match(await ann.errors.nth(0), { code: 'forbidden' })
+  await bo.bus.publish('doc', { text: 'secret' }, ephemeral)
+  await bo.events.nth(1)
+  await backend.bus.publish('lobby', { text: 'last' }, ephemeral)
+  await Promise.all([ann.events.nth(1), bo.events.nth(2)])
+  t.strictSame(
+    [ann.received(), bo.received()],
+    [
+      ['granted', 'last'],
+      ['granted', 'secret', 'last'],
+    ],
+  )
 })

@@ -1,0 +1,18 @@
+// The mutants of `src/core/ephemeral`, sorted by file.
+// Each comment states the rule that the mutant breaks.
+import type { Mutants } from './mutant.js'
+
+export const ephemeralMutants: Mutants = {
+  /** A node passes the messages of other nodes on, so that they reach observers and come from them. */
+  ephemeralIsPassedOn: {
+    file: 'core/ephemeral/ephemeral-messages.ts',
+    edits: [['if (fresh.length > 0) this.#log', 'if (fresh.length < 0) this.#log']],
+    caughtBy: ['ephemeral', 1, 'ephemeral lost'],
+  },
+  /** A node drops a message that is repeated, or was overtaken by a later one of its sender. */
+  ephemeralSequences: {
+    file: 'core/ephemeral/sequences.ts',
+    edits: [['if (sequence <= last) return false', 'if (sequence === last) return false']],
+    caughtBy: ['ephemeral', 1, 'ephemeral order'],
+  },
+}
