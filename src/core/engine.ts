@@ -160,7 +160,6 @@ export class Engine {
     this.#ephemeral.begin(now)
 
     this.#handle(input, now.ms)
-    this.#ephemeral.flush()
 
     // If the input was admitted beyond a shared limit, reclaim that capacity from the heaviest user.
     const { memory, subscribers, subscriptions } = this.#usage
@@ -198,6 +197,7 @@ export class Engine {
         break
       case 'tick':
         log.handle(input)
+        this.#ephemeral.flush()
         this.#tick(nowMs)
         break
       case 'retain':

@@ -15,7 +15,7 @@ import { Sequences } from './sequences.js'
 
 const { tickMs } = ephemeralLimits
 
-/** The ephemeral messages at one node. The engine calls `begin` and `flush` in each step. */
+/** The ephemeral messages at one node. The engine calls `begin` in each step, and `flush` on each tick. */
 export class EphemeralMessages {
   readonly #log: Pick<ReplicatedLog, 'ephemeralRefusal' | 'forwardEphemeral' | 'storeOf'>
   readonly #self: NodeId
@@ -78,6 +78,7 @@ export class EphemeralMessages {
     }
     if (this.#outbox.length > 0) this.#sendMs = Math.min(this.#sendMs, this.#findTurn(0))
     this.#scheduleDelivery()
+    this.flush()
     return undefined
   }
 
@@ -104,6 +105,7 @@ export class EphemeralMessages {
     const fresh = messages.filter((message) => this.#admit(message))
     if (fresh.length > 0) this.#log.forwardEphemeral(fresh, from)
     this.#scheduleDelivery()
+    this.flush()
   }
 
   /** Queues a message for this node's subscribers. Returns undefined if it is repeated, or has been overtaken. */
