@@ -14,6 +14,7 @@ import {
   leaseTenantOf,
   occupancyTenant,
   presenceKindOf,
+  publicTenantOf,
   siblingName,
 } from './channels/names.js'
 import type { Purges } from './channels/purges.js'
@@ -80,9 +81,9 @@ export class Engine {
     this.#usage = new Usage(options)
 
     const find = (tenant: string, name: string) => this.#log.storeOf(tenant)?.channels.find(tenant, name)
-    this.#leases = new Leases(options, find, (principal, tenant, name) =>
-      this.#rooms.charge(principal, tenant, name, this.#ownPublishes),
-    )
+    const chargeRoom = (principal: string | undefined, tenant: string, name: string): void =>
+      this.#rooms.charge(principal, tenant, name, this.#ownPublishes)
+    this.#leases = new Leases(options, find, chargeRoom, this.#usage.revocations)
     this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.isPresenceLeader(tenant))
 
     const onPresence: PresenceListener = (channel, isRetained) => {
@@ -156,6 +157,7 @@ export class Engine {
     this.#effects = nothing
     this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
+    if (input.type === 'tick') this.#leases.wallMs = now.wall
     this.#log.begin(now)
     this.#ephemeral.begin(now)
 
@@ -362,12 +364,27 @@ export class Engine {
    * changed.
    */
   #publishPresence(nowMs: number): void {
+    this.#endRevokedLeases()
     this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
     // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.presenceTerm
     this.#rooms.publishLists(term, nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
+  }
+
+  /** At the presence leader, ends the leases of the users who have just been removed from their rooms. */
+  #endRevokedLeases(): void {
+    const { leaving } = this.revocations
+    if (leaving.size === 0) return
+    if (this.#log.presenceTerm !== undefined) {
+      for (const [user, version] of leaving) {
+        const leases = this.#rooms.leasesOf(user)
+        const own = leases.filter(({ tenant }) => this.#log.isPresenceLeader(publicTenantOf(tenant)))
+        for (const lease of own) this.#leases.endIfRevoked(lease, version)
+      }
+    }
+    leaving.clear()
   }
 
   /** Removes expired occupancy leases, and publishes those of this process that have changed or are due. */

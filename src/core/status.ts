@@ -45,6 +45,8 @@ export interface Status {
   readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
   /** The observers that this member has recently lost sight of. Surveys use them, and `/cluster` leaves them out. */
   readonly absent_observers?: readonly AbsentObserver[]
+  /** At a member that holds a lease, the members that are out of its view. Like `absent_observers`, it is for surveys. */
+  readonly excluded_members?: readonly ExcludedMember[]
   /** Present if this node is an observer: which node it follows, and how far behind it is. */
   readonly observer?: ObserverStatus
   /** The processes that serve the clients of this node (`--workers`). */
@@ -60,6 +62,12 @@ export interface Status {
 export interface AbsentObserver extends Pick<Status, 'id' | 'name'> {
   /** True if the observer has said that it stops. Otherwise it may still be serving clients. */
   readonly hasLeft: boolean
+}
+
+export interface ExcludedMember {
+  readonly id: NodeId
+  /** For how much longer the member may serve users. See `core/mesh/quorum-lease.ts`. */
+  readonly servingMs: number
 }
 
 export interface WorkerStatus extends Pick<Status, 'id' | 'name' | 'ready'> {

@@ -270,6 +270,11 @@ export class Revocations {
   readonly byUser = new Map<string, UserRevocations>()
   /** The users that have a new revocation. The shell checks their connections, and empties this set. */
   readonly changed = new Set<string>()
+  /**
+   * The same users, each with the `version` before the first of these revocations. The engine ends their presence
+   * leases, and empties this map.
+   */
+  readonly leaving = new Map<string, number>()
   /** Counts the new revocations that have arrived at this node. It dates login sessions, which need no clock then. */
   version = 0
   /** The number of stored revocations and bans. */
@@ -311,6 +316,7 @@ export class Revocations {
     const stored = this.current(parsed)
     const isCopy = stored?.atMs === atMs && stored.untilMs === untilMs
     if (!isCopy) {
+      if (!this.leaving.has(user)) this.leaving.set(user, this.version)
       this.version++
       this.changed.add(user)
     }

@@ -50,6 +50,8 @@ const joinPropagationMs = 2000
 /** The inputs that concern other nodes. */
 export type PeerInput = Exclude<LogInput, { readonly type: 'refreshCursors' | 'tick' | 'drain' | 'info' | 'leave' }>
 
+const leaseExpired: Refusal = { code: 'not_ready', reason: 'this node has lost contact with the quorum of its cluster' }
+
 /**
  * The base class of the logs of members and observers. It holds all messages of the cluster in one store, and
  * replicates them to the observers that follow this node.
@@ -129,6 +131,7 @@ export abstract class ClusterLog {
     this.staging = new Staging(this)
   }
 
+  abstract readonly isObserver: boolean
   /** The refusal that polls and publishes get while this node is still copying messages. */
   abstract readonly notCaughtUp: Refusal
   /** When the current view began, measured by whichever node's clock is furthest behind. */
@@ -180,6 +183,17 @@ export abstract class ClusterLog {
     return this.#unavailability ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
   }
 
+  /** True for a member with users and a quorum, and for its workers. See `core/mesh/quorum-lease.ts`. */
+  get needsLease(): boolean {
+    const { hasUsers, quorum, isWorker } = this.options
+    return hasUsers && quorum > 1 && (isWorker || !this.isObserver)
+  }
+
+  /** The refusal for reads and publishes while this node may lack a revocation that has been confirmed without it. */
+  get leaseRefusal(): Refusal | undefined {
+    return this.needsLease && this.behindMs > this.options.suspectTimeoutMs ? leaseExpired : undefined
+  }
+
   /**
    * Stops serving clients for the given reason, or resumes serving if `refusal` is undefined. Waiting subscribers
    * receive their cursor, so that they can continue at another node.
@@ -221,7 +235,7 @@ export abstract class ClusterLog {
   }
 
   get ephemeralRefusal(): Refusal | undefined {
-    return this.refusal
+    return this.refusal ?? this.leaseRefusal
   }
 
   /** Sends ephemeral messages along the links that carry the log, in both directions, except back to `from`. */
@@ -275,7 +289,7 @@ export abstract class ClusterLog {
 
   /** Serves a poll, unless this node refuses clients, or the poll must first wait at the `ReadBarrier`. */
   subscribe(request: Subscribe): void {
-    const { refusal } = this
+    const refusal = this.refusal ?? this.leaseRefusal
     if (refusal) {
       this.results.refuse(request, refusal)
       return

@@ -4,6 +4,7 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import type { NodeId } from '../log/node-id.js'
 import type { ObserverState } from '../peer-messages.js'
 import type { AbsentObserver } from '../status.js'
+import type { QuorumLease } from './quorum-lease.js'
 
 /** The position of `--max-observer-lag`, in seconds, in `NodeInfo.settings`. */
 export const observerLagSetting = 16
@@ -21,7 +22,10 @@ export class AbsentObservers {
   /** By name and URL, so that a restarted observer replaces its former process. The least recently seen comes first. */
   readonly #sightings = new Map<string, Sighting>()
 
-  constructor(private readonly mesh: MemberContext) {}
+  constructor(
+    private readonly mesh: MemberContext,
+    private readonly lease: QuorumLease,
+  ) {}
 
   /** The observers that have stopped, or that nobody reports although they may be running. */
   get all(): AbsentObserver[] {
@@ -62,11 +66,16 @@ export class AbsentObservers {
     }
   }
 
-  /** True if a member may be running out of reach. Refused connections prove nothing, because firewalls refuse too. */
+  /**
+   * True if a member may be running out of reach. Refused connections prove nothing, because firewalls refuse too. A
+   * member whose lease has ended does not count, because it tells its observers that it lags.
+   */
   get #isMemberMissing(): boolean {
     const { detector, now } = this.mesh
     const silent = [...detector.all()].filter((peer) => !detector.isAlive(peer, now.ms))
-    return silent.some(({ id, superseded }) => !superseded && !detector.isDead(id, now.ms))
+    return silent.some(
+      ({ id, superseded }) => !superseded && !detector.isDead(id, now.ms) && this.lease.servingMsOf(id) > 0,
+    )
   }
 }
 

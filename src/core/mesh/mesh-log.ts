@@ -43,6 +43,7 @@ import { DurableState } from './durable-state.js'
 import { Clocks, Gossip } from './gossip.js'
 import { install } from './install-view.js'
 import { OwnLog } from './own-log.js'
+import { QuorumLease } from './quorum-lease.js'
 import { Readiness, tooFewMembers } from './readiness.js'
 import { Replication } from './replication.js'
 import { ViewChange } from './view-change.js'
@@ -70,7 +71,6 @@ const ignoreUnknown = (_value: never): void => {}
  */
 export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
-  readonly behindMs = 0
   readonly isObserver = false
   readonly origin: OriginLog
   readonly clock: HybridLogicalClock
@@ -84,7 +84,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly catchUp: CatchUp
   readonly gossip: Gossip
   readonly durable: DurableState = new DurableState(this)
-  readonly #absentObservers: AbsentObservers = new AbsentObservers(this)
+  readonly lease: QuorumLease = new QuorumLease(this)
+  readonly #absentObservers: AbsentObservers = new AbsentObservers(this, this.lease)
   readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
@@ -106,7 +107,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       ...context,
       log: this.own,
       channels: () => this.store.channels,
-      refusal: () => this.refusal,
+      refusal: () => this.refusal ?? this.leaseRefusal,
       // Rule R4: queue publishes while the membership is changing. A record that is appended during the change could be
       // missing from the set of records that the new members agree on.
       isOpen: () => !this.viewChange.frozen,
@@ -118,6 +119,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.gossip = new Gossip(this)
     this.store.listener = this.followers
     if (options.quorum > 1) this.setUnavailable(tooFewMembers(1, options))
+  }
+
+  get behindMs(): number {
+    return this.lease.behindMs
   }
 
   get viewSinceMs(): number {
@@ -329,6 +334,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     switch (message.type) {
       case 'heartbeat':
         this.gossip.receive(from, message)
+        this.lease.renew()
         catchUp.check()
         this.gossip.checkProgress()
         viewChange.check()
@@ -458,6 +464,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.#absentObservers.check()
     this.tombstones.findLaterRecords(nowMs)
 
+    // A publish that still waits must not be stored after a revocation that the others confirm without this node.
+    if (this.leaseRefusal) this.admission.expire(Number.POSITIVE_INFINITY)
+
     // Find the members that are slow to acknowledge records.
     const late = replication.findLate(nowMs - this.options.suspectTimeoutMs / 2)
     for (const peer of detector.all()) {
@@ -563,6 +572,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
     install(this, sync, decisions)
     this.clocks.onInstalled()
+    this.lease.onInstalled(this.viewChange.promisedMs)
     this.isCaughtUp ||= sync.ready
 
     const members = view.members.map((id) => this.#nameOf(id))
@@ -607,16 +617,20 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { aheadSeconds } = this.clocks
     const { id, members } = viewChange.view
     const absent = this.#absentObservers.all
+    const statuses = this.#memberStatuses(now.ms)
+    const leases = statuses.map(({ id }) => ({ id, servingMs: this.lease.servingMsOf(id) }))
+    const excluded = leases.filter(({ servingMs }) => Number.isFinite(servingMs))
     return {
       state: this.#state,
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
-      members: this.#memberStatuses(now.ms),
+      members: statuses,
       ...(refusals.length > 0 && { refusals }),
       ...(aheadSeconds !== undefined && { clock_ahead_seconds: aheadSeconds }),
       ...(!this.serves && { catch_up: this.receiver.describe() }),
       log: { kind: 'mesh' },
       ...(allObservers.length > 0 && { observers: allObservers.map(flattenInfo) }),
       ...(absent.length > 0 && { absent_observers: absent }),
+      ...(this.needsLease && { excluded_members: excluded }),
       counters: { views: viewChange.installs },
       gauges: {
         subscribers: this.store.subscribers.waiting,

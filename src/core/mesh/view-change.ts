@@ -102,7 +102,7 @@ export class ViewChange {
   tooFew: number | undefined
   #accepted: AcceptedView
   readonly #targetView: TargetView
-  #promisedMs = 0
+  promisedMs = 0
   #installedMs = Number.NEGATIVE_INFINITY
   /** The duration of the last view change at this node, in milliseconds. */
   #changeMs = 0
@@ -182,7 +182,7 @@ export class ViewChange {
     const isAlive = (id: NodeId): boolean => id === self || detector.isAlive(detector.get(id), this.#nowMs)
     const isCountedOn = this.hasLeftView && this.#synced && this.#sync?.members.every(isAlive)
     const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
-    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < limitMs
+    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.promisedMs < limitMs
   }
 
   /** The members that the next view should have, in ascending order and including this node. */
@@ -280,7 +280,7 @@ export class ViewChange {
     if (isOwnProposal && this.#nowMs < this.#retryMs) return
     const wanted = this.#wantedMembers
     const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * this.#turnMs
-    if (this.#nowMs - this.#promisedMs < timeoutMs) this.onFetched()
+    if (this.#nowMs - this.promisedMs < timeoutMs) this.onFetched()
     else this.#propose(wanted)
   }
 
@@ -346,7 +346,7 @@ export class ViewChange {
     this.promised = id
     this.frozen = true
     this.isCopying = false
-    this.#promisedMs = this.#nowMs
+    this.promisedMs = this.#nowMs
     this.#proposal = undefined
     this.#sync = undefined
     this.#synced = false
@@ -527,7 +527,7 @@ export class ViewChange {
     this.#proposal = undefined
     this.#sync = undefined
     this.#installedMs = this.#nowMs
-    this.#changeMs = this.#nowMs - this.#promisedMs
+    this.#changeMs = this.#nowMs - this.promisedMs
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++

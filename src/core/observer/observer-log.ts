@@ -231,7 +231,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   publish(publish: Publish): void {
-    const { refusal } = this
+    const refusal = this.refusal ?? this.leaseRefusal
     if (refusal) this.results.refuse(publish, refusal)
     else this.forwards.append(publish)
   }
@@ -340,6 +340,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       this.forwards.onSourceLost(this.source.id)
       this.#leaveSource()
     }
+    // A publish that still waits must not be stored after a revocation that was confirmed without this worker.
+    if (this.leaseRefusal) this.forwards.expire(Number.POSITIVE_INFINITY)
     this.#chooseSource()
     this.forwards.expire(ms)
     this.receiver.tick()

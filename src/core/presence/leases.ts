@@ -5,7 +5,15 @@
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { ByteString } from '../../shared/byte-string.js'
 import type { Channel } from '../channels/channel.js'
-import { leaseName, leaseTenantOf, presenceKindOf, siblingName } from '../channels/names.js'
+import {
+  leaseName,
+  leaseTenantOf,
+  presenceKindOf,
+  publicTenantOf,
+  siblingName,
+  splitPresenceName,
+} from '../channels/names.js'
+import type { Revocation, Revocations } from '../channels/revocations.js'
 import { detachString } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
@@ -20,6 +28,9 @@ const renewedBelow = 0.75
  * lease's lifetime is left.
  */
 const changedBelow = 0.25
+
+/** The time to live of a lease that ends a membership immediately. */
+const shortestTtlMs = 1
 
 /**
  * How many times per grace period a node renews its leases while it receives no lease updates from NATS. Another node
@@ -56,6 +67,8 @@ interface LocalSession extends Writer {
   /** Who is charged for changes of the lease: the user of the latest subscriber. */
   principal?: string | undefined
   readonly subscribers: Set<Subscriber>
+  /** The value of `Revocations.version` when the latest subscriber was permitted to join. */
+  checkedVersion: number
   /**
    * The latest client event for which the presence lease has not been updated yet:
    * - `polled`: a subscriber of the session has polled or connected.
@@ -86,6 +99,8 @@ interface LocalSession extends Writer {
 export class Leases {
   readonly #localSessions = new Map<string, LocalSession>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly LocalSession[]>()
+  /** The wall clock at the current step. */
+  wallMs = 0
   #checkedMs = Number.POSITIVE_INFINITY
   #lastPause = { fromMs: 0, recoveredMs: Number.NEGATIVE_INFINITY }
 
@@ -94,6 +109,7 @@ export class Leases {
     private readonly find: (tenant: string, name: string) => Channel | undefined,
     /** Charges a user for the member list that a changed lease causes. */
     private readonly chargeRoom: (principal: string | undefined, tenant: string, name: string) => void,
+    private readonly revocations: Revocations,
   ) {}
 
   /**
@@ -163,18 +179,20 @@ export class Leases {
 
   /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
   setMemberships({ subscriber, tenant, memberships = [], isPush }: Subscribe, nowMs: number): void {
-    const isNewConnection = isPush && !this.#bySubscriber.has(subscriber)
+    const isNew = !this.#bySubscriber.has(subscriber)
+    const isNewConnection = isPush && isNew
     const reconnectingUntilMs = isNewConnection ? nowMs + this.options.presenceGraceMs : 0
     this.endMemberships(subscriber, true, nowMs)
     if (memberships.length === 0) return
 
     const localSessions = memberships.map((each) =>
-      this.#getOrCreateSession(leaseTenantOf(tenant), each, reconnectingUntilMs),
+      this.#getOrCreateSession(leaseTenantOf(tenant), leaseName(each), each.entry, reconnectingUntilMs),
     )
     this.#bySubscriber.set(subscriber, localSessions)
     for (const localSession of localSessions) {
       localSession.subscribers.add(subscriber)
       localSession.principal = subscriber.principal
+      if (isNew) localSession.checkedVersion = this.revocations.version
       // A further attempt of a client that is still reconnecting extends its time to reconnect.
       if (isNewConnection && nowMs < localSession.reconnectingUntilMs)
         localSession.reconnectingUntilMs = reconnectingUntilMs
@@ -183,15 +201,15 @@ export class Leases {
   }
 
   /** Finds or creates the local session for a room membership, and updates its member entry. */
-  #getOrCreateSession(tenant: string, membership: Membership, reconnectingUntilMs: number): LocalSession {
-    const { entry } = membership
-    const key = detachString(`${tenant}\0${leaseName(membership)}`)
+  #getOrCreateSession(tenant: string, name: string, entry: ByteString, reconnectingUntilMs: number): LocalSession {
+    const key = detachString(`${tenant}\0${name}`)
     const localSession = this.#localSessions.get(key) ?? {
       key,
       tenant: key.slice(0, tenant.length),
       name: key.slice(tenant.length + 1),
       entry,
       subscribers: new Set<Subscriber>(),
+      checkedVersion: this.revocations.version,
       pendingEvent: undefined,
       dueMs: 0,
       renewedUntilMs: 0,
@@ -216,6 +234,30 @@ export class Leases {
       const wasMember = localSession.subscribers.delete(subscriber)
       if (wasMember && hasLeft) this.#recordEvent(localSession, 'closed')
     }
+  }
+
+  /** Returns the revocation that has removed the member of this lease from its room since `checkedVersion`. */
+  #findRevocation({ tenant, name }: Pick<Channel, 'tenant' | 'name'>, checkedVersion: number): Revocation | undefined {
+    if (this.revocations.byUser.size === 0) return undefined
+    const [room, member] = splitPresenceName(name)
+    return this.revocations.findForChannel(member, publicTenantOf(tenant), room, { checkedVersion }, this.wallMs)
+  }
+
+  /**
+   * Ends this lease at the next check, if a revocation since `checkedVersion` has removed its member. The presence leader
+   * does that for members that no node serves at the moment, as between two polls. A node that still permits the member
+   * renews the lease.
+   */
+  endIfRevoked(lease: Channel, checkedVersion: number): void {
+    const { tenant, name } = lease
+    const revocation = this.#findRevocation(lease, checkedVersion)
+    // A node that starts receives old revocations, whose users may have been granted the room again.
+    const isRecent = revocation !== undefined && revocation.atMs > this.wallMs - this.options.presenceTimeoutMs
+    const record = lease.ring.at(0)
+    if (!isRecent || !record) return
+    const isServedHere = this.#localSessions.has(`${tenant}\0${name}`)
+    if (isServedHere) this.onLeaseChanged(lease)
+    else this.#getOrCreateSession(tenant, name, detachString(record.tail.toString()), 0).checkedVersion = checkedVersion
   }
 
   #recordEvent(localSession: LocalSession, news: LocalSession['pendingEvent']): void {
@@ -264,6 +306,14 @@ export class Leases {
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
 
+    // A member that has been removed from the room gets no grace period. Its session is not marked as left, because
+    // the same client may be granted the room again.
+    if (subscribers.size === 0 && this.#findRevocation(localSession, localSession.checkedVersion)) {
+      if (remainingMs > 0 || localSession.renewedUntilMs > nowMs) write(shortestTtlMs)
+      this.#localSessions.delete(localSession.key)
+      return
+    }
+
     // Joins, disconnects and changed member entries count against the user's write budget. If the user is over budget,
     // the change waits until the lease is about to expire, so a user who keeps reconnecting causes no writes at all.
     const isJoin = remainingMs <= 0
@@ -284,7 +334,6 @@ export class Leases {
       // The user has left the presence session, although a proxy may still hold its connection open. Overwrite the
       // session's lease with a lease that expires immediately. After a network partition, the old lease could otherwise
       // outlast the record that says the session has ended.
-      const shortestTtlMs = 1
       if (remainingMs > 0) write(shortestTtlMs)
       this.#localSessions.delete(localSession.key)
     } else if (subscribers.size > 0 || news === 'polled') {

@@ -88,6 +88,8 @@ interface Outage {
  */
 export class Rooms {
   readonly #rooms = new Map<string, RoomState>()
+  /** The channels with the leases of each member, in all rooms and tenants. */
+  readonly #leasesByMember = new Map<string, readonly Channel[]>()
   /** The rooms that the current pass over all rooms has yet to examine. A pass may take several steps. */
   #round: Iterator<RoomState> | undefined
   #term: string | undefined
@@ -147,12 +149,26 @@ export class Rooms {
     const isRenewal = isRetained && checkedContent !== undefined && checkedContent === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
 
+    if (isLease && isRetained !== room.records.has(channel)) this.#indexLease(channel, isRetained)
     if (!isLease) room.list = isRetained ? channel : undefined
     else if (isRetained) room.records.set(channel, isRenewal ? checkedContent : undefined)
     else room.records.delete(channel)
 
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
+  }
+
+  #indexLease(channel: Channel, isRetained: boolean): void {
+    const [, member, , kind] = splitPresenceName(channel.name)
+    if (kind !== 'lease') return
+    const leases = this.leasesOf(member)
+    const updated = isRetained ? leases.concat(channel) : leases.toSpliced(leases.indexOf(channel), 1)
+    if (updated.length > 0) this.#leasesByMember.set(member, updated)
+    else this.#leasesByMember.delete(member)
+  }
+
+  leasesOf(member: string): readonly Channel[] {
+    return this.#leasesByMember.get(member) ?? []
   }
 
   /**

@@ -39,7 +39,7 @@ export interface TokenClaims {
 }
 
 export interface SignOptions {
-  /** Lifetime in seconds. Default: 3600. */
+  /** Lifetime in seconds. Default: 3600. Nodes refuse more than `--max-token-lifetime`, which is one day by default. */
   readonly expiresIn?: number
   /** The id of the key in a key set (`kid`). */
   readonly keyId?: string | undefined

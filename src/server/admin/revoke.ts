@@ -2,6 +2,7 @@
 // `core/channels/revocations.ts` decides what a revocation covers, and `server/auth/` enforces that.
 
 import { hash } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { isPatternName, patternName, plainName } from '../../core/channels/names.js'
 import {
   allTenants,
@@ -31,10 +32,13 @@ import {
   waitUntil,
 } from './confirmation.js'
 import type { Filter } from './inspect/clients.js'
-import type { Surveys } from './inspect/surveys.js'
+import type { Replies, Surveys } from './inspect/surveys.js'
 
 /** The most revocations in one request: its users, multiplied by its channels and patterns. */
 export const maxRevocationsPerRequest = 1000
+
+/** The longest wait for the lease of an excluded member. It covers the default `--suspect-timeout`. */
+const maxLeaseWaitMs = 5000
 
 const fields = new Fields({
   user: readUser,
@@ -171,6 +175,17 @@ const log = ({ context, identity }: HttpRequest, revocations: readonly Revocatio
   }
 }
 
+/**
+ * Waits until the excluded members among the missing processes cannot be serving users any more, and returns the replies
+ * without them. It does not wait for longer than `maxLeaseWaitMs`.
+ */
+const outwaitLeases = async <Value>(replies: Replies<Value>): Promise<Replies<Value>> => {
+  const ending = [...replies.servingMs].filter(([, ms]) => ms <= maxLeaseWaitMs)
+  const waitMs = Math.max(0, ...ending.map(([, ms]) => ms))
+  if (waitMs > 0) await sleep(waitMs)
+  return { ...replies, missing: replies.missing.filter((name) => !ending.some(([other]) => other === name)) }
+}
+
 /** Returns the route `POST /{tenant}/bus/revoke`, and registers the survey that confirms a revocation. */
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node, authenticator, publishesInFlight } = server.context
@@ -206,7 +221,7 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     if (!outcome.duplicates[0]) log(request, revocations)
 
     const coverage = await confirmations.run(request.principal, () => startSurvey(revocations))
-    if (coverage) respondWithCoverage(request, coverage)
+    if (coverage) respondWithCoverage(request, await outwaitLeases(coverage))
     else request.refuse(createUnconfirmedError('revocation'))
   }
 

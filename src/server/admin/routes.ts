@@ -223,8 +223,8 @@ export class Admin {
 
   /** Collects every node's `/cluster` report over the peer links, for tools that can reach only one address. */
   async #handleNodes(): Promise<AdminResponse> {
-    const { values = [], ...coverage } = (await this.#surveyNodes?.(null)) ?? {}
-    return asJson({ ...coverage, nodes: values.filter((report) => report !== null) }, withoutPeerFields)
+    const { values = [], answered, missing } = (await this.#surveyNodes?.(null)) ?? {}
+    return asJson({ answered, missing, nodes: values.filter((report) => report !== null) }, withoutPeerFields)
   }
 
   /** Returns the node's full status for admins, with its readiness, version and connection limits. */
@@ -314,7 +314,7 @@ const servesDemo = ({ authenticator, options }: Admin['context']): boolean => !a
 
 /** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
 const withoutPeerFields = (name: string, value: unknown): unknown =>
-  ['settings', 'removed', 'absent_observers'].includes(name) ? undefined : value
+  ['settings', 'removed', 'absent_observers', 'excluded_members'].includes(name) ? undefined : value
 
 /** Explains why an observer is not ready: how far it is behind, and which node it follows. */
 const explainObserverLag = ({ source, behind_ms: behindMs }: ObserverStatus): string => {

@@ -118,7 +118,7 @@ const sharedSettings: readonly SharedSetting[] = [
   { name: '--max-observer-lag', isNumber: true, mayDiffer: true, read: ({ maxObserverLag }) => maxObserverLag },
   { name: tokenLifetime, isNumber: true, read: ({ maxTokenLifetime }) => maxTokenLifetime },
   { name: tokenLeeway, isNumber: true, mayDiffer: true, read: ({ jwtLeeway }) => jwtLeeway },
-  // This tells members for how long an excluded member serves clients. See `core/mesh/lease.ts`.
+  // This tells members for how long an excluded member serves clients. See `core/mesh/quorum-lease.ts`.
   { name: '--suspect-timeout', isNumber: true, mayDiffer: true, read: ({ suspectTimeout }) => 1000 * suspectTimeout },
 ]
 

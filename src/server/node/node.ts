@@ -132,7 +132,7 @@ export class NodeRuntime implements NodeHandle {
     const { http, core } = this.#budget.limits
     const surveys = new Surveys({
       self: this,
-      status: () => this.http.state().status,
+      status: () => this.#describeForSurvey(),
       send: (survey, to) => this.#transport.sendSurvey(survey, to),
       onFailure: (reason) => report({ event: 'survey_failed', detail: { reason } }),
     })
@@ -463,6 +463,18 @@ export class NodeRuntime implements NodeHandle {
       if (engine.occupancy && hasWebhook) this.#webhooks = new WebhookSender(this, engine.occupancy)
     }
     for (const bridge of this.#bridges) bridge.start()
+  }
+
+  /**
+   * Returns the status of the whole node. With workers, that is a copy that may be a second old, so what it says about
+   * leases is replaced by this process's own knowledge.
+   */
+  #describeForSurvey(): Status {
+    const { status } = this.http.state()
+    if (!this.#parts.siblings) return status
+    const { excluded_members: _, ...whole } = status
+    const { excluded_members, members } = this.status()
+    return excluded_members ? { ...whole, members, excluded_members } : whole
   }
 
   /** Gives retained messages the memory that nothing else uses. */

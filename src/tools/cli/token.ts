@@ -2,6 +2,7 @@
 import type { KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
 import { signToken, type TokenClaims } from '../../server/auth/sign-token.js'
+import { defaults } from '../../server/config/options.js'
 import { parsePrivateKey } from '../../server/runtime/tls.js'
 import { createCommand, parseObjectFlag, readFlagFile, secondsParser } from './flags.js'
 import { CommandError, print, printMessage } from './terminal.js'
@@ -44,6 +45,9 @@ const token = async (flags: TokenFlags): Promise<void> => {
   const hasPermissions = publish.length + subscribe.length > 0 || admin || revoke || occupancy
   if (!hasPermissions)
     printMessage('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
+  const maxLifetime = defaults.maxTokenLifetime
+  if (expires > maxLifetime)
+    printMessage(`carillon: nodes refuse this token unless you raise --max-token-lifetime from ${maxLifetime} seconds`)
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { signToken, type TokenClaims } from '../../../src/index.js'
-import type { BusEvent, Client, History } from '../../../src/sdk/client/index.js'
+import { type BusEvent, type Client, connect, type History } from '../../../src/sdk/client/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/sdk/streams/index.js'
 import { maxUserBytes } from '../../../src/server/http/names.js'
 import { Sdk } from '../../support/centrifugo.js'
@@ -13,6 +13,7 @@ import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { SocketReader } from '../../support/push-clients.js'
 import { expectStatus, type Reply } from '../../support/request.js'
 import { Reading, textOf } from '../../support/streams.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 export interface Place {
@@ -470,6 +471,39 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await backend.liftBan(claims.sub)
     await until('a new token is accepted', async () => (await statusWith(signToken(claims, jwtSecret))) === 200)
     t.equal(await statusWith(old), 401)
+  },
+
+  'a removal ends one channel and its room, and the other subscriptions go on': async (t, place) => {
+    const { bus, at, client, way, elsewhere } = place
+    const [doc, user] = [at('doc'), at('ann')]
+    const claims = { sub: user, subscribe: [at('*'), `presence:${doc}`], publish: [at('*'), `presence:${doc}`] }
+    const token = await signToken(claims, jwtSecret)
+    const ann = connect({
+      ...unhurried,
+      servers: [way.url],
+      transport: way.transport,
+      token,
+      discover: false,
+      onError() {},
+    })
+    t.teardown(() => ann.close())
+    const got: unknown[] = []
+    const removed = ann.subscribe(doc, ({ channel }) => got.push(channel))
+    const other = ann.subscribe(at('news'), ({ channel }) => got.push(channel))
+    const room = client({ subscribe: `presence:${doc}` }, elsewhere).presence(doc)
+    await Promise.all([removed.ready, other.ready, room.ready, ann.presence(doc, { member: user }).ready])
+    await until('ann is in the room', () => room.members.length === 1)
+
+    const backend = client({ revoke: true }, elsewhere)
+    // A busy machine may keep a node from confirming in time.
+    await until('all have confirmed', async () => (await backend.revoke(user, { channels: doc })).missing.length === 0)
+    await bus.publish(doc, {})
+    await bus.publish(at('news'), {})
+    await post(way, 'bus/publish', token, { channel: `${doc}:typing`, message: {} }, 403)
+    await post(way, 'bus/poll', token, { channels: [doc], cursor: 'earliest' }, 403)
+    await t.rejects(removed.done, { code: 'forbidden' })
+    await until('the other message has arrived, and ann has left', () => got.length > 0 && room.members.length === 0)
+    t.strictSame(got, [at('news')])
   },
 
   'a purge removes messages and last values, and gives a gap only to those who missed them': async (t, place) => {

@@ -43,6 +43,10 @@ export class CarillonCluster implements Cluster {
     await expectStatus(this.#call('/revoke', { user }))
   }
 
+  async remove(user: string, channel: string): Promise<void> {
+    await expectStatus(this.#call('/revoke', { user, channels: [channel] }))
+  }
+
   async kill(node: number): Promise<void> {
     await this.processes.nodes[node]?.kill()
   }

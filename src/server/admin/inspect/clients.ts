@@ -121,13 +121,13 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
   })
 
   return async (filter) => {
-    const { values, ...coverage } = await startSurvey(filter)
+    const { values, answered, missing } = await startSurvey(filter)
     const total = values.reduce((sum, value) => sum + value.total, 0)
     const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
     // If the response has too many events (refusals, gaps and disconnects), keep those of the requested user and drop
     // those of unidentified clients first, because anybody can cause the latter.
     const latest = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.maxEvents)
-    return { ...coverage, total, clients, events: all.filter((event) => latest.includes(event)) }
+    return { answered, missing, total, clients, events: all.filter((event) => latest.includes(event)) }
   }
 }

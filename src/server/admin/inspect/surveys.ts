@@ -4,6 +4,13 @@
 // therefore reaches observers and workers, and routes around a broken link. Surveys bypass the replicated log, because
 // operators need them most when the cluster cannot commit anything.
 import { LRUCache } from 'lru-cache'
+import {
+  type ClusterReport,
+  describeCluster,
+  findMissing,
+  findServingMs,
+  type KnownNode,
+} from '../../../core/coverage.js'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { Survey } from '../../../core/peer-messages.js'
 import type { Status } from '../../../core/status.js'
@@ -31,29 +38,16 @@ export const surveyLimits = {
   maxBytes: 1_000_000,
 }
 
-interface KnownNode {
-  readonly id: NodeId
-  readonly name: string
-  /** False if the process is unlikely to reply. A cluster-wide query does not wait for such a process. */
-  readonly isRunning: boolean
-}
-
-/**
- * One process's reply to a survey. Each reply also lists the processes that its sender knows, so that the querying
- * process can tell whose reply is missing.
- */
-interface Reply {
-  readonly id: NodeId
-  readonly name: string
-  readonly known: readonly KnownNode[]
-  /** The observers that have told the sender that they stop. Other processes may still list them in `known`. */
-  readonly left?: readonly NodeId[]
+/** One process's reply to a survey. */
+interface Reply extends ClusterReport {
   /** The result of the query. Absent if the process failed to compute a result. */
   readonly value?: unknown
 }
 
 export interface Replies<Value> extends Coverage {
   readonly values: readonly Value[]
+  /** For how much longer each process in `missing` may serve users, which is Infinity if that is unknown. */
+  readonly servingMs: ReadonlyMap<string, number>
 }
 
 /**
@@ -113,9 +107,9 @@ export class Surveys {
       })
 
       const successful = replies.filter(({ value }) => value !== undefined).sort((a, b) => (a.name < b.name ? -1 : 1))
-      const missing = new Set(findMissing(replies, successful).map(({ name }) => name))
+      const servingMs = findServingMs(replies, successful)
       const values = successful.map(({ value }) => value as Value)
-      return { answered: successful.map(({ name }) => name), missing: [...missing].sort(), values }
+      return { answered: successful.map(({ name }) => name), missing: [...servingMs.keys()].sort(), values, servingMs }
     }
   }
 
@@ -196,29 +190,8 @@ export class Surveys {
 
   /** Returns a reply without a value: this process's id and name, and all processes that it knows. */
   #describeSelf(): Reply {
-    const { id, name } = this.ports.self
-    const { name: node, members, observers = [], absent_observers: absent = [], workers = [] } = this.ports.status()
-    const present = members.filter(({ state }) => state !== 'left')
-    const known = [
-      { id, name, isRunning: true },
-      ...present.map(({ id, name, state }) => ({ id, name, isRunning: state === 'alive' || state === 'partitioned' })),
-      ...observers.map(({ id, name }) => ({ id, name, isRunning: true })),
-      ...absent.map(({ id, name }) => ({ id, name, isRunning: false })),
-      ...workers.map(({ id, name }) => ({ id, name: `${node} ${name}`, isRunning: true })),
-    ]
-    const left = absent.filter(({ hasLeft }) => hasLeft).map(({ id }) => id)
-    return { id, name, known, left }
+    return describeCluster(this.ports.self, this.ports.status())
   }
 }
 
 const keyOf = ({ asker, number }: Survey): string => `${asker} ${number}`
-
-/**
- * Finds the processes that have not answered a cluster-wide query. Each reply lists the processes that its sender
- * knows; this returns those that are listed in `replies` but have no reply in `present`, and have not left.
- */
-const findMissing = (replies: readonly Reply[], present: readonly Reply[]): readonly KnownNode[] => {
-  const left = replies.flatMap((reply) => reply.left ?? [])
-  const ids = new Set([...present.map(({ id }) => id), ...left])
-  return replies.flatMap(({ known }) => known.filter(({ id }) => !ids.has(id)))
-}

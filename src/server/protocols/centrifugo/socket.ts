@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { isPresenceName } from '../../../core/channels/names.js'
 import type { RetentionRules } from '../../../core/channels/retention-rules.js'
+import { revocationLimits } from '../../../core/channels/revocations.js'
 import type { NewMessage } from '../../../core/log/record.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'
@@ -289,10 +290,13 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       request.dropHead()
       const refusal = request.toRefusal(error)
       this.#state = 'refused'
+      // After a revocation, the SDK's next token would be covered too if it were issued immediately.
+      const isRevoked = refusal.retryAfterSeconds !== undefined
+      const delayMs = isRevoked ? revocationLimits.maxRetryMs : pushRegistry.options.refusedTokenMs
       if (refusal.code !== 'unauthorized') this.end(refusal)
       // Delay the error for a refused token. centrifuge-python reconnects without a backoff if its socket had opened,
       // so only a late reply slows it down.
-      else if (token) setTimeout(() => this.#refuse(id, refusal), pushRegistry.options.refusedTokenMs).unref()
+      else if (token) setTimeout(() => this.#refuse(id, refusal), delayMs).unref()
       else this.end(refusal, closeCodes.invalidToken)
       return
     }

@@ -5,10 +5,11 @@ import { connect } from '../../../../src/sdk/client/index.js'
 import { maxRevocationsPerRequest } from '../../../../src/server/admin/revoke.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { type Claims, mint, secret } from '../../../support/auth-server.js'
+import { host } from '../../../support/free-port.js'
 import { NodeClient } from '../../../support/node-client.js'
-import type { SocketReader } from '../../../support/push-clients.js'
+import { SocketReader } from '../../../support/push-clients.js'
 import { askAnew } from '../../../support/request.js'
-import { startNodes, type TestOptions } from '../../../support/test-nodes.js'
+import { secret as clusterSecret, embed, startNode, startNodes, type TestOptions } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 
@@ -51,6 +52,7 @@ test('a removal ends only the subscriptions that it covers, and names their refu
   await subscribe(socket, 5, { channels: ['doc:70'], patterns: ['doc:8*'] })
 
   t.match(await backend.revoke(['ann', 42], { channels: 'doc:7' }), { answered: { length: 2 }, missing: { length: 0 } })
+  await backend.publish('doc:7:typing', {}, { ephemeral: true })
   await backend.publish('doc:7', {})
   await backend.publish('doc:70', {})
   await other.frames.find(({ type }) => type === 'message')
@@ -67,7 +69,7 @@ test('a removal ends only the subscriptions that it covers, and names their refu
     ],
   )
   for (const frame of errors) t.match(frame, { error: { code: 'forbidden' }, retry_after: Number })
-  t.notOk(socket.frames.items.some(({ channel }) => channel === 'doc:7'))
+  t.notOk(socket.frames.items.some(({ channel }) => channel === 'doc:7' || channel === 'doc:7:typing'))
 })
 
 test('waiting polls and connections with one subscription are ended too', async (t) => {
@@ -105,6 +107,7 @@ test('a covered token cannot publish or read there, and a token that is dated la
 
   const refused = { status: 403, retry_after: Number }
   t.match(await post('publish', message, covered), refused)
+  t.match(await post('publish', { ...message, ephemeral: true }, covered), refused)
   t.match(await post('poll', history, covered), refused)
   t.match(await post('occupancy', { channels: ['doc:7'] }, covered), refused)
   t.match(await post('occupancy/watch', { kind: 'channels', pattern: 'doc:*' }, covered), refused)
@@ -193,6 +196,54 @@ test('a request that is ambiguous or too large changes nothing', async (t) => {
   t.equal(node.revocations?.count, 0)
   t.match(await post('revoke', { users, channels: ['a', 'b'] }, apiKey), { status: 200, missing: { length: 0 } })
   t.equal(node.revocations?.count, maxRevocationsPerRequest)
+})
+
+test('a revocation outlasts the tokens of the node with the longest lifetime', async (t) => {
+  const { first, backend } = await start(t, { maxTokenLifetime: 600, jwtLeeway: 0 })
+  const third = { name: 'third', secret: clusterSecret, join: [first.address], jwtLeeway: 5 }
+  await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKey, ...third })
+  await until('its settings are known', () => first.tokenLimits.leewayMs === 5000)
+  await backend.revoke('ann')
+  const [revocation] = first.revocations?.byUser.get('ann') ?? []
+  t.equal(revocation && revocation.untilMs - revocation.atMs, 1000 * (1 + 86_400 + 2 * 5))
+})
+
+test('after a removal, a login session is checked again, also if its check was running', async (t) => {
+  let subscriptions = ['doc:7', 'news']
+  let delay: Promise<void> | undefined
+  let checks = 0
+  const authenticate = async () => {
+    const claims = { sub: 'ann', subscribe: subscriptions }
+    checks++
+    await delay
+    return claims
+  }
+  const node = await embed(t, { authenticate, listen: `${host}:0` })
+  const port = Number(new URL(node.url).port)
+  const socket = new SocketReader(port, '/main/bus/socket')
+  t.teardown(() => socket.close())
+  await subscribe(socket, 1, { channels: ['doc:7'] })
+  await subscribe(socket, 2, { channels: ['news'] })
+
+  let resume = (): void => {}
+  delay = new Promise((resolve) => {
+    resume = resolve
+  })
+  const checksBefore = checks
+  const read = askAnew(port, '/main/bus/poll', { channels: ['doc:7'], timeout: 0 })
+  await until('the check is running', () => checks > checksBefore)
+  subscriptions = ['news']
+  await node.revoke('ann', { channels: 'doc:7' })
+  resume()
+  t.match(await read, { status: 403, text: /"retry_after":0.05/ })
+  t.match(await socket.frames.nth(2), { type: 'error', subscription: 1, retry_after: 0.05 })
+  await socket.send({ type: 'subscribe', subscription: 1, channels: ['doc:7'] })
+  t.match(await socket.frames.nth(3), { type: 'error', subscription: 1, retry_after: undefined })
+
+  subscriptions = ['doc:7', 'news']
+  await subscribe(socket, 3, { channels: ['doc:7'] })
+  await node.publish('news', {})
+  t.match(await socket.frames.nth(5), { type: 'message', subscription: 2 })
 })
 
 test('a token that would outlive a revocation is refused with advice', async (t) => {

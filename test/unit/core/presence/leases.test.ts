@@ -1,6 +1,7 @@
 // When leases, states and lists are written, and who stays listed while a node cannot see renewals.
 import { test } from 'tap'
 import { joinPresenceName, kindOf, splitPresenceName } from '../../../../src/core/channels/names.js'
+import { Revocations } from '../../../../src/core/channels/revocations.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { Leases } from '../../../../src/core/presence/leases.js'
 import { OwnPublishes, writeBudget } from '../../../../src/core/presence/own-publishes.js'
@@ -225,6 +226,7 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
     coreDefaults,
     () => undefined,
     () => {},
+    new Revocations(0, 100),
   )
   /** Returns the lifetimes of the leases that are written at this time. None of them is confirmed. */
   const writtenAt = (nowMs: number) => {
@@ -251,6 +253,7 @@ test('a subscription waits for the stored leases before it writes its own, but n
     coreDefaults,
     () => undefined,
     () => {},
+    new Revocations(0, 100),
   )
   const request = { subscriber: { subscription: {} }, tenant: 'main', isPush: true, memberships: inTab }
   leases.setMemberships(request as Partial<Subscribe> as Subscribe, 0)

@@ -33,7 +33,7 @@ test('a node whose answer fails, or is too large, is missing', async (t) => {
   const [ask] = createCircle(t, 3, (i) =>
     i === 1 ? Promise.reject(new Error()) : 'x'.repeat(i * surveyLimits.maxBytes),
   )
-  t.strictSame(await ask?.(null), { answered: ['n0'], missing: ['n1', 'n2'], values: [''] })
+  t.hasStrict(await ask?.(null), { answered: ['n0'], missing: ['n1', 'n2'], values: [''] })
 })
 
 test('a node starts and answers a limited number of concurrent surveys', async (t) => {

@@ -1,0 +1,173 @@
+// Which credentials and channels a removal covers, which of two records wins, and when members leave their rooms.
+import { test } from 'tap'
+import { Glob } from '../../../../src/core/channels/glob.js'
+import { patternName } from '../../../../src/core/channels/names.js'
+import {
+  type Credential,
+  computeRetryMs,
+  type Revocation,
+  revocationLimits,
+  toMessage,
+} from '../../../../src/core/channels/revocations.js'
+import { listOf, membership, room } from '../../../scenarios/presence.js'
+import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
+import { fc } from '../../../support/seed.js'
+import { SingleNode } from '../../../support/single-node.js'
+
+const limits = { lifetimeMs: 600_000, leewayMs: 10_000 }
+
+const remove = (node: SingleNode, target: string | undefined, tenant = 'main', wallMs = node.now.wall): Revocation => {
+  const removal = node.engine.revocations.create({ tenant, user: 'ann', target }, wallMs, limits)
+  node.publish(toMessage(removal))
+  return removal
+}
+
+const isCovered = (node: SingleNode | ScriptedNode, channel: string, credential: Credential = {}): boolean =>
+  node.engine.revocations.findForChannel('ann', 'main', channel, credential, node.now.wall) !== undefined
+
+test('a name removes its subchannels and their rooms, in its own tenant or in all', (t) => {
+  const node = new SingleNode()
+  remove(node, 'doc:7')
+  remove(node, 'doc:8', 'other')
+  remove(node, 'presence:lobby')
+  remove(node, patternName('team-1*'), '*')
+  const removed = ['doc:7', 'doc:7:a:b', 'presence:doc:7', 'presence:doc:7:a', 'presence:lobby', 'presence:team-12']
+  const others = ['doc', 'doc:70', 'doc:8', 'x:doc:7', 'lobby', 'team-', 'team-2', 'presence:doc:70']
+  t.strictSame(
+    [...removed, 'team-1', ...others].filter((name) => isCovered(node, name)),
+    [...removed, 'team-1'],
+  )
+  t.end()
+})
+
+test('a requested pattern is covered exactly if it can match a removed channel', (t) => {
+  const text = (parts: readonly string[]) =>
+    fc.array(fc.constantFrom(...parts), { minLength: 1, maxLength: 3 }).map((chosen) => chosen.join(''))
+  const names = text(['a', ':', 'presence:'])
+  const targets = fc.oneof(
+    names,
+    names.map((name) => patternName(`${name}*`)),
+  )
+  fc.assert(
+    fc.property(targets, text(['a', 'b', ':', '*', 'presence:']), (target, pattern) => {
+      const node = new SingleNode()
+      remove(node, target)
+      // If the pattern can match a removed channel, it matches one that consists of these parts.
+      const base = target.replace(/^\p{Cc}|\*$/gu, '')
+      const ends = ['', pattern.replaceAll('*', ''), `:${pattern.replaceAll('*', '')}`]
+      const witnesses = ['', 'presence:'].flatMap((start) => ends.map((end) => start + base + end))
+      const matches = (name: string): boolean => new Glob(pattern).matches(name) && isCovered(node, name)
+      return isCovered(node, patternName(pattern)) === [...witnesses, pattern.replaceAll('*', '')].some(matches)
+    }),
+    { numRuns: 500 },
+  )
+  t.pass()
+  t.end()
+})
+
+test('beyond a limit, a pattern is not compared with each removal, and needs a token that is newer than all', (t) => {
+  const node = new SingleNode()
+  for (let i = 0; i < revocationLimits.maxCompared; i++) remove(node, `doc:${i}`)
+  t.equal(isCovered(node, patternName('news:*')), false)
+  const { atMs } = remove(node, 'one more')
+  t.strictSame([isCovered(node, patternName('news:*')), isCovered(node, 'news:1')], [true, false])
+  t.equal(isCovered(node, patternName('news:*'), { issuedMs: atMs + 1001 }), false)
+  t.end()
+})
+
+test('a removal covers tokens up to a second later, and sessions whose check began before it arrived', (t) => {
+  const node = new SingleNode()
+  const { revocations } = node.engine
+  const before = { checkedVersion: revocations.version }
+  const removal = remove(node, 'a', 'main', node.now.wall + 123)
+  const after = { checkedVersion: revocations.version }
+  remove(node, 'b', 'main', node.now.wall + 60_000)
+  const tokens = [-60_000, 400, 1000, 1000.5].map((ms) => ({ issuedMs: removal.atMs + ms }))
+  t.strictSame(
+    [...tokens, {}, before, after].map((each) => isCovered(node, 'a', each)),
+    [true, true, true, false, true, true, false],
+  )
+  t.strictSame(
+    [...tokens.slice(0, 3), {}, before].map((each) => computeRetryMs(removal, each)),
+    [2000, 600, 50, undefined, 50],
+  )
+  t.end()
+})
+
+test('a removal ends when the last token that it covers has expired', (t) => {
+  const node = new SingleNode()
+  remove(node, 'a')
+  node.ms += 1000 + limits.lifetimeMs + 2 * limits.leewayMs - 1000
+  node.pass(900)
+  t.equal(isCovered(node, 'a'), true)
+  node.pass(1100)
+  t.strictSame([node.engine.revocations.byUser.size, node.engine.revocations.quota.used], [0, 0])
+  t.end()
+})
+
+test('a repeat with a slow clock or a shorter lifetime covers no less', (t) => {
+  const node = new SingleNode()
+  const first = remove(node, 'a')
+  const shorter = { lifetimeMs: 1000, leewayMs: 0 }
+  const second = node.engine.revocations.create(first, first.atMs - 60_000, shorter)
+  t.match(second, { atMs: first.atMs + 1, untilMs: first.untilMs })
+  t.end()
+})
+
+test('of two concurrent removals, the one with the later time stays, also at a node that joins', (t) => {
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const { wall } = net.now
+  const removalAt = (atMs: number) =>
+    toMessage({ kind: 'tokens', tenant: 'main', user: 'ann', target: 'x', atMs, untilMs: atMs + 600_000 })
+  a.publish(removalAt(wall))
+  net.pass(1)
+  b.publish(removalAt(wall - 5000))
+  net.pass(100)
+  const c = net.add('c', { founder: false })
+  net.link(a, c)
+  net.until(() => c.engine.ready)
+  for (const node of [a, b, c])
+    t.strictSame([isCovered(node, 'x', { issuedMs: wall + 1000 }), node.engine.revocations.count], [true, 1], node.name)
+
+  const { lastValues } = a.engine.channels[0] ?? {}
+  const longAgo = { time: 1, seq: 1, origin: { id: a.id } }
+  t.equal(lastValues?.lacks(removalAt(wall + 1), longAgo), true, 'a state file restores a later one')
+  t.end()
+})
+
+test('a removal with long names counts several times towards the quota', (t) => {
+  const node = new SingleNode()
+  remove(node, 'x'.repeat(revocationLimits.charactersPerCount))
+  t.equal(node.engine.revocations.quota.used, 2)
+  t.end()
+})
+
+for (const isConnected of [true, false])
+  test(`a removed member leaves without the grace period, ${isConnected ? 'if connected' : 'between two polls'}`, (t) => {
+    const node = new SingleNode({ bootstrapMs: 0 })
+    const join = (id: string) =>
+      node.poll('now', [room], {
+        waitMs: isConnected ? 60_000 : 0,
+        ...(isConnected && { isPush: true }),
+        memberships: [membership(id)],
+      })
+    const listed = () => listOf(node)?.members?.map(({ id }) => id)
+    // A node that has just started keeps all members listed for the grace period.
+    node.pass(30_000)
+    const { subscriber } = join('ann')
+    join('bob')
+    node.pass(2000)
+    remove(node, 'elsewhere')
+    node.pass(2000)
+    t.strictSame(listed(), ['ann', 'bob'])
+
+    remove(node, room.slice('presence:'.length))
+    if (isConnected) node.step({ type: 'cancel', subscriber })
+    node.pass(1500)
+    t.strictSame(listed(), ['bob'])
+    join('ann')
+    node.pass(2000)
+    t.strictSame(listed(), ['ann', 'bob'], 'the same session may join again')
+    t.end()
+  })
