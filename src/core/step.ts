@@ -37,6 +37,11 @@ export interface Publish {
 export interface Subscriber {
   subscription?: object | undefined
   /**
+   * When the subscriber first began to wait at this node, in integer milliseconds. The core sets it, and delivers no
+   * ephemeral message from before that time.
+   */
+  sinceMs?: number | undefined
+  /**
    * True if the subscriber reads stored messages, which must include every message that has been acknowledged so far.
    * The core may then defer its first request, and resets this flag. See `ReadBarrier`.
    */

@@ -336,8 +336,6 @@ export class WaitingSubscription extends TimeoutNode {
    * push connection may be replaced while the subscription exists.
    */
   readonly principal: string | undefined
-  /** When the subscriber began to wait, in integer milliseconds. It gets no ephemeral message from before that time. */
-  sinceMs = 0
   /** True for a push subscription that waits like a poll, because its cursor is ahead of this node's log. */
   isPushAhead = false
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */

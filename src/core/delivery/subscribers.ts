@@ -300,7 +300,7 @@ export class Subscribers {
     if (!this.#admits(request)) return undefined
     const opened = this.context.channels.getOrCreateAll(request)
     const subscription = new WaitingSubscription(subscriber, opened, request.limit, 0, false, undefined, true)
-    subscription.sinceMs = Math.floor(this.#results.nowMs)
+    subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
     this.#waiting.add(subscription)
     return subscription
   }
@@ -556,7 +556,7 @@ export class Subscribers {
     const untilMs = Math.ceil(this.#results.nowMs + timeoutMs)
     const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
-    poll.sinceMs = Math.floor(this.#results.nowMs)
+    subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
     poll.isPushAhead = isPush === true
     this.#waiting.add(poll)
   }

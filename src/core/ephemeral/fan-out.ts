@@ -61,11 +61,12 @@ export class FanOut {
     const messages = arrivals.map((arrival) => toDelivered(store, arrival, channels))
     const sharing: WaitingSubscription[] = []
     for (const subscription of admitted) {
-      if (subscription.sinceMs <= firstAcceptedMs) {
+      const { sinceMs = 0 } = subscription.subscriber
+      if (sinceMs <= firstAcceptedMs) {
         sharing.push(subscription)
         continue
       }
-      const later = messages.filter((_, i) => subscription.sinceMs <= (arrivals[i] ?? missing()).acceptedMs)
+      const later = messages.filter((_, i) => sinceMs <= (arrivals[i] ?? missing()).acceptedMs)
       if (later.length > 0) store.subscribers.sendEphemeral([subscription], later)
     }
     store.subscribers.sendEphemeral(sharing, messages)

@@ -280,6 +280,7 @@ class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
   isSettled = false
   from: From
   needsBarrier: boolean
+  sinceMs: number | undefined
   /** The channels that the client may read in this subscription. Undefined until its permissions have been checked. */
   authorized: Authorized | undefined
   occupied: readonly TrackedName[] | undefined

@@ -92,6 +92,7 @@ export class Ephemeral {
     const [channel = ''] = run.channels
     schedule.run(schedule.nowMs + settleMs)
 
+    const startMs = schedule.nowMs
     const lastBySender = new Map<string, number>()
     for (let round = prng.integer(1, 4); round > 0; round--) {
       const floodCount = Math.ceil(ephemeralLimits.maxUserBytes / 1000)
@@ -101,8 +102,10 @@ export class Ephemeral {
     }
     schedule.run(schedule.nowMs + arrivalMs)
 
-    for (const { host, lastByKey } of this.#listeners) {
-      if (!host.incarnation) continue
+    for (const { host, lastByKey, subscription } of this.#listeners) {
+      // A subscription whose cursor names a lost origin gets a page at times, and misses what comes before it returns.
+      const wasCatchingUp = subscription !== undefined && subscription.subscribedMs > startMs
+      if (!host.incarnation || wasCatchingUp) continue
       for (const [sender, n] of lastBySender) {
         if (lastByKey.get(`${sender} ${channel}`) !== n)
           throw new Violation('ephemeral lost', `${host.name} has not delivered message ${n} of ${sender}`)

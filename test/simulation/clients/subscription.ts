@@ -33,6 +33,8 @@ const waitMs = 5000
  */
 export class Subscription {
   subscription?: object | undefined
+  /** When it last subscribed. Between a page and that time, it was not waiting at the node. */
+  subscribedMs = 0
   readonly #world: World
   readonly #prng: Prng
   readonly #options: SubscriptionOptions
@@ -110,6 +112,7 @@ export class Subscription {
     this.#world.whenRunning(incarnation, () => {
       if (this.#over) return
       this.#missed = false
+      this.subscribedMs = this.#world.nowMs
       const from = this.#cursor === undefined ? this.#options.from(incarnation) : { cursor: this.#cursor }
       const { tenant = 'd', channels, memberships, limit } = this.#options
       this.#world.input(incarnation, {

@@ -123,6 +123,7 @@ export class PushSubscription implements ResultHandler {
 
   /** The engine's own state for this subscriber. See `Subscriber`. */
   subscription?: object | undefined
+  sinceMs: number | undefined
   channels: readonly string[] = []
   /** The presence rooms (channels with a member list) that the client has joined through this subscription, if any. */
   memberships: readonly Membership[] | undefined

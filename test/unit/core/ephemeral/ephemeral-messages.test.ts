@@ -135,6 +135,19 @@ test('a subscriber gets nothing from before its subscription, which another node
   t.end()
 })
 
+test('a subscriber that the node has asked to subscribe again still gets the waiting messages', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.warmUp()
+  node.send('waiting')
+  node.step({ type: 'cancel', subscriber })
+  node.ms++
+  node.poll('now', ['a'], { isPush: true, subscriber })
+  node.pass(tickMs)
+  t.strictSame(node.textsTo(subscriber), ['waiting'])
+  t.end()
+})
+
 test('a waiting message expires by its time to live, and by the maximum age', (t) => {
   const node = new Node()
   const subscriber = node.listen()
