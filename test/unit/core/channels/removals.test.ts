@@ -136,6 +136,18 @@ test('of two concurrent removals, the one with the later time stays, also at a n
   t.end()
 })
 
+test('a member whose clock is behind dates removals by that of the majority, and a fast clock misleads nobody', (t) => {
+  for (const aheadMs of [-5000, 5000]) {
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode]
+    a.aheadMs = aheadMs
+    net.pass(1000)
+    const errorsInSeconds = [a, b].map(({ engine }) => Math.round(((engine.checkedWallMs ?? 0) - net.now.wall) / 1000))
+    t.same(errorsInSeconds, [Math.max(0, aheadMs / 1000), 0])
+  }
+  t.end()
+})
+
 test('a removal with long names counts several times towards the quota', (t) => {
   const node = new SingleNode()
   remove(node, 'x'.repeat(revocationLimits.charactersPerCount))
