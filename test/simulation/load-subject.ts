@@ -6,12 +6,15 @@ import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import { fromRoot, readText } from '../support/paths.js'
 import { mutants } from './mutants/index.js'
+import type { Mutant } from './mutants/mutant.js'
 
 export type Subject = typeof import('./subject.js')
 
 /** Returns the edited sources of a mutant, by path. Each replaced text must occur exactly once in its file. */
-export const mutatedSources = (name: string): ReadonlyMap<string, string> => {
-  const mutant = mutants[name]
+export const mutatedSources = (
+  name: string,
+  mutant: Pick<Mutant, 'file' | 'edits' | 'alsoIn'> | undefined = mutants[name],
+): ReadonlyMap<string, string> => {
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)
   const sources = new Map<string, string>()
   for (const { file, edits } of [mutant, ...(mutant.alsoIn ?? [])]) {
@@ -28,8 +31,12 @@ export const mutatedSources = (name: string): ReadonlyMap<string, string> => {
   return sources
 }
 
-const buildMutant = async (name: string): Promise<Subject> => {
-  const sources = mutatedSources(name)
+/** Bundles a file of `test/simulation/` with these edited sources, and imports it. */
+export const buildMutant = async <Exports>(
+  entry: string,
+  name: string,
+  sources: ReadonlyMap<string, string>,
+): Promise<Exports> => {
   const path = fromRoot('dist/mutants', `${name}.js`)
   // Other threads may build the same mutant at the same time.
   const outfile = `${path}.${randomUUID()}`
@@ -40,13 +47,14 @@ const buildMutant = async (name: string): Promise<Subject> => {
   // Each call of a plugin is slow, so esbuild reads the unchanged files itself.
   const filter = new RegExp([...sources.keys()].map((each) => basename(each)).join('|'))
   await build({
-    entryPoints: [fromRoot('test/simulation/subject.ts')],
+    entryPoints: [fromRoot('test/simulation', entry)],
     outfile,
     bundle: true,
     packages: 'external',
     platform: 'node',
     format: 'esm',
     target: 'node20',
+    define: { BUILD_VERSION: '"mutant"' },
     logLevel: 'error',
     plugins: [{ name: 'mutant', setup: ({ onLoad }) => onLoad({ filter }, load) }],
   })
@@ -59,7 +67,7 @@ const built = new Map<string, Promise<Subject>>()
 /** Returns the simulator and the core: as they are, or as this mutant changes them. */
 export const loadSubject = (mutant?: string): Promise<Subject> => {
   if (mutant === undefined) return import('./subject.js')
-  const subject = built.get(mutant) ?? buildMutant(mutant)
+  const subject = built.get(mutant) ?? buildMutant<Subject>('subject.ts', mutant, mutatedSources(mutant))
   built.set(mutant, subject)
   return subject
 }

@@ -3,7 +3,7 @@
 import { convertToModelMessages, jsonSchema, streamText, tool, toUIMessageStream, type UIMessage } from 'ai'
 import { MockLanguageModelV4 } from 'ai/test'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import type { Clock } from './clock.js'
+import type { Clock } from '../clock.js'
 
 /**
  * What a question can ask for: plain text, a long text, a tool that needs approval, two of those, a tool of the

@@ -1,9 +1,9 @@
 // One process of the application's backend, with the chat route.
 import type { UIMessage, UIMessageChunk } from 'ai'
 import type { ChatRoute } from '../../../src/sdk/ai-sdk/index.js'
+import { Process } from '../clock.js'
 import type { TurnRecord } from './checker.js'
 import { wordsIn } from './checker.js'
-import { Process } from './clock.js'
 import type { Site } from './site.js'
 
 /** The errors that the simulation causes. Any other error of the route or the model is a broken promise. */

@@ -1,7 +1,7 @@
 // The promises of a chat, checked against the simulation's own record of what users, backends and the application did.
 import type { UIMessage } from 'ai'
 import { getTurn, isToolPart, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
-import type { Clock, Process } from './clock.js'
+import type { Clock, Process } from '../clock.js'
 
 export const textOf = (message: UIMessage | undefined): string =>
   message?.parts.map((part) => (part.type === 'text' ? part.text : '')).join('') ?? ''

@@ -2,7 +2,7 @@
 // PostgreSQL's `jsonb`, it returns the keys of an object in another order.
 import type { UIMessage } from 'ai'
 import type { Prng } from '../../../src/tools/verify/prng.js'
-import type { Clock, Process } from './clock.js'
+import type { Clock, Process } from '../clock.js'
 
 export interface Row {
   readonly messages: UIMessage[]

@@ -17,7 +17,7 @@ import type {
 import { parseFrom } from '../../../src/server/http/start-position.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { messageText, SingleNode } from '../../support/single-node.js'
-import type { Clock, Process } from './clock.js'
+import type { Clock, Process } from '../clock.js'
 
 /** The client's defaults for the deadline of a publish, and for its longest delay between two attempts. */
 const publishTimeoutMs = 30_000

@@ -10,8 +10,8 @@ import {
 } from 'ai'
 import type { CarillonChatTransport } from '../../../src/sdk/ai-sdk/index.js'
 import { getTurn } from '../../../src/sdk/ai-sdk/messages.js'
+import { Process } from '../clock.js'
 import { textOf, wordsIn } from './checker.js'
-import { Process } from './clock.js'
 import type { Site } from './site.js'
 
 /** The chat of Vue and Svelte, whose state is changed in place. It comes from `ai`, while React's has its own copy. */

@@ -1,8 +1,8 @@
 // The application under test: two backend processes behind a load balancer, their database, and the nodes.
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { Clock, type Process } from '../clock.js'
 import { Assistant } from './assistant.js'
 import { Checker } from './checker.js'
-import { Clock, type Process } from './clock.js'
 import { Database } from './database.js'
 import { Nodes } from './nodes.js'
 

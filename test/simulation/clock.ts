@@ -1,6 +1,7 @@
 // Virtual time for code that uses timers and promises. Each timer belongs to the process that has set it, so a process
 // can be paused or killed at any point. Events run one at a time, and all promises settle between two events.
-import { setImmediate as settlePromises } from 'node:timers/promises'
+import { syncBuiltinESMExports } from 'node:module'
+import timers, { setImmediate as settlePromises } from 'node:timers/promises'
 
 interface Event {
   atMs: number
@@ -9,12 +10,15 @@ interface Event {
   readonly run: () => void
   readonly repeatMs?: number | undefined
   isCancelled: boolean
+  unref(): Event
 }
 
-/** A backend, a tab, or the world around them. */
+/** A node, a backend, a tab, or the world around them. */
 export class Process {
   isKilled = false
   pausedUntilMs = 0
+  /** How far its wall clock is ahead. */
+  aheadMs = 0
 
   constructor(readonly name: string) {}
 }
@@ -33,7 +37,8 @@ export class Clock {
   /** Runs a function in a process after a delay. Events of one process that are due together run in this order. */
   after(delayMs: number, process: Process, run: () => void, repeatMs?: number): Event {
     this.#order++
-    const event = { atMs: this.ms + delayMs, order: this.#order, process, run, repeatMs, isCancelled: false }
+    const atMs = this.ms + delayMs
+    const event: Event = { atMs, order: this.#order, process, run, repeatMs, isCancelled: false, unref: () => event }
     this.#insert(event)
     return event
   }
@@ -84,7 +89,8 @@ export class Clock {
 
   /** Replaces the global timers, clocks and random numbers. Returns the function that restores them. */
   install(random: () => number): () => void {
-    const { setTimeout, setInterval, clearTimeout, clearInterval } = globalThis
+    const { setTimeout, setInterval, clearTimeout, clearInterval, setImmediate, clearImmediate } = globalThis
+    const { setTimeout: sleep } = timers
     const real = { dateNow: Date.now, performanceNow: performance.now, random: Math.random }
     const cancel = (event: Event | undefined): void => {
       if (event) event.isCancelled = true
@@ -93,15 +99,21 @@ export class Clock {
     Object.assign(globalThis, {
       setTimeout: (run: () => void, ms = 0) => this.after(ms, this.current, run),
       setInterval: (run: () => void, ms: number) => this.after(ms, this.current, run, ms),
+      setImmediate: (run: () => void) => this.after(0, this.current, run),
       clearTimeout: cancel,
       clearInterval: cancel,
+      clearImmediate: cancel,
     })
-    Date.now = () => startWallMs + Math.floor(this.ms)
+    Object.assign(timers, { setTimeout: (ms: number) => this.sleep(ms) })
+    syncBuiltinESMExports()
+    Date.now = () => startWallMs + Math.floor(this.ms + this.current.aheadMs)
     performance.now = () => this.ms
     Math.random = random
 
     return () => {
-      Object.assign(globalThis, { setTimeout, setInterval, clearTimeout, clearInterval })
+      Object.assign(globalThis, { setTimeout, setInterval, clearTimeout, clearInterval, setImmediate, clearImmediate })
+      Object.assign(timers, { setTimeout: sleep })
+      syncBuiltinESMExports()
       Date.now = real.dateNow
       performance.now = real.performanceNow
       Math.random = real.random

@@ -1,0 +1,130 @@
+// The rules of grants and removals, each with the text replacement that removes it. The simulation must fail without any
+// one of them.
+import { buildMutant, mutatedSources } from '../load-subject.js'
+import type { Mutant } from '../mutants/mutant.js'
+import type { Subject } from './cluster.js'
+
+export interface AccessMutant extends Pick<Mutant, 'file' | 'edits'> {
+  /** A seed that fails without the rule. If the simulation changes, the test searches the other seeds. */
+  readonly seed: number
+}
+
+/** Each comment states the rule that the mutant breaks. */
+export const accessMutants: Readonly<Record<string, AccessMutant>> = {
+  // The nodes
+
+  /** A removal also covers the tokens of the following second. */
+  skew: {
+    file: 'core/channels/revocations.ts',
+    edits: [['issuedMs <= atMs + revocationLimits.maxSkewMs', 'issuedMs <= atMs']],
+    seed: 1,
+  },
+  /** One name removes the channels of its document. */
+  subchannels: {
+    file: 'core/channels/revocations.ts',
+    edits: [['found.push(...this.get(channel.slice(0, end)))', '{}']],
+    seed: 1,
+  },
+  /** One name removes its room. */
+  rooms: {
+    file: 'core/channels/revocations.ts',
+    edits: [['if (isPresenceName(channel)) candidates.push', 'if (false) candidates.push']],
+    seed: 1,
+  },
+  /** A pattern removes the channels that it matches. */
+  patterns: {
+    file: 'core/channels/revocations.ts',
+    edits: [['if (length <= channel.length) found.push', 'if (false) found.push']],
+    seed: 1,
+  },
+  /** A revocation without channels covers all of them. */
+  allChannels: {
+    file: 'core/channels/revocations.ts',
+    edits: [['if (ofUser.length === 0) return undefined', 'return undefined']],
+    seed: 1,
+  },
+  /** A record lasts until the tokens that it covers have expired. */
+  duration: {
+    file: 'core/channels/revocations.ts',
+    edits: [['revocationLimits.maxSkewMs + lifetimeMs + 2 * leewayMs', 'revocationLimits.maxSkewMs + 2 * leewayMs']],
+    seed: 1,
+  },
+  /** A removal ends the subscriptions of WebSockets and SSE connections. */
+  openSubscriptions: {
+    file: 'server/http/push/subscription.ts',
+    edits: [['if (version === this.#checkedVersion || this.isClosed) return', 'return']],
+    seed: 1,
+  },
+  /** A removal ends the subscriptions of waiting polls. */
+  waitingPolls: {
+    file: 'server/http/long-poll.ts',
+    edits: [['return authorized && this.request.findRevoked', 'return undefined && this.request.findRevoked']],
+    seed: 1,
+  },
+  /** A node confirms only a removal that it has. */
+  confirmation: {
+    file: 'server/admin/revoke.ts',
+    edits: [['const hasArrived = await', 'const hasArrived = true || await']],
+    seed: 1,
+  },
+  /** A refusal says that a newer token can help. */
+  retryAfter: {
+    file: 'server/auth/revocation-errors.ts',
+    edits: [['if (retryMs !== undefined) error', 'if (false) error']],
+    seed: 1,
+  },
+
+  // The route
+
+  /** Tokens are dated before the application is asked. */
+  dateFirst: {
+    file: 'sdk/token/route.ts',
+    edits: [['{ ...each, ...times }', '{ ...each, ...times, iat: Date.now() / 1000 }']],
+    seed: 1,
+  },
+
+  // The client
+
+  /** Only a call that has named a channel can forbid it. */
+  namedChannels: {
+    file: 'sdk/client/core/multiplexer.ts',
+    edits: [['if (tokens.tokenCall <= entry.callsBefore) entry', 'if (false) entry']],
+    seed: 1,
+  },
+  /** A failed call of the token function forbids nothing. */
+  failedCall: {
+    file: 'sdk/client/core/multiplexer.ts',
+    edits: [
+      ['if (entry.awaitedCall > tokens.tokenCall) return', 'if (entry.awaitedCall > tokens.settledCall) return'],
+      ['if (tokens.tokenCall <= entry.callsBefore)', 'if (tokens.settledCall <= entry.callsBefore)'],
+    ],
+    seed: 1,
+  },
+  /** A subscription with revoked or expired tokens waits for new ones. */
+  staleSubscription: {
+    file: 'sdk/client/core/multiplexer.ts',
+    edits: [['if (hasStaleTokens && tokens.canRenew)', 'if (false)']],
+    seed: 1,
+  },
+  /** A publish with revoked tokens waits for new ones. */
+  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 1 },
+  /** A new token that a revocation still covers is no error. */
+  staleConnection: {
+    file: 'sdk/client/core/failover.ts',
+    edits: [['(isTooEarly || !wasReplacementRefused)', '!wasReplacementRefused']],
+    seed: 1,
+  },
+  /** A subscription loses only the removed channels. */
+  otherChannels: {
+    file: 'sdk/client/core/multiplexer.ts',
+    edits: [['if (!entry.tryRemove(error)) this.#end', 'this.#end']],
+    seed: 1,
+  },
+}
+
+/** Returns the product's code: as it is, or as this mutant changes it. */
+export const loadAccess = async (mutant?: string): Promise<Subject> => {
+  if (mutant === undefined) return await import('./subject.js')
+  const name = `access-${mutant}`
+  return await buildMutant('access/subject.ts', name, mutatedSources(name, accessMutants[mutant]))
+}

@@ -1,0 +1,137 @@
+// One run of the simulation of access. Real clients use whole nodes through the real token route, while documents are
+// shared and unshared, tokens expire, the route is slow or down, clocks differ, and nodes are killed, paused or cut off.
+import { createHmac } from 'node:crypto'
+import { Prng } from '../../../src/tools/verify/prng.js'
+import { Clock, type Process } from '../clock.js'
+import { Application, documents, users } from './application.js'
+import { Cluster, hostNames, type Subject } from './cluster.js'
+import { Intruder, type Site, Tab } from './tabs.js'
+
+export interface Verdict {
+  /** The first broken promise. It begins with the name of the check. */
+  readonly violation: string | undefined
+  readonly confirmations: number
+  readonly trace: readonly string[]
+}
+
+/** How long users act and faults happen, and how long the system may then take to settle. */
+const activeMs = 25_000
+const maxSettleMs = 60_000
+
+/** Signs in the calling turn, because Web Crypto's thread pool knows no virtual time. Returns the function to undo it. */
+const signSynchronously = (): (() => void) => {
+  const importKey = async (_format: string, secret: Uint8Array) => ({
+    secret,
+    algorithm: { name: 'HMAC', hash: { name: 'SHA-256' } },
+  })
+  const sign = async (_algorithm: object, { secret }: { secret: Uint8Array }, data: Uint8Array) =>
+    createHmac('sha256', secret).update(data).digest()
+  Object.assign(crypto.subtle, { importKey, sign })
+  return () => {
+    for (const name of ['importKey', 'sign']) Reflect.deleteProperty(crypto.subtle, name)
+  }
+}
+
+/** Causes one fault after another. The next one waits until the cluster is whole, so that a quorum keeps its memory. */
+const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs: number): Promise<void> => {
+  for (await clock.sleep(prng.integer(0, 8000)); clock.ms < endMs; await clock.sleep(prng.integer(0, 4000))) {
+    const name = prng.pick(hostNames)
+    const node = cluster.nodes.get(name)
+    const ms = prng.logUniform(200, 12_000)
+    // Without a quorum, a node that is cut off serves alone, and its messages arrive late.
+    const fault = prng.pick(cluster.quorum > 1 ? ['kill', 'power cut', 'pause', 'partition'] : ['kill', 'pause'])
+    trace(`${fault} of ${name} for ${Math.round(ms)} ms`)
+    if (fault === 'partition') cluster.isolate(name, ms)
+    else if (fault === 'pause' && node) node.process.pausedUntilMs = clock.ms + ms
+    else node?.kill(fault === 'kill')
+
+    await clock.sleep(ms)
+    if (node?.process.isKilled) cluster.start(name)
+    while (!cluster.isReady) await clock.sleep(100)
+  }
+}
+
+const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict> => {
+  const lines: string[] = []
+  let violation: string | undefined
+  const trace = (text: string): void => void lines.push(`${Math.round(clock.ms)} ${text}`)
+  const fail = (text: string): void => {
+    violation ??= text
+    trace(text)
+  }
+
+  const cluster = new Cluster(subject, clock, prng, prng.pick([1, 2, 2, 2]), prng.pick([6, 10, 600]), prng.pick([0, 0, 300]))
+  for (const [i, name] of hostNames.entries()) cluster.start(name, i === 0)
+  await clock.pass(1000)
+  for (let i = 0; i < 100 && !cluster.isReady; i++) await clock.pass(200)
+  if (!cluster.isReady) throw new Error('the cluster has not formed')
+
+  const application = new Application(cluster, prng, trace)
+  const site = { clock, application, prng, trace, fail }
+  const tabs = [...users, users[0]].map((user) => new Tab(site, user))
+  const intruder = new Intruder(site)
+  const endMs = clock.ms + activeMs
+  trace(`quorum ${cluster.quorum}, tokens of ${cluster.maxLifetimeSeconds} s`)
+
+  const often = (process: Process, meanMs: number, act: () => unknown): void => {
+    clock.after(prng.integer(1, 2 * meanMs), process, () => {
+      if (clock.ms >= endMs) return
+      act()
+      often(process, meanMs, act)
+    })
+  }
+  const anyChannel = (): string => prng.pick(documents) + prng.pick(['', ':typing'])
+  const intrudeSoon = (user: string, document: string, ms: number): void =>
+    void clock.after(ms, intruder.process, () => intruder.intrude(user, document))
+  const unshare = async (user: string, document: string): Promise<void> => {
+    if (prng.chance(0.6))
+      clock.after(prng.logUniform(10, 10_000), application.process, () => application.share(user, document))
+    await application.unshare(user, document)
+    for (const channel of [document, `${document}:typing`])
+      for (const ephemeral of [true, false]) void application.post(channel, ephemeral)
+    for (const ms of [0, prng.integer(0, 6000)]) intrudeSoon(user, document, ms)
+  }
+
+  for (const tab of tabs) often(tab.process, 700, () => tab.act())
+  often(application.process, 200, () => application.post(anyChannel(), prng.chance(0.3)))
+  often(intruder.process, 1500, () => intruder.intrude(prng.pick(users), prng.pick(documents)))
+  often(application.process, 2000, () => unshare(prng.pick(users), prng.pick(documents)))
+  often(application.process, 3000, () => application.share(prng.pick(users), prng.pick(documents)))
+  // A removal of a user who stays a member, as after a change of role.
+  often(application.process, 5000, () => application.revoke(prng.pick(users), prng.pick(documents)))
+  often(application.process, 3000, () => {
+    application.route = prng.pick(['works', 'works', 'works', 'slow', 'slow', 'fails', 'hangs'] as const)
+    trace(`the route ${application.route}`)
+  })
+  let areFaultsOver = false
+  clock.after(0, clock.world, async () => {
+    await causeFaults(cluster, site, endMs)
+    areFaultsOver = true
+  })
+
+  const hasFailed = (): boolean => violation !== undefined
+  await clock.pass(activeMs, hasFailed)
+  application.route = 'works'
+  await clock.pass(maxSettleMs, () => areFaultsOver || hasFailed())
+  clock.after(0, application.process, () => {
+    for (const name of documents) for (const channel of [name, `${name}:typing`]) void application.post(channel)
+  })
+
+  const findLack = (): string | undefined => tabs.map((tab) => tab.findLack()).find(Boolean)
+  for (let ms = 0; ms < maxSettleMs && !hasFailed() && (ms < 3000 || findLack()); ms += 1000)
+    await clock.pass(1000, hasFailed)
+  const failedNode = [...cluster.nodes.values()].find(({ runtime }) => runtime?.hasFailed)
+  if (failedNode) fail(`nodeFailed: ${await failedNode.runtime?.failed}`)
+  return { violation: violation ?? findLack(), confirmations: application.confirmations, trace: lines }
+}
+
+export const simulateAccess = async (subject: Subject, seed: number): Promise<Verdict> => {
+  const prng = new Prng(`access ${seed}`)
+  const clock = new Clock()
+  const restores = [clock.install(() => prng.next()), signSynchronously()]
+  try {
+    return await play(subject, clock, prng)
+  } finally {
+    for (const restore of restores) restore()
+  }
+}

@@ -1,0 +1,11 @@
+// Everything that the simulation of access uses of the product. A mutant is a bundle of this file.
+export { Engine } from '../../../src/core/engine.js'
+export { MeshLog } from '../../../src/core/mesh/mesh-log.js'
+export { ObserverLog } from '../../../src/core/observer/observer-log.js'
+export { Client } from '../../../src/sdk/client/client.js'
+export { createTokenRoute } from '../../../src/sdk/token/index.js'
+export { limitsFor } from '../../../src/server/config/limits.js'
+export { readSecrets } from '../../../src/server/config/secrets.js'
+export { resolveOptions } from '../../../src/server/config/validate.js'
+export { NodeRuntime } from '../../../src/server/node/node.js'
+export { copy } from '../world/copy.js'
