@@ -365,7 +365,6 @@ export class Outbox {
       if (waits) for (const channel of guardedChannels) blockedChannels.add(channel)
       return waits
     })
-    if (waiting.length === this.#items.size) return
 
     // Sequence numbers must be sent in order, so the messages that have one get a key instead.
     if (waiting.some(isNumbered)) this.#retireProducer()

@@ -146,7 +146,7 @@ export class Tokens {
 
   /** True if the token function has returned this token again, although a node had refused it. */
   wasRefused(token: string): boolean {
-    return token === this.#discarded && token === this.#token
+    return token === this.#discarded
   }
 
   /**

@@ -366,3 +366,131 @@ test('an ephemeral message carries its grant on the WebSocket, or waits for one'
   t.match(tab.last.body, { ephemeral: true, messages: [{ channel: 'b' }], tokens: { length: 1 } })
   t.end()
 })
+
+test('a subscription whose grant has ended first tries the newer one that the client has', (t) => {
+  const tab = new Tab()
+  tab.subscribe('a')
+  tab.grant('a')
+  const socket = tab.last.accept()
+  tab.subscribe('b')
+  tab.grant('a', 'b')
+  socket.send(errorFrame('unauthorized', { subscription: 0 }))
+  t.same([listRequests(socket).at(-1), tab.tokenCalls.length], ['a a@2', 2])
+  t.end()
+})
+
+test('a subscription without grants is not requested again when a WebSocket renews its token', (t) => {
+  const tab = new Tab()
+  tab.subscribe('news')
+  tab.grant()
+  const socket = tab.last.accept()
+  tab.awaitCall()
+  tab.grant()
+  t.same(
+    socket.sent.map(({ type }) => type),
+    ['subscribe', 'authenticate'],
+  )
+  t.end()
+})
+
+test('a ban, and a refusal that newer grants do not change, are final at the first node', (t) => {
+  const tab = new Tab()
+  const [banned, refused] = tab.together(() => [tab.subscribe('a'), tab.subscribe('b')])
+  tab.grant('a', 'b')
+  const socket = tab.last.accept().send(errorFrame('forbidden', { subscription: 1 }))
+  tab.grant('a', 'b')
+  socket.send(errorFrame('forbidden', { subscription: 2 }))
+  socket.send({ type: 'error', subscription: 0, error: { code: 'unauthorized', banned: true } })
+  t.match(
+    [banned?.statuses.at(-1), refused?.statuses.at(-1)],
+    [{ error: { banned: true } }, { error: { status: 403 } }],
+  )
+  t.equal(tab.calls.length, 1)
+  t.end()
+})
+
+test('the late result of a call that has timed out counts, also if its token is the same', (t) => {
+  const tab = new Tab()
+  tab.subscribe('news')
+  const token = toToken({ subscribe: 'news' })
+  tab.giveToken({ token, grants: [] })
+  tab.last.accept()
+  const { types } = tab.subscribe('a')
+  tab.run(5000)
+  tab.giveToken({ token, grants: [] }, 2)
+  t.same(types(), ['waiting', 'ended'])
+  t.end()
+})
+
+test('a connection that is forbidden as a whole waits for a newer token', (t) => {
+  const tab = new Tab({ transport: 'sse' })
+  const { types } = tab.subscribe()
+  tab.giveToken('first')
+  for (const _ of [1, 2]) tab.last.reply(errorReply(403, 'forbidden'))
+  tab.failToken()
+  t.same([tab.calls.length, types()], [2, ['waiting']])
+  t.end()
+})
+
+test("an open connection's revocation postpones the next token too, by the exact time in the body", (t) => {
+  const tab = new Tab()
+  tab.subscribe('news')
+  tab.grant()
+  tab.last.accept().send(errorFrame('unauthorized', { retry_after: 0.7 }))
+  t.equal(tab.awaitCall(), 700)
+  tab.grant()
+  tab.last.reply({ ...errorReply(401, 'unauthorized', { retry_after: 0.2 }), retryAfter: '1' })
+  t.equal(tab.awaitCall(), 200)
+  t.end()
+})
+
+test('with tokens that the client cannot read, the node says which channels are lost', (t) => {
+  const tab = new Tab({ servers: ['http://a'] })
+  const lost: string[] = []
+  const { types } = tab.subscribe('', {
+    channels: ['a', 'b', 'c'],
+    onRemoved: ({ channels }) => lost.push(...channels),
+  })
+  tab.giveToken('opaque')
+  tab.last.accept().send(removal(0))
+  tab.awaitCall()
+  tab.giveToken('opaque')
+  const forbidLatest = (channel: string): void => {
+    const error = { code: 'forbidden', channels: [channel] }
+    tab.last.open().send({ type: 'error', subscription: tab.last.subscriptions.at(-1)?.subscription, error })
+  }
+  for (const channel of ['a', 'b']) {
+    const { length } = tab.tokenCalls
+    forbidLatest(channel)
+    t.equal(tab.tokenCalls.length, length + 1, 'each loss is confirmed with a newer token')
+    tab.giveToken('opaque')
+    while (!lost.includes(channel)) forbidLatest(channel)
+  }
+  t.same([lost, tab.last.subscriptions.at(-1)?.channels, types()], [['a', 'b'], ['c'], ['connected']])
+  t.end()
+})
+
+test('once a node has accepted a newer token, the node decides again', (t) => {
+  const tab = new Tab()
+  const { types } = tab.subscribe('a')
+  tab.giveToken(toToken({ subscribe: 'a', iat: -600, exp: 0 }))
+  const socket = tab.last.accept().send(removal(0))
+  tab.awaitCall()
+  tab.giveToken(toToken({ subscribe: 'a', iat: -601, exp: -1 }))
+  socket.accept()
+  tab.awaitCall()
+  tab.giveToken(toToken({ subscribe: 'cached' }))
+  t.same(types(), ['connected', 'connected'])
+  t.end()
+})
+
+test('a token function without grants is told the channel of a forbidden publish', (t) => {
+  const tab = new Tab()
+  tab.publish('a')
+  tab.giveToken('first')
+  tab.last.confirm()
+  tab.publish('b')
+  for (const _ of [1, 2]) tab.last.reply(forbid([0]))
+  t.same(tab.wanted, ['a', 'b'])
+  t.end()
+})
