@@ -60,7 +60,14 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
     trace(text)
   }
 
-  const cluster = new Cluster(subject, clock, prng, prng.pick([1, 2, 2, 2]), prng.pick([6, 10, 600]), prng.pick([0, 0, 300]))
+  const cluster = new Cluster(
+    subject,
+    clock,
+    prng,
+    prng.pick([1, 2, 2, 2]),
+    prng.pick([6, 10, 600]),
+    prng.pick([0, 0, 300]),
+  )
   for (const [i, name] of hostNames.entries()) cluster.start(name, i === 0)
   await clock.pass(1000)
   for (let i = 0; i < 100 && !cluster.isReady; i++) await clock.pass(200)
