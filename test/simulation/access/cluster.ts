@@ -187,6 +187,8 @@ export class SimulatedNode implements ClusterTransport {
 export class Cluster {
   /** The latest incarnation at each host. */
   readonly nodes = new Map<string, SimulatedNode>()
+  /** The host of the latest fault, which is the most likely one to lack a removal. */
+  faultyHost: string = observerName
   /** The host that cannot reach the others, and until when. Clients still reach it. */
   #isolated = { name: '', untilMs: 0 }
 

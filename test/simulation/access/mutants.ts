@@ -67,6 +67,24 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     edits: [['const hasArrived = await', 'const hasArrived = true || await']],
     seed: 1,
   },
+  /** An excluded member stops serving when its lease ends. */
+  lease: {
+    file: 'core/cluster/cluster-log.ts',
+    edits: [['return this.needsLease && this.behindMs >', 'return false && this.behindMs >']],
+    seed: 1,
+  },
+  /** A member that has not confirmed is missing until its lease has ended. */
+  waitForLease: {
+    file: 'core/mesh/quorum-lease.ts',
+    edits: [['return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))', 'return 0']],
+    seed: 1,
+  },
+  /** Without a quorum, a member that has not confirmed stays missing. */
+  missingWithoutQuorum: {
+    file: 'core/coverage.ts',
+    edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],
+    seed: 1,
+  },
   /** A refusal says that a newer token can help. */
   retryAfter: {
     file: 'server/auth/revocation-errors.ts',

@@ -40,6 +40,7 @@ const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs
     const ms = prng.logUniform(200, 12_000)
     // Without a quorum, a node that is cut off serves alone, and its messages arrive late.
     const fault = prng.pick(cluster.quorum > 1 ? ['kill', 'power cut', 'pause', 'partition'] : ['kill', 'pause'])
+    cluster.faultyHost = name
     trace(`${fault} of ${name} for ${Math.round(ms)} ms`)
     if (fault === 'partition') cluster.isolate(name, ms)
     else if (fault === 'pause' && node) node.process.pausedUntilMs = clock.ms + ms
@@ -88,8 +89,9 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
     })
   }
   const anyChannel = (): string => prng.pick(documents) + prng.pick(['', ':typing'])
+  const anyHost = (): string => prng.pick([cluster.faultyHost, prng.pick(hostNames)])
   const intrudeSoon = (user: string, document: string, ms: number): void =>
-    void clock.after(ms, intruder.process, () => intruder.intrude(user, document))
+    void clock.after(ms, intruder.process, () => intruder.intrude(user, document, anyHost()))
   const unshare = async (user: string, document: string): Promise<void> => {
     if (prng.chance(0.6))
       clock.after(prng.logUniform(10, 10_000), application.process, () => application.share(user, document))
@@ -101,7 +103,7 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
 
   for (const tab of tabs) often(tab.process, 700, () => tab.act())
   often(application.process, 200, () => application.post(anyChannel(), prng.chance(0.3)))
-  often(intruder.process, 1500, () => intruder.intrude(prng.pick(users), prng.pick(documents)))
+  often(intruder.process, 1500, () => intruder.intrude(prng.pick(users), prng.pick(documents), anyHost()))
   often(application.process, 2000, () => unshare(prng.pick(users), prng.pick(documents)))
   often(application.process, 3000, () => application.share(prng.pick(users), prng.pick(documents)))
   // A removal of a user who stays a member, as after a change of role.

@@ -163,14 +163,18 @@ export class Intruder {
 
   constructor(private readonly site: Site) {}
 
-  /** Uses the newest tokens that the user has had for a document, for a few seconds and without calling the route. */
-  intrude(user: string, document: string): void {
+  /** Uses the newest tokens that the user has had for a document, at one node and without calling the route. */
+  intrude(user: string, document: string, host: string): void {
     const { clock, application, prng } = this.site
     const [token, grant] = [user, user + document].map((key) => application.latestGrants.get(key))
     if (!token || !grant) return
     // A grant is a valid token for a connection too.
     const stolen = prng.pick([grant, () => ({ token, grants: [grant] })])
-    const bus = application.connect(this.process, { transport: prng.pick(transports), token: stolen })
+    const bus = application.connect(this.process, {
+      servers: [`http://${host}`],
+      transport: prng.pick(transports),
+      token: stolen,
+    })
     for (const channel of [document, `${document}:typing`])
       bus.subscribe(channel, (event) => checkReceived(this.site, user, event))
     for (const ms of [0, prng.integer(0, 2000)])
