@@ -7,6 +7,7 @@ import type { Test } from 'tap'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { type BusEvent, type Client, connect, type History } from '../../../src/sdk/client/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/sdk/streams/index.js'
+import { createTokenRoute } from '../../../src/sdk/token/index.js'
 import { maxUserBytes } from '../../../src/server/http/names.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
@@ -14,7 +15,7 @@ import { SocketReader } from '../../support/push-clients.js'
 import { expectStatus, type Reply } from '../../support/request.js'
 import { Reading, textOf } from '../../support/streams.js'
 import { unhurried } from '../../support/unhurried.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 
 export interface Place {
   /** The node and the transport that are tested, and another node of the same cluster. */
@@ -114,8 +115,14 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
       { offset: 0, tags: { ephemeral: 'true' }, info: { user: at('ann') } },
     )
 
+    // The refusal is final only after a second node and a newer token, for which a busy machine may need longer than
+    // the 5 s of an ephemeral message.
     const errors: unknown[] = []
-    await near.publish('not permitted', {}, { ephemeral: true, onError: (error) => errors.push(error) })
+    await near.publish(
+      'not permitted',
+      {},
+      { ephemeral: true, timeoutMs: waitLimitMs, onError: (error) => errors.push(error) },
+    )
     await until('the refusal', () => errors.length > 0)
     t.match(errors, [{ name: 'RefusedError', code: 'forbidden' }])
   },
@@ -504,6 +511,40 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await t.rejects(removed.done, { code: 'forbidden' })
     await until('the other message has arrived, and ann has left', () => got.length > 0 && room.members.length === 0)
     t.strictSame(got, [at('news')])
+  },
+
+  'a route grants documents, and a subscription outlives a new grant and the loss of one channel': async (t, place) => {
+    const { bus, at, client, way, elsewhere } = place
+    const [kept, lost, user] = [at('kept'), at('lost'), at('ann')]
+    let documents = [kept, lost]
+    const authorize = () => documents.map((channel) => ({ channel, publish: true, info: { role: 'editor' } }))
+    const route = createTokenRoute({ secret: jwtSecret, user: () => user, authorize })
+    const token = async (request: object) =>
+      (await route(new Request('http://app', { method: 'POST', body: JSON.stringify(request) }))).json() as never
+    const ann = connect({ ...unhurried, servers: [way.url], transport: way.transport, token, discover: false })
+    t.teardown(() => ann.close())
+
+    const got: unknown[] = []
+    const removed: string[] = []
+    const onRemoved = ({ channels }: { channels: readonly string[] }) => removed.push(...channels)
+    await ann.subscribe([kept, lost], ({ message }) => got.push(message?.['n']), { onRemoved }).ready
+    const room = ann.presence(kept, { member: user })
+    await ann.publish(lost, { n: 0 })
+    await until('the message has arrived', () => got.length > 0)
+
+    // The route still grants `kept`, so its removal only replaces the grant.
+    documents = [kept]
+    const backend = client({ revoke: true }, elsewhere)
+    await until(
+      'all have confirmed',
+      async () => (await backend.revoke(user, { channels: [kept, lost] })).missing.length === 0,
+    )
+    await bus.publish(lost, { n: 1 })
+    await bus.publish(kept, { n: 2 })
+    await ann.publish(kept, { n: 3 })
+    await t.rejects(ann.publish(lost, {}), { code: 'forbidden' })
+    await until('the messages have arrived, and ann is listed', () => got.length >= 3 && room.members.length > 0)
+    t.strictSame([got, removed, room.members], [[0, 2, 3], [lost], [{ id: user, info: { role: 'editor' } }]])
   },
 
   'a purge removes messages and last values, and gives a gap only to those who missed them': async (t, place) => {
