@@ -2,11 +2,18 @@
 import { missing } from '../../shared/missing.js'
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
 import { isJoined, namesIn } from '../channels/names.js'
-import { type Audience, groupAudiences } from '../delivery/audiences.js'
+import { groupAudiences } from '../delivery/audiences.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { DeliveredMessage } from '../step.js'
 import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+
+/** One of the channel names of a message. `order` is its place among all names of all messages. */
+interface Target {
+  readonly arrival: Arrival
+  readonly name: string
+  readonly order: number
+}
 
 /** One round of deliveries. Subscribers that follow the same channels share one delivery. */
 export class FanOut {
@@ -20,45 +27,51 @@ export class FanOut {
 
   /** Delivers all messages. `storeOf` returns the store of a tenant, if the tenant is open at this node. */
   run(storeOf: (tenant: string) => MessageStore | undefined): void {
-    // For each channel or pattern that has subscribers, the indexes of its messages in `arrivals`.
-    const indexesByChannel = new Map<Channel, number[]>()
-    for (const [index, { message }] of this.arrivals.entries()) {
-      const { tenant, channel: names } = message
+    // For each channel or pattern that has subscribers, the names that it matches.
+    const targetsByChannel = new Map<Channel, Target[]>()
+    let order = 0
+    for (const arrival of this.arrivals) {
+      const { tenant, channel: names } = arrival.message
       const channels = storeOf(tenant)?.channels
       for (const name of namesIn(names)) {
+        const target = { arrival, name, order: order++ }
         for (const channel of channels?.findSubscribed(tenant, name) ?? []) {
-          const indexes = indexesByChannel.get(channel)
-          if (!indexes) indexesByChannel.set(channel, [index])
-          else if (indexes.at(-1) !== index) indexes.push(index)
+          const targets = targetsByChannel.get(channel)
+          if (targets) targets.push(target)
+          else targetsByChannel.set(channel, [target])
         }
       }
     }
 
-    for (const audience of groupAudiences([...indexesByChannel.keys()])) {
-      const lists = audience.channels.map((channel) => indexesByChannel.get(channel) ?? missing())
-      const indexes = lists.length === 1 ? (lists[0] ?? missing()) : [...new Set(lists.flat())].sort((a, b) => a - b)
-      const arrivals = indexes.map((index) => this.arrivals[index] ?? missing())
-      const store = storeOf(audience.channels[0]?.tenant ?? '') ?? missing()
-      this.#deliver(store, audience, arrivals)
+    for (const audience of groupAudiences([...targetsByChannel.keys()])) {
+      // Nothing is prepared for subscribers that get nothing, because nobody would be charged for that work.
+      const subscriptions = audience.subscriptions.filter((each) => this.#mayReceive(each))
+      if (subscriptions.length === 0) continue
+      const { channels } = audience
+      const lists = channels.map((channel) => targetsByChannel.get(channel) ?? missing())
+      this.#deliver(storeOf(channels[0]?.tenant ?? '') ?? missing(), subscriptions, lists)
     }
   }
 
-  /** Delivers `arrivals` to the subscribers of one audience. */
-  #deliver(store: MessageStore, { channels, subscriptions }: Audience, arrivals: readonly Arrival[]): void {
+  /** Delivers the messages of one audience. `lists` has the targets of each of its channels. */
+  #deliver(store: MessageStore, subscriptions: readonly WaitingSubscription[], lists: readonly Target[][]): void {
+    const namesByArrival = mergeTargets(lists)
+    const arrivals = [...namesByArrival.keys()]
+    const matches = lists.reduce((sum, { length }) => sum + length, 0)
+    const mergeWrites = (matches - arrivals.length) / ephemeralLimits.matchesPerWrite
     let bytes = 0
     let firstAcceptedMs = Number.POSITIVE_INFINITY
     for (const { message, acceptedMs } of arrivals) {
       bytes += sizeOfEphemeral(message)
       firstAcceptedMs = Math.min(firstAcceptedMs, acceptedMs)
     }
-    const writesEach = 1 + bytes / ephemeralLimits.bytesPerWrite
+    const writesEach = 1 + bytes / ephemeralLimits.bytesPerWrite + mergeWrites / subscriptions.length
     const admitted = subscriptions.filter((each) => this.#tryChargeSubscriber(each, writesEach))
-    if (admitted.length === 0) return
     this.writes += writesEach * admitted.length
-    this.#chargePublishers(arrivals, admitted.length)
+    this.#chargePublishers(namesByArrival, admitted.length)
 
     // A subscriber gets no message from before its subscription. It may have received that message at another node.
-    const messages = arrivals.map((arrival) => toDelivered(store, arrival, channels))
+    const messages = [...namesByArrival].map(([arrival, names]) => toDelivered(arrival, names))
     const sharing: WaitingSubscription[] = []
     for (const subscription of admitted) {
       const { sinceMs = 0 } = subscription.subscriber
@@ -72,38 +85,56 @@ export class FanOut {
     store.subscribers.sendEphemeral(sharing, messages)
   }
 
-  /** Charges a delivery to its subscriber's user. Returns false if the subscriber must not get it. */
-  #tryChargeSubscriber({ principal, isBehind, isLenient }: WaitingSubscription, writes: number): boolean {
+  /** False if a subscriber cannot take ephemeral messages now, or its user has had its share of this round. */
+  #mayReceive({ principal, isBehind, isLenient }: WaitingSubscription): boolean {
     // Tryton's clients resume from the id of their last message, so they cannot take a message without one.
     if (isBehind || isLenient) return false
     if (principal === undefined) return true
-    const spent = this.#writesBySubscriber.get(principal) ?? 0
-    this.#writesBySubscriber.set(principal, spent + writes)
-    return spent < ephemeralLimits.maxSubscriberWrites
+    return (this.#writesBySubscriber.get(principal) ?? 0) < ephemeralLimits.maxSubscriberWrites
   }
 
-  /** Charges each publisher one write for each subscriber, and the size of its own messages. */
-  #chargePublishers(arrivals: readonly Arrival[], subscribers: number): void {
+  /** Charges a delivery to its subscriber's user. Returns false if the subscriber must not get it. */
+  #tryChargeSubscriber(subscription: WaitingSubscription, writes: number): boolean {
+    if (!this.#mayReceive(subscription)) return false
+    const { principal } = subscription
+    if (principal === undefined) return true
+    const spent = this.#writesBySubscriber.get(principal) ?? 0
+    this.#writesBySubscriber.set(principal, spent + writes)
+    return true
+  }
+
+  /** Charges each publisher one write for each subscriber, and the size and the names of its own messages. */
+  #chargePublishers(namesByArrival: ReadonlyMap<Arrival, readonly string[]>, subscribers: number): void {
     let previous: string | undefined
     // The messages of one publisher are adjacent, because the inbox has a queue for each.
-    for (const { message } of arrivals) {
+    for (const [{ message }, names] of namesByArrival) {
       const { principal } = message
       const writesEach = Number(principal !== previous) + sizeOfEphemeral(message) / ephemeralLimits.bytesPerWrite
       const spent = this.writesByPublisher.get(principal) ?? 0
-      this.writesByPublisher.set(principal, spent + writesEach * subscribers)
+      const mergeWrites = (names.length - 1) / ephemeralLimits.matchesPerWrite
+      this.writesByPublisher.set(principal, spent + writesEach * subscribers + mergeWrites)
       previous = principal
     }
   }
 }
 
+/** Returns the messages of these lists in their order, each with those of its names that are in any list. */
+const mergeTargets = (lists: readonly Target[][]): Map<Arrival, string[]> => {
+  const isSingle = lists.length === 1
+  const targets = isSingle ? (lists[0] ?? missing()) : [...new Set(lists.flat())].sort((a, b) => a.order - b.order)
+  const namesByArrival = new Map<Arrival, string[]>()
+  for (const { arrival, name } of targets) {
+    const names = namesByArrival.get(arrival)
+    if (names) names.push(name)
+    else namesByArrival.set(arrival, [name])
+  }
+  return namesByArrival
+}
+
 /** Returns a message as the subscribers of `followed` see it. They never learn the names of its other channels. */
-const toDelivered = (store: MessageStore, { message }: Arrival, followed: readonly Channel[]): DeliveredMessage => {
-  const { tenant, channel, tail, producer, sequence } = message
+const toDelivered = ({ message }: Arrival, followed: readonly string[]): DeliveredMessage => {
+  const { channel, tail, producer, sequence } = message
   const attributes = `,"ephemeral":true,"producer":"${producer}","sequence":${sequence}${message.attributes}`
   const delivered = { channel, head: '', tail, id: '', late: false, attributes }
-  if (!isJoined(channel)) return delivered
-
-  const isFollowed = (name: string): boolean =>
-    store.channels.findSubscribed(tenant, name).some((each) => followed.includes(each))
-  return onChannels(delivered, namesIn(channel).filter(isFollowed))
+  return isJoined(channel) ? onChannels(delivered, followed) : delivered
 }

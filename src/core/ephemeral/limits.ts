@@ -27,6 +27,8 @@ export const ephemeralLimits = {
   minRememberedMs: 60_000,
   /** The work of a delivery is counted in writes to a socket. This many bytes are as much work as one more write. */
   bytesPerWrite: 4096,
+  /** A message may match several channels of a subscription. This many further matches are as much work as a write. */
+  matchesPerWrite: 16,
   /** After each write, the node pauses its deliveries for this long, so that most of its time is left for other work. */
   nodePauseMs: 0.02,
   /** After each write that a user has caused, that user's further messages wait for this long. */

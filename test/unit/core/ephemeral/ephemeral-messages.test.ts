@@ -244,6 +244,32 @@ test("one user's subscriptions get a limited number of writes in a tick", (t) =>
   t.end()
 })
 
+test('subscriptions that each need a delivery of their own cause no work beyond the share of their user', (t) => {
+  const node = new Node()
+  const { maxSubscriberWrites, matchesPerWrite } = ephemeralLimits
+  const names = Array.from({ length: 600 }, (_, i) => `${i}`)
+  const greedy = names.map((name) =>
+    node.listen(
+      names.filter((each) => each !== name),
+      'greedy',
+    ),
+  )
+  const subscriber = node.listen(['0'], 'ann')
+  let reads = 0
+  const counted = Object.defineProperty(fromPeer(1, { channel: joinNames(names) }), 'tail', {
+    get: () => {
+      reads++
+      return '"text":1}'
+    },
+  })
+  node.received(nodeId(9), { type: 'ephemeral', messages: [counted] })
+  const served = greedy.filter((each) => node.writesTo(each).length > 0).length
+  compare(t, (served - 1) * (names.length - 2), '<=', maxSubscriberWrites * matchesPerWrite)
+  compare(t, reads, '<=', 3 * served + 10)
+  t.strictSame(node.textsTo(subscriber), [1])
+  t.end()
+})
+
 test('the sequence numbers of senders stay within their memory, and are forgotten in time', (t) => {
   const { minRememberedMs } = ephemeralLimits
   const sequences = new Sequences(10_000)
