@@ -67,7 +67,7 @@ export interface PortContext {
 export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => ByteString
 
 /** A publish request in the form that the core expects, plus the function that formats its response. */
-export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
+export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal' | 'isEphemeral'> {
   readonly format: PublishFormat
   /** The permissions of the request's subscription tokens, if it has any. */
   readonly grant?: Identity | undefined
@@ -95,6 +95,8 @@ export type Authorized = Pick<Subscribe, 'channels' | 'memberships'> & { readonl
  */
 export abstract class BaseRequest implements ResultHandler {
   identity: Identity = anonymous
+  /** True once the request is known to publish ephemeral messages. */
+  isEphemeral = false
   #format: PublishFormat | undefined
 
   constructor(
@@ -327,7 +329,8 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minReplicas, isEphemeral, format, grant }: PublishCommand): void {
+  publish({ messages, ack, minReplicas, format, grant }: PublishCommand): void {
+    const { isEphemeral } = this
     const { authenticator, publishRate, node, options } = this.context
     if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
     if (isEphemeral && this.context.workQueue.shedsEphemeral)
@@ -432,7 +435,8 @@ export abstract class BaseRequest implements ResultHandler {
    * because parsing it was as much work as for a valid one.
    */
   failPublish(error: unknown, bytes: number): void {
-    if (error instanceof NodeError && !error.limit) this.context.publishRate.chargeRefused(this, bytes)
+    if (error instanceof NodeError && !error.limit)
+      this.context.publishRate.chargeRefused(this, bytes, this.isEphemeral)
     this.fail(error)
   }
 

@@ -206,12 +206,15 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     }
   }
 
-  /** Counts and logs a refusal, and pauses a client that has exceeded its publish rate. */
-  protected countRefusal(refusal: ErrorResponse): void {
+  /**
+   * Counts and logs a refusal, and pauses a client that has exceeded its publish rate. The sender of an ephemeral
+   * message waits for no response, so a pause would not slow it down, and would only delay its other requests.
+   */
+  protected countRefusal(refusal: ErrorResponse, isEphemeral = false): void {
     const { context, connection, logContext } = this.request
     context.counters.recordRefusal(refusal, logContext)
     const pauseMs = context.publishRate.pauseMs(refusal, connection.address)
-    if (pauseMs === 0) return
+    if (pauseMs === 0 || isEphemeral) return
     connection.pause()
     setTimeout(() => connection.resume(), pauseMs).unref()
   }

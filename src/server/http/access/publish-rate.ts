@@ -55,7 +55,8 @@ export class PublishRate {
     if (identity.isServer) return
     const messages = Math.max(count, bytes / this.options.publishUnitBytes)
     const bucket = this.#openBucket(principal)
-    const reserve = isEphemeral ? this.options.publishBurst / 2 : 0
+    const reserve = this.#computeReserve(isEphemeral)
+    if (isEphemeral && messages > Math.max(1, reserve)) throw this.#ephemeralSizeError()
     const missing = Math.min(messages + reserve, this.options.publishBurst) - bucket.available
     if (missing > tolerance) throw this.#rateError(missing)
     bucket.available -= messages
@@ -66,10 +67,17 @@ export class PublishRate {
    * original error. A client whose balance is already negative is not charged, or a retry loop could lock it out for
    * hours.
    */
-  chargeRefused({ principal }: { principal: string }, bytes: number): void {
+  chargeRefused({ principal }: { principal: string }, bytes: number, isEphemeral = false): void {
     if (this.options.publishRate === 0) return
     const bucket = this.#openBucket(principal)
-    if (bucket.available > 0) bucket.available -= Math.max(1, bytes / this.options.publishUnitBytes)
+    const spare = bucket.available - this.#computeReserve(isEphemeral)
+    const messages = Math.max(1, bytes / this.options.publishUnitBytes)
+    if (spare > 0) bucket.available -= isEphemeral ? Math.min(messages, spare) : messages
+  }
+
+  /** Returns the part of a bucket that a request must leave to ordinary messages. */
+  #computeReserve(isEphemeral: boolean): number {
+    return isEphemeral ? this.options.publishBurst / 2 : 0
   }
 
   /**
@@ -106,6 +114,12 @@ export class PublishRate {
     const bucket = { available: this.options.publishBurst, atMs: nowMs }
     this.#buckets.set(name, bucket)
     return bucket
+  }
+
+  /** Creates the error for an ephemeral publish that would use the reserve even if the bucket were full. */
+  #ephemeralSizeError(): NodeError {
+    const advice = 'send fewer or smaller messages at a time, or raise --publish-burst'
+    return new NodeError('too_large', `an ephemeral publish may use only half of the publish burst: ${advice}`)
   }
 
   /** Creates the error for a client whose bucket lacks `missing` messages. It says when the bucket will have them. */

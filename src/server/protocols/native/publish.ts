@@ -147,6 +147,7 @@ export const publish = (
 ): void => {
   const publishContext = createPublishContext(request)
   const item = publishFields.readBody(body, publishContext)
+  request.isEphemeral = item.ephemeral === true
   const grant = request.admitGrants('publish', item.tokens)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publishContext) }
@@ -228,14 +229,13 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
 
 /** Passes the messages to the core, with the request's options for acknowledgement. */
 const send = ({ request, grant, item }: ParsedPublish, parsed: NewMessage[], format: PublishFormat): void => {
-  const { ack = 'all', min_replicas: minReplicas = 1, ephemeral: isEphemeral } = item
-  const messages = isEphemeral ? parsed.map((message) => toEphemeral(message, request)) : parsed
+  const { ack = 'all', min_replicas: minReplicas = 1 } = item
+  const messages = request.isEphemeral ? parsed.map((message) => toEphemeral(message, request)) : parsed
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
   request.publish({
     messages,
     ack,
     minReplicas,
-    isEphemeral,
     grant,
     format: isPresence ? withVersions(format) : format,
   })

@@ -263,15 +263,15 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       // same key, and count as a duplicate.
       (request) => publish(request, this.#read(data), {}),
       (result) => {
-        if (typeof result !== 'string') this.#refuse(result, id)
+        if (typeof result !== 'string') this.#refuse(result, id, isEphemeral)
         else if (!isEphemeral)
           this.pushConnection.write(encodeMergedFrame(`"type":"published"${encodeIdField(id)}`, result))
       },
     )
   }
 
-  #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
-    this.countRefusal(refusal)
+  #refuse(refusal: ErrorResponse, id: RequestId | undefined, isEphemeral = false): void {
+    this.countRefusal(refusal, isEphemeral)
     this.pushConnection.write(encodeMergedFrame(`"type":"error"${encodeIdField(id)}`, refusal.body))
   }
 

@@ -99,6 +99,24 @@ test('ephemeral messages leave half of the burst of the publish rate to ordinary
   for (let n = 0; n < 5; n++) await t.resolves(bus.publish('a', { n }))
 })
 
+test('neither a large nor an invalid ephemeral publish uses the half of the burst that is left', async (t) => {
+  const node = await startNode(t, { publishBurst: 10, limits: { http: { publishRate: 0.001, publishPauseMs: 0 } } })
+  const server = new NodeClient(t, node)
+  const large = await send(server, { message: { text: 'x'.repeat(60_000) } })
+  t.match([large.status, await large.text()], [413, /half of the publish burst/])
+  for (let n = 0; n < 10; n++) t.equal((await send(server, { channel: 'presence:a' })).status, 400)
+  for (let n = 0; n < 5; n++) await t.resolves(server.publish('a', { n }))
+})
+
+test("ephemeral messages beyond the publish rate do not hold up their WebSocket's other requests", async (t) => {
+  const limits = { http: { publishRate: 0.001, publishPauseMs: 600_000 } }
+  const socket = new NodeClient(t, await startNode(t, { publishBurst: 2, limits })).socket()
+  for (const id of [1, 2]) await socket.send({ type: 'publish', id, channel: 'a', message: {}, ephemeral: true })
+  t.match(await socket.frames.nth(0), { id: 2, error: { code: 'too_many_requests' } })
+  await socket.send({ type: 'publish', id: 3, channel: 'a', message: {} })
+  t.match(await socket.frames.nth(1), { type: 'published', id: 3 })
+})
+
 test('a request that has waited in the work queue is refused long before an ordinary one', async (t) => {
   let nowMs = 0
   const queue = new WorkQueue({ turnMs: 1, shedding: sheddingDefaults }, () => nowMs)
