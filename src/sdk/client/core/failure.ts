@@ -39,6 +39,8 @@ export interface BatchError {
   readonly code: string
   readonly message: string
   readonly status: number
+  /** Present if a revocation covers the message's token: the seconds until a new token is not covered. */
+  readonly retry_after?: number
 }
 
 /** The parts of an HTTP response that the client reads. */

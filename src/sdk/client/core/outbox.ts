@@ -658,13 +658,18 @@ export class Outbox {
 
     if (failure.isRefusal) this.#refusedBatch = request.open
     const nowMs = this.network.now.ms
-    const { code, reason, errors, retryAfterMs = 0 } = failure
+    const { code, reason, errors } = failure
     const namesForbidden = code === 'forbidden' && errors !== undefined
     const named = errors?.flatMap(({ index }) => batch[index] ?? []) ?? []
     const suspects = named.length > 0 ? named : batch
     if (code === 'forbidden' && this.tokens.canRenew) {
       this.#addChannels(suspects)
       // After a removal, only the application can say whether the user has lost access, or was granted it again.
+      // That may concern any message of the batch, whatever the first error is.
+      const retryAfterMs = Math.max(
+        failure.retryAfterMs ?? 0,
+        ...(errors ?? []).map((each) => 1000 * (each.retry_after ?? 0)),
+      )
       if (retryAfterMs > 0) {
         const awaitedCall = this.tokens.replace(request.tokenCall, retryAfterMs)
         this.#waitForCall(awaitedCall, named)

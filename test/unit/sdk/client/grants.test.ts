@@ -494,3 +494,17 @@ test('a token function without grants is told the channel of a forbidden publish
   t.same(tab.wanted, ['a', 'b'])
   t.end()
 })
+
+test('a removal counts for any message of a batch, also behind one that was never permitted', (t) => {
+  const tab = new Tab()
+  const [, granted] = tab.together(() => [tab.publish('never'), tab.publish('a')])
+  tab.grant('a')
+  const error = { code: 'forbidden', message: 'no', status: 403 }
+  const errors = [
+    { ...error, index: 0 },
+    { ...error, index: 1, retry_after: 0.4 },
+  ]
+  tab.last.reply(errorReply(403, 'forbidden', { error: { ...error, errors } }))
+  t.same([tab.awaitCall(), tab.calls.length, granted?.error], [400, 1, undefined])
+  t.end()
+})
