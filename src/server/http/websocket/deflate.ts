@@ -1,9 +1,29 @@
 // Compresses and inflates the payload of one WebSocket message (RFC 7692, section 7.2). Nothing here keeps any state.
 import { constants, deflateRawSync, inflateRawSync } from 'node:zlib'
 import type { ByteString } from '../../../shared/byte-string.js'
+import type { HttpOptions } from '../limits.js'
 
 /** How far back DEFLATE can refer (RFC 1951, section 2). */
 export const windowBytes = 32 * 1024
+
+/**
+ * The limits of a client's compressed message. zlib spends time on each block, even on one that inflates to nothing, so
+ * a limit on the inflated size alone does not bound the work.
+ */
+export const inflateLimits = {
+  /** The payload may have this fraction of `maxClientFrameBytes`, or twice `maxMessageBytes` if that is more. */
+  maxFrameShare: 1 / 4,
+  /** The payload may be twice as long as the inflated message, and this many bytes more. */
+  maxPaddingBytes: 1024,
+}
+
+/** Returns the size of the longest payload that is inflated. It has room for a message that does not compress at all. */
+export const maxCompressedBytes = (options: Pick<HttpOptions, 'maxClientFrameBytes' | 'maxMessageBytes'>): number =>
+  Math.max(Math.floor(options.maxClientFrameBytes * inflateLimits.maxFrameShare), 2 * options.maxMessageBytes)
+
+/** True if a payload is mostly padding, for which the limits that count inflated bytes would not charge its sender. */
+export const isPadded = (payload: Buffer, inflated: Buffer): boolean =>
+  payload.length > 2 * inflated.length + inflateLimits.maxPaddingBytes
 
 /** The last of zlib's fast levels. The slower default level saves only another 6 % of a typical JSON message. */
 const level = 3

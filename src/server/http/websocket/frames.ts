@@ -15,7 +15,7 @@ import { missing } from '../../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import type { PushConnection } from '../push/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../request.js'
-import { inflate, inflateStart } from './deflate.js'
+import { inflate, inflateStart, isPadded, maxCompressedBytes } from './deflate.js'
 import { MessagePreview, maskBytes } from './preview.js'
 
 /** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
@@ -430,11 +430,20 @@ export class FrameReader implements ConnectionHandler {
    * a queued message stays small. Returns undefined if the message is refused, or must first be previewed.
    */
   #inflate(message: ReceivedMessage): Buffer | undefined {
-    const { maxBytes = this.request.context.options.maxClientFrameBytes, previewBytes = maxBytes } = this.listener
+    const { options } = this.request.context
+    const maxPayloadBytes = maxCompressedBytes(options)
+    if (message.payload.length > maxPayloadBytes) {
+      this.#fail(tooLarge, `a compressed message is at most ${maxPayloadBytes} bytes; send it uncompressed`)
+      return undefined
+    }
+
+    const { maxBytes = options.maxClientFrameBytes, previewBytes = maxBytes } = this.listener
     const data = inflate(message.payload, Math.min(previewBytes, maxBytes))
     if (data === 'too_large' && previewBytes < maxBytes) void this.#previewCompressed(message, previewBytes)
     else if (data === 'too_large') this.#fail(tooLarge, `a message is at most ${maxBytes} bytes`)
     else if (data === 'invalid') this.#fail(invalidData, 'a compressed message is not valid DEFLATE data')
+    else if (isPadded(message.payload, data))
+      this.#fail(tooLarge, 'a compressed message is far longer than its content')
     else if (!message.isBinary && !isUtf8(data)) this.#fail(invalidData, 'a text message is not valid UTF-8')
     else if (this.#admits(data.length)) return data
     return undefined

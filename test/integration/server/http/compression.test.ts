@@ -5,7 +5,7 @@ import { signToken } from '../../../../src/index.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
 import { compare } from '../../../support/compare.js'
-import { compressedRsv } from '../../../support/inflater.js'
+import { compressedRsv, deflated } from '../../../support/inflater.js'
 import { NodeClient } from '../../../support/node-client.js'
 import type { SocketReader } from '../../../support/push-clients.js'
 import { closing, frame, RawSocket } from '../../../support/raw-socket.js'
@@ -113,6 +113,37 @@ test('nothing is executed behind a message that cannot be inflated', async (t) =
   const invalid = frame(1, Buffer.of(0xff), { rsv: compressedRsv })
   await socket.write(Buffer.concat([invalid, frame(1, JSON.stringify(publishOf(10))), closing(1000)])).closed
   await server.publish('a', {})
+  t.equal(await server.count('published'), 1)
+})
+
+test('a compressed message has a lower size limit, which the largest publish still fits', async (t) => {
+  const send = async (http: object, bytes: number): Promise<SocketReader> => {
+    const reader = (await start(t, { limits: { http } })).socket('', {
+      perMessageDeflate: { threshold: 0, zlibDeflateOptions: { level: 0 } },
+    })
+    await reader.send(JSON.stringify(publishOf(10)).padEnd(bytes))
+    return reader
+  }
+  const outcome = (reader: SocketReader) =>
+    Promise.race([reader.closed, reader.frames.nth(0).catch(() => reader.closed)])
+  const http = { maxClientFrameBytes: 40_000, maxMessageBytes: 1000 }
+  t.match(await outcome(await send(http, 9900)), { type: 'published' })
+  t.match(await outcome(await send(http, 10_000)), { code: 1009 })
+  t.match(await outcome(await send({ ...http, maxMessageBytes: 30_000 }, 31_000)), { type: 'published' })
+})
+
+test('a compressed message that is mostly empty blocks closes the socket', async (t) => {
+  const server = await start(t)
+  const reader = server.socket('', compressing)
+  const [{ socket }] = await once(reader.ws, 'upgrade')
+  const padded = (blocks: number): Buffer => {
+    const padding = Buffer.alloc(5 * blocks, Buffer.of(0, 0, 0, 0xff, 0xff))
+    return frame(1, Buffer.concat([padding, deflated(JSON.stringify(publishOf(10)))]), { rsv: compressedRsv })
+  }
+  socket.write(padded(200))
+  t.match(await reader.frames.nth(0), { type: 'published' })
+  socket.write(Buffer.concat([padded(300), closing(1000)]))
+  t.match(await reader.closed, { code: 1009 })
   t.equal(await server.count('published'), 1)
 })
 
