@@ -1,7 +1,7 @@
 // `useLiveData`, which loads JSON from the application's API, and loads it again whenever it may have changed.
 import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
-import type { Bus, CarillonError } from '../client/public.js'
+import type { Bus, CarillonError, RefusedError } from '../client/public.js'
 import type { Target } from './channels.js'
 import { useProvided } from './context.js'
 import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
@@ -55,34 +55,41 @@ export const useLiveData = <Data = unknown>(
   return useSource(source, options)
 }
 
-class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions> {
+export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions> {
   #endedBy: CarillonError | undefined
+  #reload = (): void => {}
+  /** Counts the removals. A response to a request from before the latest one may have data that the user has lost. */
+  #removals = 0
 
   constructor(
     bus: Bus,
-    private readonly target: Target,
+    target: Target,
     private readonly url: string,
   ) {
-    super(bus, { data: undefined, error: undefined })
+    super(bus, { data: undefined, error: undefined }, target)
   }
 
   protected subscribe(signal: AbortSignal): void {
     if (!this.target) return
     this.#endedBy = undefined
     const reload = this.#createLoader(signal)
+    this.#reload = reload
     this.bus.subscribe(this.target, reload, {
       signal,
-      // The subscription continues with its other channels, and the API returns what the user may still see.
-      onRemoved: (error) => {
-        this.end(error)
-        if (!this.runPendingRetry()) reload()
-      },
+      onRemoved: (error) => this.onRemoved(error),
       onStatus: (status) => {
         if (status.type === 'connected') reload()
         this.onStatus(status, signal)
       },
     })
     reload()
+  }
+
+  /** The subscription continues with its other channels, and the API returns what the user may still see. */
+  protected override dropRemoved(error: RefusedError): void {
+    this.#removals++
+    this.end(error)
+    this.#reload()
   }
 
   protected end(error: CarillonError): void {
@@ -105,11 +112,12 @@ class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions>
       clearTimeout(timer)
       isStale = false
       isLoading = true
+      const removals = this.#removals
       const result = await this.#request()
       isLoading = false
       if (signal.aborted) return
 
-      this.set({ ...result, error: this.#endedBy ?? result.error })
+      if (removals === this.#removals) this.set({ ...result, error: this.#endedBy ?? result.error })
       if (isStale) void load()
       else if (result.error) timer = setTimeout(load, retryMs * Math.random())
       retryMs = result.error ? Math.min(2 * retryMs, loadLimits.retryMs.max) : loadLimits.retryMs.first

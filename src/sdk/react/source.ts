@@ -2,6 +2,7 @@
 import { ClosedError, RefusedError } from 'carillon/client'
 import { useEffect, useInsertionEffect, useState } from 'react'
 import type { Bus, CarillonError, SubscriptionStatus } from '../client/public.js'
+import type { Target } from './channels.js'
 
 /** What every hook that subscribes says about its subscription. */
 export interface HookStatus {
@@ -19,6 +20,15 @@ type SourceState = HookStatus & { readonly error: Error | undefined }
 /** True if the user has no access any more, so that a hook must drop what it has received. */
 export const isAccessLost = (error: unknown): boolean =>
   error instanceof RefusedError && (error.code === 'forbidden' || error.code === 'unauthorized')
+
+/** Returns a target without these channels and patterns, or null if it has no others. */
+const omitNames = (target: Target, names: readonly string[]): Target => {
+  if (!target || typeof target === 'string') return null
+  const { channels = [], patterns = [] } = 'length' in target ? { channels: target } : target
+  const isKept = (name: string): boolean => !names.includes(name)
+  const rest = { channels: [channels].flat().filter(isKept), patterns: [patterns].flat().filter(isKept) }
+  return rest.channels.length + rest.patterns.length > 0 ? rest : null
+}
 
 /**
  * A hook creates a new source for each client and channel, and renders only the state of its current source. So the
@@ -40,11 +50,15 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
    * not be the last word.
    */
   #isRetryPending = false
+  #wasServed = false
+  /** What the source subscribes to: the hook's target, except what the latest attempt was refused. */
+  protected target: Target
   #render: ((state: State) => void) | undefined
 
   constructor(
     protected readonly bus: Bus,
     initial: Omit<State, keyof HookStatus>,
+    private readonly wholeTarget?: Target,
   ) {
     this.initial = { ...initial, isWaiting: false, retry: () => this.#retry() } as State
     this.#state = this.initial
@@ -61,10 +75,15 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   }
 
   #restart(): void {
-    this.#opened?.abort()
-    this.#opened = new AbortController()
     this.#isRetryPending = false
     this.set({ error: undefined, isWaiting: false } as Partial<State>)
+    this.#start(this.wholeTarget)
+  }
+
+  #start(target: Target): void {
+    this.#opened?.abort()
+    this.#opened = new AbortController()
+    this.target = target
     if (this.bus.status.type === 'closed') this.end(new ClosedError())
     else this.subscribe(this.#opened.signal)
   }
@@ -79,6 +98,27 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
 
   /** Shows that no more updates will come. */
   protected abstract end(error: CarillonError): void
+
+  /** Drops what came from the channels in `error.channels`, while the others continue. */
+  protected dropRemoved(_error: RefusedError): void {}
+
+  protected onRemoved(error: RefusedError): void {
+    this.dropRemoved(error)
+    this.#runPendingRetry()
+  }
+
+  /**
+   * A new subscription is refused as a whole if one of its channels is. A source that subscribes again must keep its
+   * other channels nevertheless. Returns true if it continues with those.
+   */
+  #tryRemove(error: CarillonError | undefined): boolean {
+    if (!this.#wasServed || !(error instanceof RefusedError) || error.channels.length === 0) return false
+    const rest = omitNames(this.target, error.channels)
+    if (!rest) return false
+    this.#start(rest)
+    this.onRemoved(error)
+    return true
+  }
 
   protected get state(): State {
     return this.#state
@@ -99,17 +139,18 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   protected onStatus(status: SubscriptionStatus, signal: AbortSignal): void {
     if (signal.aborted) return
     this.set({ isWaiting: status.type === 'waiting' } as Partial<State>)
-    if (status.type !== 'ended') return
+    if (status.type === 'connected') this.#wasServed = true
+    if (status.type !== 'ended' || this.#tryRemove(status.error)) return
     this.end(status.error ?? new ClosedError())
     if (!isAccessLost(status.error)) return
     // The abort also ends the source's other work, which could bring the data back.
     queueMicrotask(() => {
-      if (!signal.aborted && !this.runPendingRetry()) this.#opened?.abort()
+      if (!signal.aborted && !this.#runPendingRetry()) this.#opened?.abort()
     })
   }
 
   /** Subscribes again and returns true if `retry` was called before the current error arrived. */
-  protected runPendingRetry(): boolean {
+  #runPendingRetry(): boolean {
     const isPending = this.#isRetryPending
     if (isPending) this.#restart()
     return isPending

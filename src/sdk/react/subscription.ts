@@ -115,7 +115,7 @@ const nullIfEmpty = (target: Target): Target => {
   return isEmpty ? null : target
 }
 
-class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
+export class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
   readonly #list: MessageList
   #subscription: Subscription | undefined
   #isRenderQueued = false
@@ -123,11 +123,11 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
 
   constructor(
     bus: Bus,
-    private readonly target: Target,
+    target: Target,
     private readonly options: UseSubscriptionOptions,
     private readonly hasHandler: boolean,
   ) {
-    super(bus, { messages: [], gap: undefined, isLoading: Boolean(target), error: undefined })
+    super(bus, { messages: [], gap: undefined, isLoading: Boolean(target), error: undefined }, target)
     checkOptions('useSubscription', options, knownOptions)
     checkPositive('limit', options.limit)
     if (![undefined, 'channel', 'sender'].includes(options.latestBy))
@@ -154,10 +154,9 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
     this.set({ messages: [], gap: undefined })
   }
 
-  #onRemoved(error: RefusedError): void {
+  protected override dropRemoved(error: RefusedError): void {
     this.#list.dropChannels((channel) => covers(error.channels, channel))
     this.set({ error, messages: this.#list.toArray() })
-    this.runPendingRetry()
   }
 
   #subscribeFrom(from: string | undefined, signal: AbortSignal): void {
@@ -166,11 +165,12 @@ class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {
       from,
       signal,
       onCaughtUp: () => queueMicrotask(() => this.set({ isLoading: false })),
-      onRemoved: (error) => this.#onRemoved(error),
+      onRemoved: (error) => this.onRemoved(error),
       onStatus: (status) => {
         if (subscription !== this.#subscription || signal.aborted) return undefined
         this.onStatus(status, signal)
-        return this.callbacks?.onStatus?.(status)
+        // The source may have replaced an ended subscription by one for its other channels.
+        return signal.aborted ? undefined : this.callbacks?.onStatus?.(status)
       },
     })
     this.#subscription = subscription
