@@ -14,6 +14,8 @@ export class Grants {
    */
   readonly isOnRequest: boolean
   readonly #claimsByGrant: readonly (readonly [grant: string, claims: Claims])[]
+  /** The positions of the grants, by the text before the first `*` of each name that they list. */
+  readonly #indexesByPrefix = new Map<string, Set<number>>()
   /** The results of `#find`, because the client looks up each open channel whenever its subscriptions change. */
   readonly #found = new Map<string, string | undefined>()
 
@@ -21,6 +23,12 @@ export class Grants {
     this.claims = decodeClaims(token)
     this.isOnRequest = grants !== undefined
     this.#claimsByGrant = (grants ?? []).map((grant) => [grant, decodeClaims(grant)])
+    for (const [index, [, { subscribe, publish }]] of this.#claimsByGrant.entries()) {
+      for (const pattern of [subscribe, publish].flat()) {
+        const [prefix = ''] = String(pattern).split('*')
+        this.#indexesByPrefix.set(prefix, (this.#indexesByPrefix.get(prefix) ?? new Set<number>()).add(index))
+      }
+    }
   }
 
   /** The claims of all tokens. */
@@ -46,9 +54,16 @@ export class Grants {
   #find(permission: Permission, name: string): string | undefined {
     const key = permission + name
     if (!this.#found.has(key)) {
-      const [grant] = this.#claimsByGrant.find(([, claims]) => covers(claims[permission], name)) ?? []
+      const [grant] = this.#listCandidates(name).find(([, claims]) => covers(claims[permission], name)) ?? []
       this.#found.set(key, grant ?? (covers(this.claims[permission], name) ? noToken : undefined))
     }
     return this.#found.get(key)
+  }
+
+  /** Returns the grants that may permit a channel, in order. Trying all would freeze a tab with many documents. */
+  #listCandidates(name: string) {
+    const indexes: number[] = []
+    for (let end = 0; end <= name.length; end++) indexes.push(...(this.#indexesByPrefix.get(name.slice(0, end)) ?? []))
+    return indexes.sort((a, b) => a - b).flatMap((index) => this.#claimsByGrant.slice(index, index + 1))
   }
 }

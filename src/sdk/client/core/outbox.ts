@@ -7,7 +7,7 @@ import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
 import { type BatchError, type Failure, getErrorMessage, type HttpReply, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
-import type { Tokens } from './tokens.js'
+import { publishedChannelLimits, type Tokens } from './tokens.js'
 
 export interface PublishOptions {
   /**
@@ -283,6 +283,7 @@ export class Outbox {
     private readonly lingerMs = 0,
   ) {
     this.#failover = new Failover(network, tokens)
+    tokens.queues.push(() => (tokens.grants.isOnRequest || tokens.tokenCall === 0 ? this.#listChannels() : []))
   }
 
   get isEmpty(): boolean {
@@ -333,6 +334,10 @@ export class Outbox {
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
+  #listChannels(): readonly string[] {
+    return [...this.#items.values()].flatMap((item) => item.guardedChannels)
+  }
+
   /** Makes the following calls of the token function name the channels of these messages. */
   #addChannels(items: readonly QueuedMessage[]): void {
     for (const channel of items.flatMap((item) => item.guardedChannels)) this.tokens.addPublished(channel)
@@ -348,6 +353,8 @@ export class Outbox {
   #awaitsToken(item: QueuedMessage): boolean {
     const { tokens } = this
     if (Math.max(item.awaitedCall, this.#awaitedCall) > tokens.tokenCall) return true
+    // No call can name all channels of such a message, and a node refuses it with advice.
+    if (item.guardedChannels.length > publishedChannelLimits.maxCount) return false
     return tokens.grants.isOnRequest && item.guardedChannels.some((channel) => tokens.awaitsGrant(channel))
   }
 

@@ -73,6 +73,8 @@ export class Tokens {
   grants = new Grants(noToken)
   /** Returns the channels and patterns of the client's subscriptions. */
   listSubscribed = (): readonly string[] => []
+  /** For each outbox, a function that returns the channels of its queued messages, the oldest message first. */
+  readonly queues: (() => readonly string[])[] = []
   /**
    * The channels that the client publishes to, the least recently used first. `callsBefore` is the value of `calls` when
    * the channel was added, so all later calls name it.
@@ -236,11 +238,21 @@ export class Tokens {
     const isCalling = this.#callDeadlineMs !== undefined
     if (isCalling || !network.isDue(this.retryMs)) return
 
+    this.#addQueued()
     this.calls++
     this.#callDeadlineMs = network.now.ms + network.options.attemptTimeoutMs
     // This makes the state machine run again at the call's deadline.
     network.isDue(this.#callDeadlineMs)
     network.effects.push({ type: 'getToken', call: this.calls, channels: this.#listUsed(), isRefused: this.#isRefused })
+  }
+
+  /**
+   * Makes the next call name the channels of the messages that are sent next. In a burst to more channels than the client
+   * remembers, the later messages have displaced them.
+   */
+  #addQueued(): void {
+    const queued = [...new Set(this.queues.flatMap((listChannels) => listChannels()))]
+    for (const channel of queued.slice(0, publishedChannelLimits.maxCount).reverse()) this.addPublished(channel)
   }
 
   /** Returns the channels and patterns that are in use, and forgets those whose last publish was long ago. */

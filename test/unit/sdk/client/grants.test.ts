@@ -3,6 +3,7 @@ import fc from 'fast-check'
 import { test } from 'tap'
 import { Glob } from '../../../../src/core/channels/glob.js'
 import { covers, decodeClaims } from '../../../../src/sdk/client/core/claims.js'
+import { Grants } from '../../../../src/sdk/client/core/grants.js'
 import { maxSilentRefusals } from '../../../../src/sdk/client/core/multiplexer.js'
 import { outboxLimits } from '../../../../src/sdk/client/core/outbox.js'
 import { publishedChannelLimits } from '../../../../src/sdk/client/core/tokens.js'
@@ -506,5 +507,39 @@ test('a removal counts for any message of a batch, also behind one that was neve
   ]
   tab.last.reply(errorReply(403, 'forbidden', { error: { ...error, errors } }))
   t.same([tab.awaitCall(), tab.calls.length, granted?.error], [400, 1, undefined])
+  t.end()
+})
+
+test('a call names the channels of the oldest queued messages, however many follow them', (t) => {
+  const { maxCount } = publishedChannelLimits
+  const names = Array.from({ length: 2 * maxCount }, (_, i) => `doc:${i}`)
+  const tab = new Tab()
+  tab.together(() => names.map((name) => tab.publish(name)))
+  t.same(tab.wanted.toSorted(), names.slice(0, maxCount).sort())
+  t.end()
+})
+
+test('a channel gets the first grant that permits it, and is not compared with those of other documents', (t) => {
+  const text = fc.string({ unit: fc.constantFrom('a', 'b', '*'), maxLength: 3 })
+  const isFirst = (lists: string[][], name: string): boolean => {
+    const tokens = lists.map((subscribe, i) => toToken({ subscribe, i }))
+    const [selected] = new Grants('', tokens).select('subscribe', [name])
+    return selected === tokens[lists.findIndex((list) => covers(list, name))]
+  }
+  fc.assert(fc.property(fc.array(fc.array(text, { maxLength: 2 })), text, isFirst))
+
+  const documents = Array.from({ length: 1000 }, (_, i) => toToken({ subscribe: [`doc:${i}:*`] }))
+  const grants = new Grants('', documents)
+  let comparisons = 0
+  for (const claims of grants.allClaims) {
+    const { subscribe } = claims
+    const get = (): unknown => {
+      comparisons++
+      return subscribe
+    }
+    Object.defineProperty(claims, 'subscribe', { get })
+  }
+  grants.select('subscribe', ['doc:999:typing'])
+  t.equal(comparisons, 1)
   t.end()
 })
