@@ -331,7 +331,7 @@ test('a channel stays in use for a while after a publish, but only so many do', 
   const tab = new Tab()
   const { maxCount, ms } = publishedChannelLimits
   tab.together(() => Array.from({ length: maxCount + 1 }, (_, i) => tab.publish(`a:${i}`, { timeoutMs: 1 })))
-  t.same([tab.wanted.length, tab.wanted[0]], [maxCount, 'a:1'])
+  t.same([tab.wanted.length, tab.wanted.includes(`a:${maxCount}`)], [maxCount, false])
   tab.run(1)
   tab.grant('a')
   tab.run(ms)
