@@ -7,6 +7,7 @@ import { onChannels } from '../delivery/delivery-builder.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { DeliveredMessage } from '../step.js'
 import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import { trimDelivery } from './trim.js'
 
 /** One of the channel names of a message. `order` is its place among all names of all messages. */
 interface Target {
@@ -56,15 +57,12 @@ export class FanOut {
   /** Delivers the messages of one audience. `lists` has the targets of each of its channels. */
   #deliver(store: MessageStore, subscriptions: readonly WaitingSubscription[], lists: readonly Target[][]): void {
     const namesByArrival = mergeTargets(lists)
+    const bytes = trimDelivery(namesByArrival)
     const arrivals = [...namesByArrival.keys()]
     const matches = lists.reduce((sum, { length }) => sum + length, 0)
     const mergeWrites = (matches - arrivals.length) / ephemeralLimits.matchesPerWrite
-    let bytes = 0
     let firstAcceptedMs = Number.POSITIVE_INFINITY
-    for (const { message, acceptedMs } of arrivals) {
-      bytes += sizeOfEphemeral(message)
-      firstAcceptedMs = Math.min(firstAcceptedMs, acceptedMs)
-    }
+    for (const { acceptedMs } of arrivals) firstAcceptedMs = Math.min(firstAcceptedMs, acceptedMs)
     const writesEach = 1 + bytes / ephemeralLimits.bytesPerWrite + mergeWrites / subscriptions.length
     const admitted = subscriptions.filter((each) => this.#tryChargeSubscriber(each, writesEach))
     this.writes += writesEach * admitted.length

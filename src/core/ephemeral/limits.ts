@@ -17,6 +17,11 @@ export const ephemeralLimits = {
   /** When a user's undelivered messages exceed this size, its oldest are dropped. */
   maxUserBytes: 2 ** 18,
   /**
+   * The size of one delivery to a subscriber. It is above `maxUserBytes`, so that one user cannot displace the messages
+   * of others, and far above a page of stored messages, because what does not fit is lost.
+   */
+  maxDeliveryBytes: 2 ** 19,
+  /**
    * The undelivered messages and the sequence numbers of senders may each use this fraction of `maxMemory`, within
    * these bounds. That is in addition to `maxMemory`.
    */

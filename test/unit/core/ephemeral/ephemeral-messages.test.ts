@@ -8,7 +8,7 @@ import type { Delivery, Subscriber } from '../../../../src/core/step.js'
 import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, nodeId, SingleNode, textsOf } from '../../../support/single-node.js'
 
-const { tickMs, maxQuietMessages, maxAgeMs, maxUserBytes, minBytes } = ephemeralLimits
+const { tickMs, maxQuietMessages, maxAgeMs, maxUserBytes, maxDeliveryBytes, minBytes } = ephemeralLimits
 
 class Node extends SingleNode {
   listen(channels: readonly string[] = ['a'], principal?: string): Subscriber {
@@ -187,6 +187,40 @@ test("a flood replaces its own oldest messages, and the flooder's last one arriv
   t.strictSame([texts[0], texts.at(-1)], ['light', '999'.padEnd(1000)])
   compare(t, texts.length, '<=', maxUserBytes / 1000)
   t.equal(node.dropped, 1001 - texts.length)
+  t.end()
+})
+
+test("a delivery that is too large loses replaced messages, and keeps each sender's last one on each channel", (t) => {
+  const node = new Node()
+  const subscriber = node.listen(['a', 'b'])
+  const poll = node.poll('now', ['a', 'b'], { limit: 1000 })
+  node.warmUp()
+  node.send('of another sender', 'ann')
+  node.send('on another channel', undefined, 'b')
+  for (let n = 0; n < 100; n++) node.send(`${n}`.padEnd(60_000))
+  node.pass(tickMs)
+  const newest = [92, 93, 94, 95, 96, 97, 98, 99].map(String)
+  for (const texts of [node.textsTo(subscriber), poll.texts]) {
+    compare(t, texts.join('').length, '<=', maxDeliveryBytes)
+    t.strictSame(
+      texts.map((text) => `${text}`.trim()),
+      ['on another channel', ...newest, 'of another sender'],
+    )
+  }
+  t.end()
+})
+
+test('a delivery that is too large, and in which no message replaces another, loses the oldest', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.pass(100)
+  node.warmUp()
+  const messages = Array.from({ length: 10 }, (_, n) =>
+    fromPeer(1, { producer: `p${n}`, ageMs: n, tail: `"text":"${`${n}`.padEnd(60_000)}"}` }),
+  )
+  node.received(nodeId(9), { type: 'ephemeral', messages })
+  node.pass(tickMs)
+  t.strictSame(node.textsTo(subscriber).map(Number), [0, 1, 2, 3, 4, 5, 6, 7])
   t.end()
 })
 
