@@ -421,7 +421,10 @@ export class PushSubscription implements ResultHandler {
     this.#cursor = delivery.cursor
   }
 
-  /** Writes ephemeral messages, unless they could delay or displace an ordinary message. */
+  /**
+   * Writes ephemeral messages, unless the client is known to be behind. The kernel's send buffer is invisible here, so
+   * an ordinary message may still wait behind as many of them as that buffer holds.
+   */
   #deliverEphemeral(delivery: Delivery): void {
     const { socket, writtenMs } = this
     const hasMemory = this.request.context.connections.unsentCopyBytes < this.#scheduler.options.maxOutboundTotalBytes
