@@ -3,6 +3,7 @@ import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { detachString } from '../../../core/log/block.js'
 import type { ByteString } from '../../../shared/byte-string.js'
+import { Headroom } from '../../../shared/quota.js'
 import type { HttpOptions } from '../limits.js'
 import { deflate, windowBytes } from './deflate.js'
 
@@ -16,6 +17,8 @@ export const compressionLimits = {
   maxResultShare: 1 / 32,
   /** The most that is compressed without a pause. It bounds how long compression can block the event loop. */
   maxBurstBytes: 2 * 2 ** 20,
+  /** While little of the burst is left, a channel gets only a share of it. Its use is remembered for this long. */
+  maxShareAgeMs: 50,
 }
 
 /** The fixed cost of one call of zlib, as the number of bytes that it compresses in the same time. */
@@ -77,6 +80,9 @@ export class Compressor {
   /** A token bucket: the number of bytes that could still be compressed at the time `#refilledMs`. */
   #availableBytes = compressionLimits.maxBurstBytes
   #refilledMs = 0
+  /** Reserves the last part of the bucket for the channels that have used little of it since `#sharedSinceMs`. */
+  #headroom = new Headroom(compressionLimits.maxBurstBytes)
+  #sharedSinceMs = 0
 
   constructor(
     private readonly options: Pick<HttpOptions, 'maxOutboundTotalBytes' | 'maxCompressedBytesPerSecond'>,
@@ -115,7 +121,7 @@ export class Compressor {
     const key = hasRoom || find(wantedKey) ? wantedKey : ''
     const known = find(key)
     if (known) return known
-    if (!this.#tryCharge(callBytes + content.text.length)) return find('')
+    if (!this.#tryCharge(content.channel, callBytes + content.text.length)) return find('')
 
     const blocks = deflate(content.text, key === '' ? undefined : previous?.text, prefixBytes)
     content.variants = [...variants, { key, blocks }]
@@ -141,13 +147,20 @@ export class Compressor {
     if (dictionary.connections === 0 && !isEvicted) this.#dictionaries.delete(dictionary.digest)
   }
 
-  /** Takes `bytes` from the token bucket. Returns false, and takes nothing, if it holds fewer. */
-  #tryCharge(bytes: number): boolean {
+  /** Takes `bytes` from the token bucket. Returns false, and takes nothing, if the channel may not have them. */
+  #tryCharge(channel: string, bytes: number): boolean {
     const nowMs = this.now()
     const refillBytes = ((nowMs - this.#refilledMs) / 1000) * this.options.maxCompressedBytesPerSecond
     this.#availableBytes = Math.min(this.#availableBytes + refillBytes, compressionLimits.maxBurstBytes)
     this.#refilledMs = nowMs
-    if (bytes > this.#availableBytes) return false
+
+    // The bucket may stay nearly empty for ever, and `Headroom` would then remember every channel.
+    if (nowMs - this.#sharedSinceMs >= compressionLimits.maxShareAgeMs) {
+      this.#headroom = new Headroom(compressionLimits.maxBurstBytes)
+      this.#sharedSinceMs = nowMs
+    }
+    const usedBytes = compressionLimits.maxBurstBytes - this.#availableBytes
+    if (!this.#headroom.tryAcquire(channel, bytes, usedBytes)) return false
     this.#availableBytes -= bytes
     return true
   }

@@ -257,6 +257,26 @@ test('beyond the rate of compression, messages are sent as they are', (t) => {
   t.end()
 })
 
+test('a flood on one channel leaves time for the messages of another, and still gets most of the rate', (t) => {
+  let ms = 1_000_000
+  const maxCompressedBytesPerSecond = 2 ** 23
+  const compressor = createCompressor({ maxCompressedBytesPerSecond }, () => ms)
+  const bytes = 60_000
+  let n = 0
+  const send = (channel: string): boolean =>
+    compressor.compress(new Content(channel, `${n++}`.padEnd(bytes)), undefined, 0) !== undefined
+  let floodBytes = 0
+  const others: boolean[] = []
+  for (let round = 0; round < 50; round++) {
+    ms += 20
+    while (send('flooded')) floodBytes += bytes
+    if (round % 5 === 0) others.push(send('other'))
+  }
+  t.strictSame(others, Array(10).fill(true))
+  compare(t, floodBytes, '>', 0.9 * maxCompressedBytesPerSecond)
+  t.end()
+})
+
 test('the saved bytes are the difference on the wire', (t) => {
   const compressor = createCompressor()
   const { format, context } = subscribe(compressor)
