@@ -36,6 +36,8 @@ export class Application {
   /** How the token route behaves now. */
   route: 'works' | 'slow' | 'fails' | 'hangs' = 'works'
   confirmations = 0
+  /** The id of the first message, from which a subscriber can read all later ones. */
+  firstId: string | undefined
   /** The latest grant that the route has signed for each user and document, including those that no tab has received. */
   readonly latestGrants = new Map<string, string>()
   readonly #absences = new Map<string, Absence[]>()
@@ -119,7 +121,10 @@ export class Application {
     const post = { channel, startedMs: this.cluster.clock.ms, isAcknowledged: false }
     const number = this.posts.push(post) - 1
     post.isAcknowledged = await this.bus.publish(channel, { number }, { ephemeral }).then(
-      () => !ephemeral,
+      ({ id }) => {
+        if (!ephemeral) this.firstId ??= id
+        return !ephemeral
+      },
       () => false,
     )
   }

@@ -28,8 +28,9 @@ export class SimulatedNode implements ClusterTransport {
   readonly counters = {}
   readonly warnings = []
   readonly process: Process
-  /** The linked nodes, each with the time at which the latest frame to it arrives. */
-  readonly links = new Map<SimulatedNode, number>()
+  readonly links = new Set<SimulatedNode>()
+  /** When the latest event reaches each other node. The end of a link must not overtake the start of the next one. */
+  readonly #arrivalsMs = new Map<SimulatedNode, number>()
   /** Called when the process is killed, which resets its clients' connections. */
   readonly onKilled = new Set<() => void>()
   runtime: NodeRuntime | undefined
@@ -110,7 +111,7 @@ export class SimulatedNode implements ClusterTransport {
   }
 
   sendSurvey(survey: Survey, to?: NodeId): void {
-    for (const other of this.links.keys()) {
+    for (const other of this.links) {
       if (other.id === (to ?? other.id)) this.#send(other, () => other.#parts?.onSurvey?.(this.id, survey))
     }
   }
@@ -127,7 +128,7 @@ export class SimulatedNode implements ClusterTransport {
   }
 
   #findLinked(id: NodeId): SimulatedNode | undefined {
-    return [...this.links.keys()].find((other) => other.id === id)
+    return [...this.links].find((other) => other.id === id)
   }
 
   #step(input: Input): void {
@@ -146,8 +147,8 @@ export class SimulatedNode implements ClusterTransport {
     const healedMs = this.cluster.findHealingMs(this.name, other.name)
     const isSlow = [this, other].every(({ name }) => slowPair.includes(name))
     const latencyMs = prng.integer(1, 4) + (isSlow ? this.cluster.slowMs : 0)
-    const atMs = Math.max(Math.max(clock.ms, healedMs) + latencyMs, this.links.get(other) ?? 0)
-    if (this.links.has(other)) this.links.set(other, atMs)
+    const atMs = Math.max(Math.max(clock.ms, healedMs) + latencyMs, this.#arrivalsMs.get(other) ?? 0)
+    this.#arrivalsMs.set(other, atMs)
     clock.after(atMs - clock.ms, other.process, arrive)
   }
 
@@ -166,7 +167,7 @@ export class SimulatedNode implements ClusterTransport {
       [this, other],
       [other, this],
     ] as const) {
-      from.links.set(to, 0)
+      from.links.add(to)
       from.#send(to, () => to.#step({ type: 'linked', peer: from.id }))
     }
   }
@@ -176,10 +177,19 @@ export class SimulatedNode implements ClusterTransport {
     this.process.isKilled = true
     if (!isNoticed) return
     for (const reset of this.onKilled) reset()
-    for (const other of [...this.links.keys()]) {
-      this.unlink(other)
-      for (const _ of [1, 2])
-        this.cluster.clock.after(20, other.process, () => other.#step({ type: 'refused', peer: this.id }))
+    this.refuseLinks()
+  }
+
+  /** Lets the other nodes find this one's links closed, and its port refusing connections. */
+  refuseLinks(): void {
+    const { id: peer } = this
+    for (const other of [...this.links]) {
+      other.links.delete(this)
+      this.links.delete(other)
+      const inputs = ['unlinked', 'refused', 'refused'] as const
+      for (const type of inputs)
+        this.cluster.clock.after(20 + this.cluster.slowMs, other.process, () => other.#step({ type, peer }))
+      other.#send(this, () => this.#step({ type: 'unlinked', peer: other.id }))
     }
   }
 }

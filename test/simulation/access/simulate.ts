@@ -38,15 +38,17 @@ const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs
     const name = prng.pick(hostNames)
     const node = cluster.nodes.get(name)
     const ms = prng.logUniform(200, 12_000)
-    // Without a quorum, a node that is cut off serves alone, and its messages arrive late.
-    const fault = prng.pick(cluster.quorum > 1 ? ['kill', 'power cut', 'pause', 'partition'] : ['kill', 'pause'])
+    const fault = prng.pick(['kill', 'power cut', 'pause', 'partition', 'suspension', 'firewall'] as const)
     cluster.faultyHost = name
     trace(`${fault} of ${name} for ${Math.round(ms)} ms`)
-    if (fault === 'partition') cluster.isolate(name, ms)
-    else if (fault === 'pause' && node) node.process.pausedUntilMs = clock.ms + ms
-    else node?.kill(fault === 'kill')
+    // A suspended machine resumes before its network does.
+    const outageMs = fault === 'suspension' ? ms + 3000 : ms
+    if (fault === 'kill' || fault === 'power cut') node?.kill(fault === 'kill')
+    if (fault === 'partition' || fault === 'suspension' || fault === 'firewall') cluster.isolate(name, outageMs)
+    if (node && (fault === 'pause' || fault === 'suspension')) node.process.pausedUntilMs = clock.ms + ms
+    if (fault === 'firewall') node?.refuseLinks()
 
-    await clock.sleep(ms)
+    await clock.sleep(outageMs)
     if (node?.process.isKilled) cluster.start(name)
     while (!cluster.isReady) await clock.sleep(100)
   }

@@ -96,7 +96,8 @@ export class Tab implements Site {
       transport: this.prng.pick(transports),
       token: ({ channels }) => this.application.requestTokens(user, channels),
       onError: (error) => {
-        if (error.code === 'unauthorized') this.fail(`errorShown: ${user} was shown ${error.message}`)
+        // A slow route can deliver a short token that has all but expired. The client rightly reports that, and goes on.
+        if (error.message.includes('revoked')) this.fail(`errorShown: ${user} was shown ${error.message}`)
       },
     })
   }
@@ -177,6 +178,13 @@ export class Intruder {
     })
     for (const channel of [document, `${document}:typing`])
       bus.subscribe(channel, (event) => checkReceived(this.site, user, event))
+    // A node serves a cursor from its own memory, also while it cannot reach the others.
+    const startedMs = clock.ms
+    const checkReplayed = ({ type }: BusEvent): void => {
+      if (type === 'message' && application.isRemovedSince(user, document, startedMs))
+        this.site.fail(`usedAfterRemoval: ${user} could replay ${document} at ${host}`)
+    }
+    bus.subscribe([document, `${document}:typing`], checkReplayed, { from: application.firstId })
     for (const ms of [0, prng.integer(0, 2000)])
       clock.after(ms, this.process, () => void use(this.site, bus, user, document))
     clock.after(prng.integer(2500, 6000), this.process, () => void bus.close())
