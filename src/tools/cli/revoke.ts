@@ -54,7 +54,7 @@ const list = async (users: readonly string[], { channel = [], pattern = [], ...f
 const describe = (users: readonly string[], { ban, lift, channel = [], pattern = [] }: RevokeFlags): string => {
   const names = users.join(', ')
   const subject = `${names} ${users.length > 1 ? 'are' : 'is'}`
-  const targets = [...channel, ...pattern].join(', ')
+  const targets = [...channel, ...pattern].map((name) => JSON.stringify(name)).join(' and ')
   if (lift) return `${subject} no longer banned`
   if (targets) return `${subject} removed from ${targets}`
   if (!ban) return `All tokens issued to ${names} so far are revoked`
@@ -79,6 +79,8 @@ const revoke = async (users: readonly string[], flags: RevokeFlags): Promise<voi
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const answered = result.answered.join(', ')
   await print(json ? JSON.stringify(result) : `${describe(users, flags)}, in ${where}.\nConfirmed by ${answered}.`)
+  if (!ban && !lift && !json)
+    printMessage('carillon: a new token works again, so change the permissions in your backend first')
   if (ban && !result.saved)
     printMessage(
       'carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage',
@@ -98,13 +100,21 @@ export const command = (): Command =>
   )
     .description('Remove users from channels, or disconnect or ban them. Requires the revoke or admin permission.')
     .argument('[users...]', 'user IDs (the sub claim)')
-    .option('--channel <name>', 'only remove the users from this channel, its subchannels and their rooms', collect)
-    .option('--pattern <pattern>', 'only remove the users from the channels of a pattern that ends in *', collect)
+    .option(
+      '--channel <name>',
+      'only remove the users from this channel, its subchannels and their rooms (repeatable)',
+      collect,
+    )
+    .option(
+      '--pattern <pattern>',
+      'only remove the users from the channels of a pattern that ends in * (repeatable)',
+      collect,
+    )
     .option('--ban <until>', 'also refuse new tokens: forever, for a duration, or until a time', parseBan)
     .addOption(
       new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts(['ban', 'channel', 'pattern']),
     )
-    .addOption(new Option('--list', 'list the revocations and bans').conflicts(['ban', 'lift']))
+    .addOption(new Option('--list', 'list the revocations and bans (admin only)').conflicts(['ban', 'lift']))
     .addOption(new Option('--tenant <name>', 'apply to this tenant only (default: all)').env('CARILLON_TENANT'))
     .option('--json', 'print JSON', false)
     .action(revoke)

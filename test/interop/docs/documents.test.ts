@@ -66,6 +66,15 @@ process.env['CARILLON_JWT_SECRET'] = jwtSecret
 const folder = reactProjectWith(tap, {
   'route.js': toJavaScript(printed('createTokenRoute')),
   'sharing.js': toJavaScript(printed('function unshare')),
+  'express.js': toJavaScript(printed('express.Router')),
+  'permissions.js': 'export const authorize = ({ channels }) => channels',
+  'server.js': `import express from 'express'
+    import { tokens } from './express.js'
+    const logIn = (request, response, next) => {
+      response.locals.user = request.query.id && request.query
+      next()
+    }
+    export const app = express().use(logIn, tokens)`,
   'by-hand.js': toJavaScript(printed('function issueTokens')),
   'mobile.js': blockWith('docs/guides/mobile.md', 'getToken({ channel })').replace(/^import .*/, ''),
   'document.tsx': printed('function Document'),
@@ -76,8 +85,8 @@ const folder = reactProjectWith(tap, {
   'main.jsx': main,
 })
 const load = (name: string) => import(join(folder, name))
-const [{ POST }, { share, unshare }, { addMember, roles }, { issueTokens }, { getToken }] = await Promise.all(
-  ['route.js', 'sharing.js', 'members.js', 'by-hand.js', 'mobile.js'].map(load),
+const [{ POST }, { share, unshare }, { addMember, roles }, { issueTokens }, { getToken }, { app }] = await Promise.all(
+  ['route.js', 'sharing.js', 'members.js', 'by-hand.js', 'mobile.js', 'server.js'].map(load),
 )
 const options = { bundle: true, write: false, jsx: 'automatic' } as const
 const { outputFiles } = await build({ ...options, entryPoints: [join(folder, 'main.jsx')] })
@@ -197,7 +206,10 @@ test('while the backend restarts, open documents go on, a new one waits, and a f
     await ann.show([open, added])
     await ann.shows(added, /^Reconnecting…$/)
     await typesTo(bob)
+    await unshare('bob', open)
+    await bob.shows(open, /^Reconnecting…Plan/)
   })
+  await bob.shows(open, /^No access\.$/)
   await ann.shows(added, /^Planann \(editor\)/)
 })
 
@@ -239,6 +251,14 @@ test('without React, the page gets its documents, but no pattern that it makes u
   t.equal(await outcomeOf(`publish('doc:${id}', {})`), 'forbidden')
   for (const target of ["'doc:other'", "'doc'", "'doc:*'", "{ patterns: '*' }", "'user:bob'"])
     t.equal(await outcomeOf(`subscribe(${target}, { onError() {} }).ready`), 'forbidden', target)
+})
+
+test('the route works in Express', async (t) => {
+  const url = `http://${(await serve(t, app)).host}/api/token`
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"channels":["a"]}' }
+  t.equal((await fetch(url, request)).status, 401)
+  t.match(await (await fetch(`${url}?id=ann`, request)).json(), { token: String, grants: { length: 1 } })
+  t.equal((await fetch(`${url}?id=ann`, { method: 'POST' })).status, 200)
 })
 
 test('the route that is written by hand works too', async (t) => {

@@ -86,6 +86,9 @@ declare module '@/members' {
   export function addMember(user: string, id: string): Promise<void>
   export function deleteMember(user: string, id: string): Promise<void>
 }
+declare module '@/permissions' {
+  export const authorize: import('carillon/token').TokenRouteOptions['authorize']
+}
 declare module '@/backend' {
   export const bus: import('carillon/client').Bus
 }

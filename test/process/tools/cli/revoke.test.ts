@@ -136,7 +136,7 @@ test('the command removes several users from channels, and lists the removals', 
   const node = await startNode(t, access)
   const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
   const { stdout } = await revoke(node, 'eve', 'bob', '--channel', 'x', '--channel', 'y', '--pattern', 'team:*')
-  t.match(stdout, /^eve, bob are removed from x, y, team:\*, in all tenants/)
+  t.match(stdout, /^eve, bob are removed from "x" and "y" and "team:\*", in all tenants/)
   t.equal(await statusOf(node, eve), 200)
   t.equal((await revoke(node, '--channel', 'b', 'eve')).code, 0)
   t.strictSame([await statusOf(node, eve), await statusOf(node, bob)], [403, 200])
