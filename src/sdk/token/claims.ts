@@ -23,6 +23,8 @@ export interface TokenClaims {
    * token's `sub`. `sub` may then be at most 256 bytes long.
    */
   readonly sender?: boolean
+  /** If true, the token works only as a subscription token, beside the user's own token. */
+  readonly grant?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly tenants?: string | readonly string[]
   /**

@@ -164,7 +164,7 @@ const checkList = (permitted: Iterable<string | Grant>): readonly (string | Gran
 /** Returns the claims of one grant. It repeats only those of the user's claims that a node reads in a subscription token. */
 const toGrantClaims = (grant: string | Grant, user: TokenClaims): TokenClaims => {
   const { sub, tenants, iss, aud, sender } = user
-  const own = { sub, tenants, iss, aud, sender } as TokenClaims
+  const own = { grant: true, sub, tenants, iss, aud, sender } as TokenClaims
   const name = typeof grant === 'string' ? grant : grant?.channel
   if (typeof name !== 'string' || name === '' || name.includes('*'))
     throw new TypeError(`authorize must return names without *, or { channel }, but returned ${JSON.stringify(grant)}`)

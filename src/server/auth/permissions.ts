@@ -112,6 +112,8 @@ export class Permissions implements Identity {
   readonly user: string | undefined
   readonly publisher: string
   readonly isSender: boolean
+  /** True for a token that works only as a subscription token. */
+  readonly #isGrant: boolean
   readonly principal: string | undefined
   /** The revocations that limit these permissions. `ApiKeyAuthenticator` sets them for every user that it admits. */
   revocations: Revocations | undefined
@@ -130,6 +132,7 @@ export class Permissions implements Identity {
     this.user = readIdClaim(claims, 'sub')
     this.publisher = this.user ?? nameByChannels(this.publish)
     this.isSender = claims.sender === true
+    this.#isGrant = claims.grant === true
     if (this.isSender && this.user === undefined) throw invalidToken('the claim sender needs a claim sub')
     // Build the principal from the user and the token's whole list of tenants. If it were built from the tenant of each
     // request, a token for many tenants would get a separate quota in each.
@@ -140,7 +143,13 @@ export class Permissions implements Identity {
    * Checks that the token is valid for the request's tenant, and has the requested permission on at least one channel.
    * Returns this object if so, and throws NodeError `forbidden` otherwise.
    */
-  admit({ permission, tenant }: AuthRequest): this {
+  admit({ permission, tenant, known, isSubscriptionToken }: AuthRequest): this {
+    // A connection's claims apply to all its channels. With a grant there, a role in one room would show in others.
+    if (this.#isGrant && !isSubscriptionToken && known !== this)
+      throw attachIdentity(
+        this,
+        insufficientScope("this token is a grant: send it in tokens, beside the user's own token"),
+      )
     if (!this.#has(permission)) {
       const action = actions[permission] ?? permission
       throw attachIdentity(this, insufficientScope(`the token or API key has no permission to ${action}`))

@@ -260,7 +260,14 @@ export abstract class BaseRequest implements ResultHandler {
       refuse(`a subscription token is at most ${maxSubscriptionTokenBytes} bytes: grant only its own channel`)
     const { address } = this.connection
     const headers = { authorization: `Bearer ${token}` }
-    return context.authenticator?.admit({ permission: 'connect', tenant, headers, address, clientAddress })
+    return context.authenticator?.admit({
+      permission: 'connect',
+      tenant,
+      headers,
+      address,
+      clientAddress,
+      isSubscriptionToken: true,
+    })
   }
 
   /**

@@ -10,6 +10,7 @@ import types
 import unittest
 
 import django
+import httpx
 from django.conf import settings
 from django.test import RequestFactory
 
@@ -96,11 +97,11 @@ class TokenRouteTest(unittest.TestCase):
         self.assertEqual(post(7, {'channel': 'doc:2'})[0], 403)
         _, result = post(7, {'channels': ['doc:1', 'doc:2']})
         self.assertEqual([read_claims(each)['subscribe'][0] for each in result['grants']], ['user:7', 'doc:1'])
-        page = carillon.Client(os.environ['SERVERS'].split(','), token=result['grants'][1])
-        subscription = page.subscribe('doc:1:typing')
-        page.publish('doc:1:typing', {})
-        self.assertEqual(next(subscription).sender, '7')
-        self.assertRaises(carillon.RefusedError, page.publish, 'doc:1', {})
+        url = os.environ['SERVERS'].split(',')[0] + '/main/bus/publish'
+        headers = {'Authorization': f'Bearer {result["token"]}'}
+        for channel, status in (('doc:1:typing', 200), ('doc:1', 403)):
+            body = {'channel': channel, 'message': {}, 'tokens': result['grants']}
+            self.assertEqual(httpx.post(url, json=body, headers=headers, trust_env=False).status_code, status)
 
     def test_the_view_for_django_issues_grants_that_nodes_accept(self):
         from views import token

@@ -23,8 +23,8 @@ export interface Site {
 
 const transports: readonly TransportName[] = ['ws', 'ws', 'sse', 'poll']
 
-/** The longest time between a token route's look at the table and the arrival of its response. */
-const maxResponseMs = 4100
+/** The longest time between a token route's look at the table and the last use of its "no" for a publish. */
+const maxResponseMs = 4600
 
 /** Fails if the user gets a message that was published after the confirmation of the user's removal. */
 const checkReceived = ({ application, fail }: Site, user: string, event: BusEvent): void => {
@@ -55,7 +55,6 @@ const use = async (site: Site, bus: Client, user: string, document: string): Pro
   )
   if (!error && application.isRemovedSince(user, document, startedMs))
     fail(`usedAfterRemoval: ${user} could ${action} in ${document}`)
-  // The client remembers a "no" to a publish until it renews its tokens, but then tries once more with new ones.
   const isDenied = error?.code === 'forbidden' || error?.code === 'unauthorized'
   if (isDenied && site instanceof Tab && !application.wasAbsent(user, document, startedMs - maxResponseMs))
     fail(`refusedWithPermission: ${user} could not ${action} in ${document}: ${error.message}`)
@@ -169,8 +168,7 @@ export class Intruder {
     const { clock, application, prng } = this.site
     const [token, grant] = [user, user + document].map((key) => application.latestGrants.get(key))
     if (!token || !grant) return
-    // A grant is a valid token for a connection too.
-    const stolen = prng.pick([grant, () => ({ token, grants: [grant] })])
+    const stolen = () => ({ token, grants: [grant] })
     const bus = application.connect(this.process, {
       servers: [`http://${host}`],
       transport: prng.pick(transports),

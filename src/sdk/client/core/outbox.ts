@@ -683,7 +683,8 @@ export class Outbox {
         return
       }
     }
-    if (namesForbidden && nowMs < this.#noRetryUntilMs) {
+    const areDenied = named.length > 0 && named.every((item) => this.tokens.hasJustDenied(item.guardedChannels))
+    if (namesForbidden && (areDenied || nowMs < this.#noRetryUntilMs)) {
       this.#onRefused(batch, new RefusedError(code, reason, 403, attempt.server), failure)
       return
     }

@@ -25,6 +25,9 @@ const minRefreshMs = 500
  */
 export const publishedChannelLimits = { ms: 600_000, maxCount: 1000 }
 
+/** The most channels that one call names. A token route accepts no more, and nor does a node on one connection. */
+export const maxRequestedChannels = 10_000
+
 const isValid = (token: unknown): token is string => typeof token === 'string' && /^[!-~]*$/.test(token)
 
 /**
@@ -195,6 +198,15 @@ export class Tokens {
   }
 
   /**
+   * True if the application has only just declined one of these channels. Without this pause, a page that keeps publishing
+   * after a removal would call the token function for each message.
+   */
+  hasJustDenied(channels: readonly string[]): boolean {
+    const isRecent = this.network.now.ms < this.#receivedMs + minRefreshMs
+    return isRecent && this.grants.isOnRequest && this.grants.listDenied('publish', channels).length > 0
+  }
+
+  /**
    * True if a publish to this channel must wait, because the application has yet to say whether it grants the channel.
    * The token function is then called.
    */
@@ -260,7 +272,7 @@ export class Tokens {
     for (const [channel, { usedMs }] of this.#published) {
       if (usedMs + publishedChannelLimits.ms < this.network.now.ms) this.#published.delete(channel)
     }
-    return [...new Set([...this.listSubscribed(), ...this.#published.keys()])]
+    return [...new Set([...this.listSubscribed(), ...this.#published.keys()])].slice(0, maxRequestedChannels)
   }
 
   /** Accepts the result of a call of the token function, even if that call has already timed out. */

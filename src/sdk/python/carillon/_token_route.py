@@ -153,6 +153,7 @@ def _parse_body(body: bytes) -> tuple[list[str] | None, str | None]:
 def _to_grant_claims(grant: str | Grant, user: Mapping[str, Any]) -> dict[str, Any]:
     """Return the claims of one grant. It repeats only those of the user's claims that a node reads in a grant."""
     own = {name: user[name] for name in ('sub', 'tenants', 'iss', 'aud', 'sender') if name in user}
+    own['grant'] = True
     name = grant.channel if isinstance(grant, Grant) else grant
     if not isinstance(name, str) or not name or '*' in name:
         raise TypeError(f'authorize must return names without *, or Grants, but returned {grant!r}')

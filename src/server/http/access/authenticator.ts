@@ -27,6 +27,8 @@ export interface AuthRequest {
    * The identity with which the client was admitted earlier. Set only when an open connection is being checked again.
    */
   readonly known?: Identity | undefined
+  /** True if the credential is a subscription token, and not that of a connection or request. */
+  readonly isSubscriptionToken?: true
 }
 
 /** An authenticated client and its permissions. */

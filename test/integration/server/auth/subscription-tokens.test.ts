@@ -117,6 +117,18 @@ test('a room lists the info of its own token, and a user needs no permission to 
   await socket.frames.find((frame) => frame.channel === channel && JSON.stringify(frame).includes('"count":0'))
 })
 
+test("a grant cannot replace the user's own token, whose claims apply to all rooms", async (t) => {
+  const { post, open } = await start(t)
+  const token = await grant('doc:1', { grant: true, info: { role: 'owner' } })
+  const message = { channel: 'doc:1', message: {} }
+  t.match(await post('publish', { ...message, tokens: [token] }), { status: 200 })
+  for (const route of ['publish', 'poll', 'ticket'])
+    t.match(await post(route, message, token), { error: { message: /is a grant/ } })
+  const socket = open()
+  await socket.send({ type: 'authenticate', id: 1, token })
+  t.match(await socket.frames.nth(0), { error: { message: /is a grant/ } })
+})
+
 test('an API key needs the permission for a room to remove a member', async (t) => {
   const { post } = await start(t, { apiKey: `${apiKey} publish=news` })
   const leave = { channel: 'presence:doc:1', member: 'ann', presence_session: 'tab', leave: true }

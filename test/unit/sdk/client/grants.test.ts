@@ -6,7 +6,7 @@ import { covers, decodeClaims } from '../../../../src/sdk/client/core/claims.js'
 import { Grants } from '../../../../src/sdk/client/core/grants.js'
 import { maxSilentRefusals } from '../../../../src/sdk/client/core/multiplexer.js'
 import { outboxLimits } from '../../../../src/sdk/client/core/outbox.js'
-import { publishedChannelLimits } from '../../../../src/sdk/client/core/tokens.js'
+import { maxRequestedChannels, publishedChannelLimits } from '../../../../src/sdk/client/core/tokens.js'
 import type { ConnectOptions, RefusedError } from '../../../../src/sdk/client/index.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
 import { type Call, errorFrame, Script } from './script.js'
@@ -311,8 +311,6 @@ test("after a removal, a publish is forbidden only by the application's no", (t)
 
   tab.awaitCall()
   tab.grant('b')
-  for (const _ of [1, 2]) tab.last.reply(forbid([0]))
-  tab.grant('b')
   tab.last.reply(forbid([0]))
   t.equal(removed?.error?.code, 'forbidden')
   t.end()
@@ -541,5 +539,30 @@ test('a channel gets the first grant that permits it, and is not compared with t
   }
   grants.select('subscribe', ['doc:999:typing'])
   t.equal(comparisons, 1)
+  t.end()
+})
+
+test('a page that keeps publishing without a grant calls the token function twice a second', (t) => {
+  const tab = new Tab()
+  for (let i = 0; i < 20; i++) {
+    const sent = tab.publish('a')
+    for (let step = 0; step < 5 && !sent.error; step++) {
+      if (tab.last?.isOpen) tab.last.reply(forbid([0]))
+      else tab.grant()
+    }
+    t.equal(sent.error?.code, 'forbidden')
+    tab.run(100)
+  }
+  t.equal(tab.tokenCalls.length, 4)
+  t.end()
+})
+
+test('a call names no more channels than a route accepts, so only the subscriptions beyond them fail', (t) => {
+  const tab = new Tab()
+  const channels = Array.from({ length: maxRequestedChannels }, (_, i) => `a:${i}`)
+  const [within, beyond] = tab.together(() => [tab.subscribe('', { channels }), tab.subscribe('b')])
+  t.same([tab.wanted.length, maxRequestedChannels], [httpDefaults.maxChannelsPerConnection, channels.length])
+  tab.grant('a')
+  t.same([within?.types(), beyond?.types()], [[], ['ended']])
   t.end()
 })
