@@ -3,11 +3,11 @@ import type { EphemeralMessage } from '../peer-messages.js'
 
 export const ephemeralLimits = {
   /** A busy node sends and delivers at the multiples of this time on the wall clock. */
-  tickMs: 25,
+  tickMs: 50,
   /** How long after a tick a busy node delivers. By then, the frames of the other nodes have usually arrived. */
   deliveryOffsetMs: 4,
   /** A node is quiet while it sees at most this many messages in a tick. */
-  maxQuietMessages: 4,
+  maxQuietMessages: 8,
   /** A message is dropped when it has waited for this long in the queues of all nodes together. */
   maxAgeMs: 5000,
   /** The largest message that a client may publish, with the names of its channels. */

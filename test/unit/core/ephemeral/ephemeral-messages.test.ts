@@ -249,7 +249,8 @@ test("a flood to many subscribers slows down its own user, and delays nobody els
     t.equal(node.textsTo(subscriber).at(-1), n)
   }
   node.pass(1000)
-  compare(t, node.writesTo(crowd ?? {}).length, '<=', ticks / 3)
+  const minIntervalMs = 75
+  compare(t, node.writesTo(crowd ?? {}).length, '<=', (ticks * tickMs) / minIntervalMs)
   t.equal(node.textsTo(crowd ?? {}).at(-1), ticks - 1)
   t.end()
 })
