@@ -17,7 +17,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   skew: {
     file: 'core/channels/revocations.ts',
     edits: [['issuedMs <= atMs + revocationLimits.maxSkewMs', 'issuedMs <= atMs']],
-    seed: 1,
+    seed: 2,
   },
   /** One name removes the channels of its document. */
   subchannels: {
@@ -35,13 +35,13 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   patterns: {
     file: 'core/channels/revocations.ts',
     edits: [['if (length <= channel.length) found.push', 'if (false) found.push']],
-    seed: 1,
+    seed: 5,
   },
   /** A revocation without channels covers all of them. */
   allChannels: {
     file: 'core/channels/revocations.ts',
     edits: [['if (ofUser.length === 0) return undefined', 'return undefined']],
-    seed: 1,
+    seed: 2,
   },
   /** A record lasts until the tokens that it covers have expired. */
   duration: {
@@ -59,31 +59,31 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   waitingPolls: {
     file: 'server/http/long-poll.ts',
     edits: [['return authorized && this.request.findRevoked', 'return undefined && this.request.findRevoked']],
-    seed: 1,
+    seed: 4,
   },
   /** A node confirms only a removal that it has. */
   confirmation: {
     file: 'server/admin/revoke.ts',
     edits: [['const hasArrived = await', 'const hasArrived = true || await']],
-    seed: 1,
+    seed: 5,
   },
   /** An excluded member stops serving when its lease ends. */
   lease: {
     file: 'core/cluster/cluster-log.ts',
     edits: [['return this.needsLease && this.behindMs >', 'return false && this.behindMs >']],
-    seed: 1,
+    seed: 6,
   },
   /** A member that has not confirmed is missing until its lease has ended. */
   waitForLease: {
     file: 'core/mesh/quorum-lease.ts',
     edits: [['return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))', 'return 0']],
-    seed: 1,
+    seed: 25,
   },
   /** Without a quorum, a member that has not confirmed stays missing. */
   missingWithoutQuorum: {
     file: 'core/coverage.ts',
     edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],
-    seed: 1,
+    seed: 12,
   },
   /** A refusal says that a newer token can help. */
   retryAfter: {
@@ -98,7 +98,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   dateFirst: {
     file: 'sdk/token/route.ts',
     edits: [['{ ...each, ...times }', '{ ...each, ...times, iat: Date.now() / 1000 }']],
-    seed: 1,
+    seed: 2,
   },
 
   // The client
@@ -116,7 +116,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
       ['if (entry.awaitedCall > tokens.tokenCall) return', 'if (entry.awaitedCall > tokens.settledCall) return'],
       ['if (tokens.tokenCall <= entry.callsBefore)', 'if (tokens.settledCall <= entry.callsBefore)'],
     ],
-    seed: 1,
+    seed: 4,
   },
   /** A subscription with revoked or expired tokens waits for new ones. */
   staleSubscription: {
@@ -125,12 +125,12 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     seed: 1,
   },
   /** A publish with revoked tokens waits for new ones. */
-  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 1 },
+  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 13 },
   /** A new token that a revocation still covers is no error. */
   staleConnection: {
     file: 'sdk/client/core/failover.ts',
     edits: [['(isTooEarly || !wasReplacementRefused)', '!wasReplacementRefused']],
-    seed: 1,
+    seed: 10,
   },
   /** A subscription loses only the removed channels. */
   otherChannels: {

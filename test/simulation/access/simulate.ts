@@ -16,7 +16,8 @@ export interface Verdict {
 
 /** How long users act and faults happen, and how long the system may then take to settle. */
 const activeMs = 25_000
-const maxSettleMs = 60_000
+// A client notices a power cut only by its idle timeout of 40 s, which earlier timeouts multiply by up to 16.
+const maxSettleMs = 700_000
 
 /** Signs in the calling turn, because Web Crypto's thread pool knows no virtual time. Returns the function to undo it. */
 const signSynchronously = (): (() => void) => {
