@@ -12,6 +12,7 @@ import type { PushRegistry } from '../http/push/registry.js'
 import type { EndReason, TransportCounts } from '../http/push/subscription.js'
 import type { HttpRequest } from '../http/request.js'
 import { CompressionContext } from '../http/websocket/compressor.js'
+import { EphemeralWindow } from '../http/websocket/ephemeral-window.js'
 import { negotiateCompression } from '../http/websocket/extensions.js'
 import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
 import { createFrameParser } from '../http/websocket/upgrade.js'
@@ -72,6 +73,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   #whenPublished: (() => void) | undefined
   /** True if the client has sent anything since the node last pinged it. */
   #isResponsive = true
+  #ephemeralWindow: EphemeralWindow | undefined
   /**
    * How many bytes the socket had received when the client's login session was last verified. Frames within those bytes
    * are handled without verifying the session again.
@@ -110,8 +112,15 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     return this.reconnects && this.#publishing === 0
   }
 
-  onPong(): void {
+  /** Records that the client is alive. Any frame shows that, but only a pong has a `payload`. */
+  onPong(payload?: Buffer): void {
     this.#isResponsive = true
+    if (payload) this.#ephemeralWindow?.onPong(payload)
+  }
+
+  getOrCreateEphemeralWindow(): EphemeralWindow {
+    this.#ephemeralWindow ??= new EphemeralWindow()
+    return this.#ephemeralWindow
   }
 
   /** Closes the WebSocket if nothing has arrived since the last ping, and otherwise sends another ping. */

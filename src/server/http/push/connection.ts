@@ -13,6 +13,7 @@ import type { Directory, DirectoryWatch } from '../directory.js'
 import { createErrorResponse, describeRefusal } from '../errors.js'
 import type { HttpRequest } from '../request.js'
 import type { CompressionContext } from '../websocket/compressor.js'
+import type { EphemeralWindow } from '../websocket/ephemeral-window.js'
 import {
   allSent,
   type EndReason,
@@ -34,6 +35,8 @@ export interface ConnectionTransport {
   end(why: EndReason): void
   /** Checks whether the client is still connected. */
   checkClient?(): void
+  /** Returns the flow control for ephemeral messages, if the transport can tell how far its client has read. */
+  getOrCreateEphemeralWindow?(): EphemeralWindow
 }
 
 /** What a connection and its subscriptions need of `PushRegistry`. */

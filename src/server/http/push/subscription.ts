@@ -14,6 +14,7 @@ import type { NodeHandle, ResultHandler } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
 import { formatFrom } from '../start-position.js'
 import type { CompressionContext } from '../websocket/compressor.js'
+import type { EphemeralWindow } from '../websocket/ephemeral-window.js'
 
 /** The value of `unsentSinceMs` while the socket has sent everything. It is later than every time. */
 export const allSent = Number.POSITIVE_INFINITY
@@ -80,6 +81,7 @@ interface OwningConnection {
   readonly counts: TransportCounts
   readonly primary: PushSubscription | undefined
   readonly compression?: CompressionContext | undefined
+  readonly transport: { getOrCreateEphemeralWindow?(): EphemeralWindow }
   readonly isClosed: boolean
   onRoomJoined(): void
   removeSubscription(subscription: PushSubscription): void
@@ -422,15 +424,18 @@ export class PushSubscription implements ResultHandler {
   }
 
   /**
-   * Writes ephemeral messages, unless the client is known to be behind. The kernel's send buffer is invisible here, so
-   * an ordinary message may still wait behind as many of them as that buffer holds.
+   * Writes ephemeral messages, unless the client is known to be behind. An SSE client cannot say how far it has read,
+   * so an ordinary message may wait there behind as many of them as the network's buffers hold.
    */
   #deliverEphemeral(delivery: Delivery): void {
     const { socket, writtenMs } = this
     const hasMemory = this.request.context.connections.unsentCopyBytes < this.#scheduler.options.maxOutboundTotalBytes
     const keepsUp = socket.writableLength <= maxUnsentBeforeEphemeral && !this.#scheduler.isBacklogged(this)
-    if (!this.isCurrent || !keepsUp || !hasMemory) return
-    this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
+    const window = this.#connection.transport.getOrCreateEphemeralWindow?.()
+    if (!this.isCurrent || !keepsUp || !hasMemory || window?.isFull) return
+    const bytes = this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
+    const ping = window?.add(bytes)
+    if (ping) this.#write(ping)
     this.#counts.delivered += delivery.messages.length
     // These messages must not postpone the heartbeat, without which the client's cursor would grow old.
     this.writtenMs = writtenMs
@@ -442,15 +447,16 @@ export class PushSubscription implements ResultHandler {
     for (const { head, tail } of messages) this.skippedBytes += head.length + tail.length
   }
 
-  /** Writes like `PushConnection.write`, but normally without reading any field of the connection. */
-  #write(output: Output | CompressibleOutput): void {
+  /** Writes like `PushConnection.write`, but normally without reading any field of the connection. Returns the size. */
+  #write(output: Output | CompressibleOutput): number {
     const { socket } = this
-    if (this.isClosed) return
+    if (this.isClosed) return 0
     const isEncoded = typeof output === 'string' || output instanceof Rope
     const body = isEncoded ? output : output.encodeFor(this.#connection.compression)
     this.writtenMs = this.#scheduler.nowMs
     const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
     if (body.length > 0) socket.write(toWritable(body), 'latin1')
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength, copyBytes)
+    return body.length
   }
 }

@@ -85,7 +85,7 @@ export interface FrameListener {
    * for too long and should be refused. If it returns a promise, which must not reject, later messages wait for it.
    */
   onMessage(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
-  onPong(): void
+  onPong(payload: Buffer): void
   /** Called when a socket whose send buffer was full has sent everything. */
   onDrain(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
@@ -233,7 +233,7 @@ export class FrameReader implements ConnectionHandler {
       // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
       // a close frame, which must be the last frame on the socket.
       ws.on('error', () => this.listener.pushConnection.close())
-      ws.on('pong', () => this.listener.onPong())
+      ws.on('pong', (payload) => this.listener.onPong(payload))
     })
     return link
   }
@@ -266,7 +266,7 @@ export class FrameReader implements ConnectionHandler {
       data[i] = (input[payloadStart + i] as number) ^ (input[maskStart + (i & 3)] as number)
 
     const isBinary = firstByte === wholeBinary
-    if (firstByte === wholePong) this.listener.onPong()
+    if (firstByte === wholePong) this.listener.onPong(data)
     else if (isBinary || isCompressed || isUtf8(data)) this.#dispatch({ payload: data, isBinary, isCompressed })
     else return undefined
     return payloadStart + length

@@ -4,6 +4,7 @@ import { ephemeralLimits } from '../../../../../src/core/ephemeral/limits.js'
 import { signToken } from '../../../../../src/index.js'
 import { type BusEvent, type CarillonError, type ConnectOptions, connect } from '../../../../../src/sdk/client/index.js'
 import { HttpRequest } from '../../../../../src/server/http/request.js'
+import { ephemeralWindowLimits } from '../../../../../src/server/http/websocket/ephemeral-window.js'
 import { sheddingDefaults, WorkQueue } from '../../../../../src/server/runtime/work-queue.js'
 import { compare } from '../../../../support/compare.js'
 import { NodeClient } from '../../../../support/node-client.js'
@@ -220,4 +221,27 @@ test('a grant permits ephemeral messages on the WebSocket, and a removal ends th
       ['granted', 'secret', 'last'],
     ],
   )
+})
+
+test("an ordinary message waits behind few ephemeral ones in a WebSocket's buffers, and a reader misses none", async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const [paused, reading] = [server.socket('?channel=a'), server.socket('?channel=a')]
+  for (const { frames } of [paused, reading]) await frames.nth(0)
+  const text = 'x'.repeat(20_000)
+
+  paused.ws.pause()
+  // Neither a pong for another ping, nor one for bytes that were never sent, opens the window.
+  for (const payload of ['', '1e9']) paused.ws.pong(payload)
+  for (let n = 1; n <= 50; n++) {
+    await send(server, { message: { n, text } })
+    await reading.frames.nth(n)
+  }
+  await server.publish('a', { n: 'ordinary' })
+  paused.ws.resume()
+  await paused.frames.find(({ type, ephemeral }) => type === 'message' && !ephemeral)
+  const aheadBytes = paused.frames.items.filter(({ ephemeral }) => ephemeral).length * text.length
+  compare(t, aheadBytes, '<=', ephemeralWindowLimits.maxUnreadBytes + text.length)
+
+  const { length } = paused.frames.items
+  await until('it gets them again', async () => (await send(server, {})).ok && paused.frames.items.length > length)
 })
