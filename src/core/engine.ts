@@ -383,6 +383,7 @@ export class Engine {
         const own = leases.filter(({ tenant }) => this.#log.isPresenceLeader(publicTenantOf(tenant)))
         for (const lease of own) this.#leases.endIfRevoked(lease, version)
       }
+      this.#rooms.recheckExtensions()
     }
     leaving.clear()
   }

@@ -244,17 +244,24 @@ export class Leases {
   }
 
   /**
+   * True if the member has recently been removed from the room, by a revocation since `checkedVersion`. A node that
+   * starts also receives old revocations, whose users may have been granted the room again.
+   */
+  wasRemoved(tenant: string, room: string, member: string, checkedVersion = 0): boolean {
+    const revocation = this.revocations.findForChannel(member, tenant, room, { checkedVersion }, this.wallMs)
+    return revocation !== undefined && revocation.atMs > this.wallMs - this.options.presenceTimeoutMs
+  }
+
+  /**
    * Ends this lease at the next check, if a revocation since `checkedVersion` has removed its member. The presence leader
    * does that for members that no node serves at the moment, as between two polls. A node that still permits the member
    * renews the lease.
    */
   endIfRevoked(lease: Channel, checkedVersion: number): void {
     const { tenant, name } = lease
-    const revocation = this.#findRevocation(lease, checkedVersion)
-    // A node that starts receives old revocations, whose users may have been granted the room again.
-    const isRecent = revocation !== undefined && revocation.atMs > this.wallMs - this.options.presenceTimeoutMs
+    const [room, member] = splitPresenceName(name)
     const record = lease.ring.at(0)
-    if (!isRecent || !record) return
+    if (!record || !this.wasRemoved(publicTenantOf(tenant), room, member, checkedVersion)) return
     const isServedHere = this.#localSessions.has(`${tenant}\0${name}`)
     if (isServedHere) this.onLeaseChanged(lease)
     else this.#getOrCreateSession(tenant, name, detachString(record.tail.toString()), 0).checkedVersion = checkedVersion
@@ -360,6 +367,9 @@ export class Leases {
       // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)
       localSession.pendingEvent = 'shortened'
+    } else if (localSession.hasFailed && localSession.renewedUntilMs > nowMs) {
+      // A renewal with an unknown outcome may still be ordered after a removal, and only this node could then end it.
+      localSession.dueMs = localSession.renewedUntilMs
     } else {
       this.#localSessions.delete(localSession.key)
     }

@@ -105,7 +105,7 @@ export class Rooms {
   constructor(
     private readonly options: CoreOptions,
     private readonly results: Pick<Results, 'reportInternalError' | 'nowMs'>,
-    private readonly leases: Pick<Leases, 'hasLeft'>,
+    private readonly leases: Pick<Leases, 'hasLeft' | 'wasRemoved'>,
     /**
      * True if this node is the presence leader, the node that publishes member lists, for this tenant. Only on
      * JetStream does each tenant have its own presence leader.
@@ -165,6 +165,12 @@ export class Rooms {
     const updated = isRetained ? leases.concat(channel) : leases.toSpliced(leases.indexOf(channel), 1)
     if (updated.length > 0) this.#leasesByMember.set(member, updated)
     else this.#leasesByMember.delete(member)
+  }
+
+  /** Schedules a check of the rooms whose lists may name a user only because of an outage, as after a removal. */
+  recheckExtensions(): void {
+    if (!this.#outages.some(({ untilMs }) => untilMs > this.results.nowMs)) return
+    for (const room of this.#rooms.values()) room.dueMs = never
   }
 
   leasesOf(member: string): readonly Channel[] {
@@ -265,7 +271,7 @@ export class Rooms {
     const lastList = parseList(lastRecord)
     const census = this.#collectCensus(room, nowMs)
     const isPresent = (id: string): boolean =>
-      census.leases.has(id) || this.#staysListed(room, census.ends.get(id), nowMs)
+      census.leases.has(id) || this.#staysListed(room, id, census.ends.get(id), nowMs)
 
     // The state of a user who is listed only because of an outage is left alone. Another presence leader may have
     // erased it.
@@ -294,15 +300,17 @@ export class Rooms {
 
   /**
    * True if a user whose lease ends at `knownEndMs` must still be listed. That includes an expired lease whose renewal
-   * this node may have missed during an outage. In that case the room is checked again when the extension ends.
+   * this node may have missed during an outage. In that case the room is checked again when the extension ends. A user
+   * who has been removed from the room gets no extension.
    */
-  #staysListed(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
+  #staysListed(room: RoomState, id: string, knownEndMs: number | undefined, nowMs: number): boolean {
     // If the user's presence lease is no longer stored, estimate when it expired. Expired leases are retained for one
     // presence timeout, so it expired at least that long ago.
     const endMs = knownEndMs ?? nowMs - this.options.presenceTimeoutMs - recoveryMs
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
-    if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
-    return outage !== undefined || endMs > nowMs
+    if (!outage || this.leases.wasRemoved(room.tenant, room.name, id)) return endMs > nowMs
+    room.dueMs = Math.min(room.dueMs, outage.untilMs)
+    return true
   }
 
   /** Reads all records of a room, and schedules the room's next check for when the first lease expires. */

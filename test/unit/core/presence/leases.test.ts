@@ -1,7 +1,8 @@
 // When leases, states and lists are written, and who stays listed while a node cannot see renewals.
 import { test } from 'tap'
+import type { Channel } from '../../../../src/core/channels/channel.js'
 import { joinPresenceName, kindOf, splitPresenceName } from '../../../../src/core/channels/names.js'
-import { Revocations } from '../../../../src/core/channels/revocations.js'
+import { Revocations, toMessage } from '../../../../src/core/channels/revocations.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { Leases } from '../../../../src/core/presence/leases.js'
 import { OwnPublishes, writeBudget } from '../../../../src/core/presence/own-publishes.js'
@@ -41,6 +42,12 @@ const leaseOf = (id: string, ttlMs: number, presenceSession = '') => ({
 
 const pollAs = (node: SingleNode, id: string): Subscriber =>
   node.poll('now', [room], { waitMs: 0, memberships: [membership(id)] }).subscriber
+
+const removeAnn = (node: SingleNode): void => {
+  const limits = { lifetimeMs: 600_000, leewayMs: 10_000 }
+  const removal = node.engine.revocations.create({ tenant: 'main', user: 'ann', target: room }, node.now.wall, limits)
+  node.publish(toMessage(removal))
+}
 
 const idsOf = (node: SingleNode) => listOf(node)?.members?.map(({ id }) => id)
 
@@ -248,6 +255,33 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
   t.end()
 })
 
+test('a lease whose publish has an unknown outcome is ended if it arrives after a removal', (t) => {
+  const node = new SingleNode()
+  const leases = new Leases(
+    coreDefaults,
+    () => undefined,
+    () => {},
+    node.engine.revocations,
+  )
+  const writtenAt = (nowMs: number) => {
+    const out = new OwnPublishes()
+    leases.check(nowMs, out)
+    const publishes = out.drain()
+    for (const { publisher } of publishes) (publisher as OwnPublisher).settle(false)
+    return publishes.flatMap(({ messages }) => messages)
+  }
+  const answeredPoll = { subscriber: {}, tenant: 'main', memberships: [membership('ann')] }
+  leases.setMemberships(answeredPoll as Partial<Subscribe> as Subscribe, 0)
+  const [renewal] = writtenAt(0)
+  t.strictSame(writtenAt(250), [])
+
+  removeAnn(node)
+  leases.wallMs = node.now.wall
+  leases.onLeaseChanged({ tenant: renewal?.tenant, name: renewal?.channel } as Channel)
+  t.match(writtenAt(500), [{ ttlMs: 1 }])
+  t.end()
+})
+
 test('a subscription waits for the stored leases before it writes its own, but no longer than the grace period', (t) => {
   const leases = new Leases(
     coreDefaults,
@@ -321,6 +355,21 @@ test('a pause does not delay a member who leaves explicitly', (t) => {
   node.publish(leaveOf('ann', ''))
   node.pass(2000)
   t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('a pause does not delay a member who is removed, also if its lease has expired meanwhile', (t) => {
+  const node = new SingleNode()
+  node.pass(20_000)
+  node.publish(leaseOf('ann', 5000))
+  node.pass(2000)
+  node.ms += 8000
+  passBacklog(node)
+  node.pass(1000)
+  t.strictSame(idsOf(node), ['ann'])
+  removeAnn(node)
+  node.pass(1500)
+  t.strictSame(idsOf(node), [])
   t.end()
 })
 
