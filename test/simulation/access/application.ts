@@ -40,6 +40,7 @@ export class Application {
   firstId: string | undefined
   /** The latest grant that the route has signed for each user and document, including those that no tab has received. */
   readonly latestGrants = new Map<string, string>()
+  readonly longTokens = new Map<string, string>()
   readonly #absences = new Map<string, Absence[]>()
   readonly #handle: (request: Request) => Promise<Response>
 
@@ -127,6 +128,19 @@ export class Application {
       },
       () => false,
     )
+  }
+
+  /** Signs a token for all documents that lasts longer than the nodes allow, as a misconfigured backend would. */
+  async signLongToken(user: string): Promise<void> {
+    const claims = { sub: user, subscribe: '*', publish: '*' }
+    this.longTokens.set(user, await this.cluster.subject.signToken(claims, jwtSecret, { expiresIn: 3600 }))
+  }
+
+  /** Resolves with true if the document's room lists the user. */
+  async isListed(user: string, document: string): Promise<boolean> {
+    const bus = this.connect(this.process, { token: apiKey })
+    const { messages } = await bus.history(`presence:${document}`, { from: 'last' }).finally(() => bus.close())
+    return JSON.stringify(messages).includes(`{"id":"${user}"`)
   }
 
   share(user: string, document: string): void {

@@ -199,6 +199,8 @@ export class Cluster {
   readonly nodes = new Map<string, SimulatedNode>()
   /** The host of the latest fault, which is the most likely one to lack a removal. */
   faultyHost: string = observerName
+  /** Since when the cluster has been whole. Infinity during a fault. */
+  calmSinceMs = 0
   /** The host that cannot reach the others, and until when. Clients still reach it. */
   #isolated = { name: '', untilMs: 0 }
 

@@ -17,7 +17,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   skew: {
     file: 'core/channels/revocations.ts',
     edits: [['issuedMs <= atMs + revocationLimits.maxSkewMs', 'issuedMs <= atMs']],
-    seed: 2,
+    seed: 3,
   },
   /** One name removes the channels of its document. */
   subchannels: {
@@ -35,13 +35,13 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   patterns: {
     file: 'core/channels/revocations.ts',
     edits: [['if (length <= channel.length) found.push', 'if (false) found.push']],
-    seed: 5,
+    seed: 3,
   },
   /** A revocation without channels covers all of them. */
   allChannels: {
     file: 'core/channels/revocations.ts',
     edits: [['if (ofUser.length === 0) return undefined', 'return undefined']],
-    seed: 2,
+    seed: 3,
   },
   /** A record lasts until the tokens that it covers have expired. */
   duration: {
@@ -65,25 +65,39 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   confirmation: {
     file: 'server/admin/revoke.ts',
     edits: [['const hasArrived = await', 'const hasArrived = true || await']],
-    seed: 5,
+    seed: 2,
   },
   /** An excluded member stops serving when its lease ends. */
   lease: {
     file: 'core/cluster/cluster-log.ts',
     edits: [['return this.needsLease && this.behindMs >', 'return false && this.behindMs >']],
-    seed: 6,
+    seed: 14,
   },
   /** A member that has not confirmed is missing until its lease has ended. */
   waitForLease: {
     file: 'core/mesh/quorum-lease.ts',
     edits: [['return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))', 'return 0']],
-    seed: 25,
+    seed: 2,
   },
   /** Without a quorum, a member that has not confirmed stays missing. */
   missingWithoutQuorum: {
     file: 'core/coverage.ts',
     edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],
     seed: 12,
+  },
+  /** No token lasts longer than a record. */
+  lifetime: {
+    file: 'server/auth/token-authenticator.ts',
+    edits: [['return expires - start > maxTokenLifetime', 'return false']],
+    seed: 8,
+  },
+  /** A removed user leaves the room without a grace period. */
+  leave: {
+    file: 'core/presence/leases.ts',
+    edits: [
+      ['checkedVersion: number): Revocation | undefined {', 'checkedVersion: number): undefined {\nreturn undefined'],
+    ],
+    seed: 18,
   },
   /** A refusal says that a newer token can help. */
   retryAfter: {
@@ -98,7 +112,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   dateFirst: {
     file: 'sdk/token/route.ts',
     edits: [['{ ...each, ...times }', '{ ...each, ...times, iat: Date.now() / 1000 }']],
-    seed: 2,
+    seed: 1,
   },
 
   // The client
@@ -116,7 +130,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
       ['if (entry.awaitedCall > tokens.tokenCall) return', 'if (entry.awaitedCall > tokens.settledCall) return'],
       ['if (tokens.tokenCall <= entry.callsBefore)', 'if (tokens.settledCall <= entry.callsBefore)'],
     ],
-    seed: 4,
+    seed: 1,
   },
   /** A subscription with revoked or expired tokens waits for new ones. */
   staleSubscription: {
@@ -125,12 +139,12 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     seed: 1,
   },
   /** A publish with revoked tokens waits for new ones. */
-  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 13 },
+  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 2 },
   /** A new token that a revocation still covers is no error. */
   staleConnection: {
     file: 'sdk/client/core/failover.ts',
     edits: [['(isTooEarly || !wasReplacementRefused)', '!wasReplacementRefused']],
-    seed: 10,
+    seed: 1,
   },
   /** A subscription loses only the removed channels. */
   otherChannels: {

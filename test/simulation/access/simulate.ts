@@ -19,6 +19,9 @@ const activeMs = 25_000
 // A client notices a power cut only by its idle timeout of 40 s, which earlier timeouts multiply by up to 16.
 const maxSettleMs = 700_000
 
+/** How long a room may still list a removed user, in a cluster without a fault. */
+const maxLeaveMs = 4000
+
 /** Signs in the calling turn, because Web Crypto's thread pool knows no virtual time. Returns the function to undo it. */
 const signSynchronously = (): (() => void) => {
   const importKey = async (_format: string, secret: Uint8Array) => ({
@@ -41,6 +44,7 @@ const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs
     const ms = prng.logUniform(200, 12_000)
     const fault = prng.pick(['kill', 'power cut', 'pause', 'partition', 'suspension', 'firewall'] as const)
     cluster.faultyHost = name
+    cluster.calmSinceMs = Number.POSITIVE_INFINITY
     trace(`${fault} of ${name} for ${Math.round(ms)} ms`)
     // A suspended machine resumes before its network does.
     const outageMs = fault === 'suspension' ? ms + 3000 : ms
@@ -52,6 +56,7 @@ const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs
     await clock.sleep(outageMs)
     if (node?.process.isKilled) cluster.start(name)
     while (!cluster.isReady) await clock.sleep(100)
+    cluster.calmSinceMs = clock.ms
   }
 }
 
@@ -102,7 +107,15 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
     for (const channel of [document, `${document}:typing`])
       for (const ephemeral of [true, false]) void application.post(channel, ephemeral)
     for (const ms of [0, prng.integer(0, 6000)]) intrudeSoon(user, document, ms)
+
+    // The grace period of a lost connection would end later.
+    const confirmedMs = clock.ms
+    await clock.sleep(maxLeaveMs)
+    const isListed = await application.isListed(user, document).catch(() => false)
+    const mustHaveLeft = cluster.calmSinceMs < confirmedMs && application.isRemovedSince(user, document, confirmedMs)
+    if (isListed && mustHaveLeft) fail(`listedAfterRemoval: ${user} is still in the room of ${document}`)
   }
+  for (const user of users) clock.after(0, application.process, () => void application.signLongToken(user))
 
   for (const tab of tabs) often(tab.process, 700, () => tab.act())
   often(application.process, 200, () => application.post(anyChannel(), prng.chance(0.3)))

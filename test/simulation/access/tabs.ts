@@ -45,7 +45,7 @@ const use = async (site: Site, bus: Client, user: string, document: string): Pro
     const lists: object[] = []
     const room = bus.presence(document, { member: user, connectTimeoutMs: 8000, onChange: (list) => lists.push(list) })
     await room.ready
-    clock.after(1000, clock.current, () => void room.close())
+    clock.after(prng.integer(0, 10_000), clock.current, () => void room.close())
     if (lists.length === 0) throw new Error('the client was closed')
     return undefined
   }
@@ -168,7 +168,7 @@ export class Intruder {
     const { clock, application, prng } = this.site
     const [token, grant] = [user, user + document].map((key) => application.latestGrants.get(key))
     if (!token || !grant) return
-    const stolen = () => ({ token, grants: [grant] })
+    const stolen = prng.chance(0.2) ? application.longTokens.get(user) : () => ({ token, grants: [grant] })
     const bus = application.connect(this.process, {
       servers: [`http://${host}`],
       transport: prng.pick(transports),
