@@ -32,19 +32,27 @@ const addBystander = async (t: Test, bus: Client): Promise<() => Promise<void>> 
 }
 
 for (const transport of ['ws', 'sse', 'poll'] as const) {
-  test(`a forbidden channel stops nothing else while the issuer of tokens is down: ${transport}`, async (t) => {
+  test(`a forbidden channel waits for an issuer that is down, and stops nothing else: ${transport}`, async (t) => {
     const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
-    let calls = 0
+    let isIssuerDown = false
     const token = () => {
-      if (calls++ > 0) throw new Error('the issuer is down')
+      if (isIssuerDown) throw new Error('the issuer is down')
       return signToken({ sub: 'ann', subscribe: 'news', publish: 'news' }, jwtSecret)
     }
     const bus = open(t, { servers: [url], transport, token })
     const checkBystander = await addBystander(t, bus)
-    await t.rejects(bus.subscribe('secret').ready, { code: 'forbidden' })
-    await t.rejects(bus.publish('secret', {}), { code: 'forbidden' })
+
+    isIssuerDown = true
+    const statuses = new Inbox<SubscriptionStatus['type']>()
+    const secret = bus.subscribe('secret', () => {}, { onStatus: ({ type }) => statuses.put(type) })
+    const attempts: Promise<unknown>[] = [secret.ready, bus.publish('secret', {})]
+    const refusals = attempts.map((each) => t.rejects(each, { code: 'forbidden' }))
+    await statuses.find((type) => type === 'waiting')
     await checkBystander()
-    t.equal(calls, 3, 'each refusal has requested a newer token once')
+
+    isIssuerDown = false
+    await Promise.all(refusals)
+    await checkBystander()
   })
 
   test(`a token that was requested before a permission was granted does not refuse it: ${transport}`, async (t) => {
