@@ -2,6 +2,7 @@
 // low, eviction picks the `--channel-retention` rule whose channels use the most memory, and then the publisher that
 // uses the most in those channels. `Channels` reports every change to this module, and performs the evictions itself.
 
+import { isBackend } from '../../shared/publishers.js'
 import { type Channel, retentionOf, SharedChannels } from '../channels/channel.js'
 import type { Retention } from '../channels/retention-rules.js'
 import { recordOverhead } from '../log/block.js'
@@ -95,6 +96,28 @@ class Account implements Evictable {
     readonly publisher: string,
   ) {
     this.shares = createShares(rule, this)
+  }
+
+  /**
+   * Without this, each rule that a user may publish to would give it as much memory as all users of another rule have
+   * together. Only the heaviest user of each rule is examined.
+   */
+  preferHeavierUser(resource: keyof Retained): Evictable {
+    if (this.tenant.rules.size === 1) return this
+    const rules = [...this.tenant.rules.values()]
+    const amountOf = ({ shares }: Evictable): number => shares[resource].amount
+
+    let heaviest = { account: this as Evictable, total: amountOf(this) }
+    for (const rule of rules) {
+      const user = rule[resource].findLargestChild(({ publisher }) => !isBackend(publisher))
+      if (!user) continue
+      const accounts = rules.flatMap(({ publishers }) => publishers.get(user.publisher) ?? [])
+      const total = accounts.reduce((sum, account) => sum + amountOf(account), 0)
+      if (total <= heaviest.total) continue
+      const account = accounts.reduce((largest, each) => (amountOf(each) > amountOf(largest) ? each : largest))
+      heaviest = { account, total }
+    }
+    return heaviest.account
   }
 
   /**

@@ -1,6 +1,6 @@
 // Decides whose messages are evicted when retained messages or their channels use too much memory. It picks the tenant
 // that uses the most of the scarce resource, then the retention rule whose channels use the most in that tenant, and
-// then the publisher that uses the most in those channels. This module also limits the total removal work in one step,
+// then the publisher that uses the most in those channels, unless a user of that tenant uses more. This module also limits the total removal work in one step,
 // whatever the reason for a removal. On JetStream, all tenants share one instance.
 
 import type { SharedLimit } from '../../shared/quota.js'
@@ -13,6 +13,11 @@ export interface Evictable {
   readonly tenant: { readonly name: string }
   readonly publisher: string
   readonly shares: Retained
+  /**
+   * Returns the largest account of the tenant's heaviest user, if that user's accounts under all retention rules
+   * together use more than this one. Otherwise returns this account.
+   */
+  preferHeavierUser(resource: keyof Retained): Evictable
   /**
    * Evicts the publisher's oldest message, and up to `maxBytes` bytes of the messages that follow it in the same batch.
    * A call may only prepare that eviction. Returns false if there is nothing to evict.
@@ -176,10 +181,15 @@ export class Eviction implements Retained {
     const hasSpareHeap = total.heap < this.maxHeap * chargedFrom.heap
     if (hasSpareBytes && hasSpareHeap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayEvict()) {
-      const { largest } = total.bytes > maxBytes ? this.bytes : this.heap
-      if (!largest?.evictOldest(this.excess)) return
-      this.#lastEvictedAccount = largest
+      const account = this.chooseAccount(total.bytes > maxBytes ? 'bytes' : 'heap')
+      if (!account?.evictOldest(this.excess)) return
+      this.#lastEvictedAccount = account
     }
+  }
+
+  /** Returns the account that is evicted from next when this resource is scarce. */
+  chooseAccount(resource: keyof Retained): Evictable | undefined {
+    return this[resource].largest?.preferHeavierUser(resource)
   }
 
   #mayEvict(): boolean {
@@ -207,7 +217,7 @@ export class Eviction implements Retained {
    * use significant capacity.
    */
   evictChannelsToLimit(): void {
-    for (let account = this.channels.largest; account; account = this.channels.largest) {
+    for (let account = this.chooseAccount('channels'); account; account = this.chooseAccount('channels')) {
       const { name } = account.tenant
       this.#checkedChannelBytes = this.channels.amount
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.empty) && this.mayContinue()
@@ -245,7 +255,7 @@ export class Eviction implements Retained {
    * else runs out of capacity.
    */
   willFreeSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {
-    const { largest } = this.channels
+    const largest = this.chooseAccount('channels')
     const isHeaviest = largest?.tenant.name === tenant && largest.publisher === publisher
     if (!isHeaviest) return false
     const willBeEvicted = this.#isCrowded(tenant, lastResort.own, largest.shares.channels)

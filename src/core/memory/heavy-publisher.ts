@@ -48,7 +48,7 @@ export class HeavyPublisher {
     const usage = this.#findHeaviest()
     if (!usage) return 0
     const bytes = this.#bytesOf(usage)
-    const nextToEvict = this.context.eviction.bytes.largest
+    const nextToEvict = this.context.eviction.chooseAccount('bytes')
     if (!nextToEvict) return bytes
 
     const isOwnBackend = nextToEvict.tenant.name === usage.tenant && isBackend(nextToEvict.publisher)

@@ -26,6 +26,19 @@ export class Share<Owner> {
     return this.owner ?? this.#children[0]?.largest
   }
 
+  /** Returns the owner of the largest child share that `accepts`. Only the larger children are visited too. */
+  findLargestChild(accepts: (owner: Owner) => boolean): Owner | undefined {
+    return this.#findLargestFrom(0, accepts)?.owner
+  }
+
+  #findLargestFrom(index: number, accepts: (owner: Owner) => boolean): Share<Owner> | undefined {
+    const part = this.#children[index]
+    if (!part?.owner || accepts(part.owner)) return part
+    const left = this.#findLargestFrom(2 * index + 1, accepts)
+    const right = this.#findLargestFrom(2 * index + 2, accepts)
+    return (right?.amount ?? 0) > (left?.amount ?? 0) ? right : left
+  }
+
   /** Returns the owners whose amount exceeds `least`. Shares that are too small to contain one are not visited. */
   ownersAbove(least: number): Owner[] {
     if (this.amount <= least) return []

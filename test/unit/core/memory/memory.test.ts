@@ -341,3 +341,32 @@ test('a node retains at most `maxMessages` messages', (t) => {
   t.equal(node.gauge('retained_messages'), 100 - Math.ceil(costs.account / costs.message))
   t.end()
 })
+
+test('a user who floods several retention rules evicts no message of a light user', (t) => {
+  const channelRetention = ['notes:*=100000', 'chat:*=100000', 'typing:*=100000']
+  const padding = 'x'.repeat(1000)
+  // The backend is the largest publisher in the flooded rules, and must not hide the user there.
+  for (const backendCount of [0, 100]) {
+    const node = new SingleNode({ retentionBytes: 2 ** 20, channelRetention })
+    const send = (channel: string, publisher: string): void =>
+      void node.publish(message(channel, padding, { publisher }))
+    for (const n of range(500)) send(`notes:${n % 50}`, `user ${n % 50}`)
+    for (const n of range(2 * backendCount)) send(n % 2 ? 'chat:all' : 'typing:all', 'api-key')
+    for (const n of range(3000)) send(n % 2 ? 'chat:eve' : 'typing:eve', 'eve')
+
+    const retained = range(50).flatMap((user) => node.poll('earliest', [`notes:${user}`]).delivery?.messages ?? [])
+    t.equal(retained.length, 500, `beside ${backendCount} messages of a backend`)
+  }
+  t.end()
+})
+
+test("a user who creates channels under several rules evicts no light user's channel", (t) => {
+  const node = new SingleNode({ maxChannels: 1000, channelRetention: ['notes:*=10', 'chat:*=10', 'typing:*=10'] })
+  for (const n of range(400)) node.publish(message(`notes:${n}`, 1, { publisher: `user ${n}` }))
+  for (const n of range(3000)) {
+    node.publish(message(`${n % 2 ? 'chat' : 'typing'}:${n}`, 1, { publisher: 'eve' }))
+    node.pass(1)
+  }
+  t.equal(range(400).flatMap((n) => node.poll('earliest', [`notes:${n}`]).delivery?.messages ?? []).length, 400)
+  t.end()
+})
