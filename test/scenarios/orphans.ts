@@ -416,3 +416,49 @@ export const lossIsAnnouncedOnce = scenario(
     return losses <= 2 ? expectOneGap([a, b], [cursor]) : `the loss is announced ${losses} times`
   },
 )
+
+/** b is paused until a has continued without it, and has acknowledged a message. No frame of that time reaches b. */
+const pauseBeside = () => {
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as Two
+  const cursor = tipOf(a)
+  b.up = false
+  net.until(() => a.view === 'a')
+  a.publish(message('a', 'only here'))
+  net.pass(100)
+  net.lose = () => true
+  net.pass(10)
+  b.up = true
+  return { net, a, b, cursor }
+}
+
+export const pausedMemberSurvives = scenario(
+  'a member that outlives the others while it is paused reports a gap',
+  () => {
+    const { net, a, b, cursor } = pauseBeside()
+    net.kill(a)
+    net.pass(1000)
+    return expectDataLost(b, cursor)
+  },
+)
+
+export const pausedMemberReturns = scenario('a paused member reports no loss once it has met the others again', () => {
+  const { net, a, b, cursor } = pauseBeside()
+  net.lose = () => false
+  net.until(() => a.view === 'ab' && read(b, cursor).texts.length === 1)
+  net.kill(a)
+  net.pass(5000)
+  return hasReportedLoss(net) ? 'a loss is reported, although b has every message' : undefined
+})
+
+export const commonPauseIsNoLoss = scenario('members that were paused together report no loss at a later crash', () => {
+  const net = new ScriptedNetwork()
+  const members = net.start(['a', 'b']) as Two
+  for (const member of members) member.up = false
+  net.pass(5000)
+  for (const member of members) member.up = true
+  net.pass(2000)
+  net.kill(members[0])
+  net.pass(5000)
+  return hasReportedLoss(net) ? 'a loss is reported, although no member was excluded' : undefined
+})

@@ -91,6 +91,8 @@ export class CatchUp {
   readonly #announced = new WeakSet<MemberState>()
   /** The sender of the latest page, if that page said that more records would follow. */
   #unfinished: NodeId | undefined
+  /** The members that may have continued without this node while it was paused, until one has shown its state since. */
+  #pause: { readonly members: readonly NodeId[]; readonly endMs: number } | undefined
 
   constructor(private readonly mesh: CatchUpContext) {}
 
@@ -149,6 +151,34 @@ export class CatchUp {
     for (const peer of sources) this.#copyFrom(peer)
   }
 
+  /** Must be called when this process resumes after a pause that was long enough for the others to exclude it. */
+  onResumed(nowMs: number): void {
+    const { viewChange, self, options } = this.mesh
+    const others = viewChange.view.members.filter((id) => id !== self)
+    const members = [...new Set([...(this.#pause?.members ?? []), ...others])]
+    if (members.length > 0 && options.quorum === 1) this.#pause = { members, endMs: nowMs }
+  }
+
+  /**
+   * Returns true, once, if all nodes have ended that could say what the others accepted while this node was paused.
+   * Subscribers must then get a gap. Frames that were sent before the pause prove nothing, and arrive within `pauseMs`.
+   */
+  detectLossInPause(): boolean {
+    if (!this.#pause) return false
+    const { members, endMs } = this.#pause
+    const { detector, options } = this.mesh
+    const wasWithThem = ({ id, state }: PeerState): boolean =>
+      members.includes(id) || state.have.some(([origin]) => members.includes(origin))
+    const witnesses = [...detector.all()].filter((peer) => wasWithThem(peer) && this.#mayRun(peer))
+    const hasFreshState = witnesses.some(({ aliveMs }) => aliveMs > endMs + options.pauseMs)
+    if (hasFreshState || witnesses.length === 0) this.#pause = undefined
+    return witnesses.length === 0
+  }
+
+  #mayRun({ id, superseded, refused }: PeerState): boolean {
+    return !superseded && !refused && !this.mesh.detector.isDead(id, this.mesh.now.ms)
+  }
+
   /**
    * Returns true, once, if another view has reported records that this node lacks, and no node that could supply them
    * is left. Subscribers must then get a gap. With `--quorum`, rule R11 decides that instead.
@@ -160,8 +190,7 @@ export class CatchUp {
     const { detector, tombstones, viewChange, options, now, self } = this.mesh
     if (this.#apart.size === 0 || this.leader || options.quorum > 1) return false
 
-    const mayRun = ({ id, superseded, refused }: PeerState): boolean =>
-      !superseded && !refused && !detector.isDead(id, now.ms)
+    const mayRun = (peer: PeerState): boolean => this.#mayRun(peer)
     const running = viewChange.hasLeftView ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)
     const isHeld = ([origin, seq]: LogEnd): boolean =>
       seq <= tombstones.heldUpTo(origin) ||
@@ -421,6 +450,7 @@ export class CatchUp {
   onInstalled(members: readonly NodeId[]): void {
     const { receiver } = this.mesh
     this.leader = undefined
+    if (this.#pause?.members.some((id) => members.includes(id))) this.#pause = undefined
     for (const id of members) receiver.transfers.delete(id)
     for (const peer of this.#apart) {
       const hasMerged = peer.state.members.some((id) => members.includes(id))

@@ -249,6 +249,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (lostMs > this.options.pauseMs) {
       this.detector.resetTimers(now.ms)
       this.replication.replicator.resetTimers(now.ms)
+      const mayBeExcluded = lostMs > this.options.suspectTimeoutMs - this.options.heartbeatMs
+      if (mayBeExcluded) this.catchUp.onResumed(now.ms)
     }
     super.begin(now)
   }
@@ -478,6 +480,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.catchUp.check()
     this.gossip.checkProgress()
     if (this.catchUp.detectLoss()) viewChange.announceLoss()
+    if (this.catchUp.detectLossInPause()) viewChange.announceLoss()
     viewChange.tick()
     if (!viewChange.hasLeftView) replication.resend()
     const hasFounded = this.readiness.check()

@@ -1,8 +1,10 @@
 // Tracks the view of each incarnation, and checks the views that nodes install. It also records when the cluster was
 // partitioned or lost its state, because the other checkers allow late and lost messages only then.
+
 import { ticksPerMs } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { LamportOrderedLog } from '../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
+import { coreDefaults } from '../../../src/core/options.js'
 import { type PeerMessage, viewText } from '../../../src/core/peer-messages.js'
 import type { Effect } from '../../../src/core/step.js'
 import { missing } from '../../../src/shared/missing.js'
@@ -221,9 +223,9 @@ export class Views {
 
   /**
    * Called when a node reports a loss. A view of one node sends no `sync` that would reveal that loss. The node's own
-   * report justifies no gap, so the simulator must have seen one of two causes. Either the node was never admitted to a
+   * report justifies no gap, so the simulator must have seen one of three causes. Either the node was never admitted to a
    * view, and no ready node that knows its logs is running, so that no node can know what its copy lacks. Or a node
-   * that continued without it has more records.
+   * that continued without it has more records. Or it was paused, and cannot know whether that has happened.
    */
   #onLossReported(incarnation: Incarnation): void {
     const logOf = ({ engine }: Incarnation): LamportOrderedLog => engine.channels[0]?.orderedLog ?? missing()
@@ -233,8 +235,23 @@ export class Views {
       logOf(other).origins.some(({ id, received }) => received > logOf(incarnation).received(id))
     const isOrphan =
       !this.#admitted.has(incarnation) && ![...this.#holders].some((other) => other !== incarnation && knowsLogs(other))
-    if (isOrphan || [...(this.#apart.get(incarnation) ?? [])].some(holdsMore))
-      this.#allowGapsBefore(logOf(incarnation).horizon)
+    const isBehind = [...(this.#apart.get(incarnation) ?? [])].some(holdsMore)
+    if (isOrphan || isBehind || this.#hasOutlivedInPause(incarnation)) this.#allowGapsBefore(logOf(incarnation).horizon)
+  }
+
+  /**
+   * True if the node was paused for long enough to be excluded, and has since shared no view with the other members of
+   * its view. A node measures a pause from its last step, which is up to one heartbeat earlier.
+   */
+  #hasOutlivedInPause(incarnation: Incarnation): boolean {
+    const { suspectTimeoutMs, heartbeatMs } = { ...coreDefaults, ...this.#world.settings.core }
+    const own = this.#history.filter((each) => each.incarnation === incarnation)
+    return incarnation.pauses.some(({ fromMs, toMs }) => {
+      const others = own.findLast(({ atMs }) => atMs <= fromMs)?.members.filter((id) => id !== incarnation.id) ?? []
+      const hasMetThem = own.some(({ atMs, members }) => atMs >= toMs && members.some((id) => others.includes(id)))
+      const isLong = (toMs - fromMs) * (1 + maxDrift) >= suspectTimeoutMs - 2 * heartbeatMs
+      return this.#quorum === 1 && isLong && others.length > 0 && !hasMetThem
+    })
   }
 
   /**

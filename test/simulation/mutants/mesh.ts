@@ -301,6 +301,12 @@ export const meshMutants: Mutants = {
     edits: [['if (this.catchUp.detectLoss())', 'if (false)']],
     caughtBy: 'laggingMemberSurvives',
   },
+  /** A member that outlives the others while it is paused reports a gap. */
+  lossInPause: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [['if (this.catchUp.detectLossInPause())', 'if (false)']],
+    caughtBy: 'pausedMemberSurvives',
+  },
   /** The cursors of a dead cluster also get a gap if the node with the copy founds the next cluster. */
   gapAfterFounding: {
     file: 'core/mesh/mesh-log.ts',

@@ -106,6 +106,9 @@ export class Incarnation {
   dialer: Dialer | undefined
   /** When it started, or last resumed from a pause. Deadlines of requests count from then. */
   resumedMs: number
+  /** The pauses that have ended, in true time. */
+  readonly pauses: { readonly fromMs: number; readonly toMs: number }[] = []
+  pausedSinceMs: number | undefined
   /** The start time on the monotonic clock of its host. */
   readonly #startedMonotonicMs: number
 

@@ -167,6 +167,7 @@ export class World {
     if (!host.incarnation) return
     host.pausedUntilMs = Math.max(host.pausedUntilMs, this.nowMs + forMs)
     const { incarnation } = host
+    incarnation.pausedSinceMs ??= this.nowMs
     this.notifyChange()
     this.schedule.at(host.pausedUntilMs, () => this.#resume(incarnation))
   }
@@ -180,6 +181,8 @@ export class World {
   #resume(incarnation: Incarnation): void {
     if (!incarnation.alive || this.nowMs < incarnation.host.pausedUntilMs) return
     incarnation.resumedMs = this.nowMs
+    incarnation.pauses.push({ fromMs: incarnation.pausedSinceMs ?? this.nowMs, toMs: this.nowMs })
+    incarnation.pausedSinceMs = undefined
     this.notifyChange()
     if (incarnation.engine.wakeAt <= incarnation.now(this.nowMs).ms) this.input(incarnation, { type: 'tick' })
     else this.#setTimer(incarnation)
