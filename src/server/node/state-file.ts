@@ -24,9 +24,11 @@ export class StateFile {
   #journal: StateJournal<Promise<unknown>> | undefined
   #content: Buffer | undefined
   #running: Promise<unknown> = Promise.resolve()
-  /** The save that starts when the running one has ended. All callers share it, as in a group commit. */
   /** True once a stopping node has found that its file may still hold purged values. */
   #mustRewrite = false
+  /** The result of `describeFile` after the latest save, unless that has failed. */
+  #savedAs: string | undefined
+  /** The save that starts when the running one has ended. All callers share it, as in a group commit. */
   #queued: Promise<boolean> | undefined
   #timer: NodeJS.Timeout | undefined
   #unlock: (() => Promise<void>) | undefined
@@ -138,7 +140,8 @@ export class StateFile {
     if (!journal) return false
     try {
       await this.#lock()
-      if (this.#mustRewrite) journal.reset()
+      const wasChanged = await this.#checkForChange()
+      if (this.#mustRewrite || wasChanged) journal.reset()
       const operations = journal.save()
       let step = operations.next()
       while (!step.done) {
@@ -146,12 +149,14 @@ export class StateFile {
         step = operations.next()
       }
 
+      if (step.value) this.#savedAs = await describeFile(this.path)
       if (this.failure) this.report({ event: 'state_saved', detail: { file: this.path } })
       this.failure = undefined
       if (journal.isRewriting) void this.#save()
       return step.value
     } catch (error) {
       journal.reset()
+      this.#savedAs = undefined
       const reason = `its state file ${this.path} ${explain(error, 'saved')}`
       if (!this.failure) this.report({ event: 'state_not_saved', detail: { reason } })
       this.failure = reason
@@ -160,9 +165,25 @@ export class StateFile {
     }
   }
 
+  /** True if another program has changed, replaced or deleted the file. Appending to it would then damage it. */
+  async #checkForChange(): Promise<boolean> {
+    if (this.#savedAs === undefined || this.#savedAs === (await describeFile(this.path))) return false
+    this.failure = `its state file ${this.path} ${changed}`
+    this.report({ event: 'state_not_saved', detail: { reason: this.failure } })
+    return true
+  }
+
   #refuse(reason: string): never {
     throw new NodeError('bad_option', `the state file ${this.path} ${reason}`)
   }
+}
+
+const changed = 'was changed by another program, and is written anew: stop the node before you restore a backup'
+
+/** Returns a text that differs after any change of a file's content. */
+const describeFile = async (path: string): Promise<string> => {
+  const stats = await stat(path, { bigint: true }).catch(ignore(/ENOENT/))
+  return `${stats?.ino} ${stats?.size} ${stats?.mtimeNs}`
 }
 
 const notAFile = 'is a folder or a device: let --state-file name a file in a folder, and mount only the folder'
@@ -220,6 +241,8 @@ const diskAt = (current: string): Disk<Promise<unknown>> => {
     write: (file, bytes, at) =>
       withFile(paths[file], 'r+', async (handle) => {
         if (at + bytes.length > saveLimits.maxFileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
+        // Another program may also change the file in the middle of a save.
+        if (at > 0 && file === 'current' && (await handle.stat()).size !== at) refuseOption(changed)
         let done = 0
         while (done < bytes.length) {
           const { bytesWritten } = await handle.write(bytes, done, bytes.length - done, at + done)

@@ -1,4 +1,6 @@
 // `carillon cluster`: runs a trial cluster on this machine, with one process for each node.
+
+import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -56,13 +58,24 @@ const formatHints = (
 }
 
 /**
+ * Deletes a folder when this process ends. A process that is killed runs no handler, so a small shell script also waits
+ * for its pipe from this process to close. On systems without `sh`, only the handler runs.
+ */
+const deleteAtExit = (folder: string): void => {
+  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
+  const script = 'read line; rm -rf -- "$0"'
+  const guard = spawn('sh', ['-c', script, folder], { stdio: ['pipe', 'ignore', 'ignore'], detached: true })
+  guard.on('error', () => {}).unref()
+}
+
+/**
  * Returns the command line with which a user can add a node to this cluster. The options and secrets are written to a
  * private temporary folder, because every user can read a process's arguments. The folder is deleted when this process
  * ends.
  */
 const prepareJoining = (options: Partial<Options>, name: string): string => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
-  process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
+  deleteAtExit(folder)
   const save = (file: string, text: string): string => {
     writeFileSync(join(folder, file), text)
     return join(folder, file)

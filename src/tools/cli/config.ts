@@ -176,6 +176,10 @@ function* findProblems(options: Options): Generator<string> {
   if (jetstream === '' && isPublicAddress(peerListen) && tlsCert === '')
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
 
+  const authenticatesPeers = options.secret !== '' || options.secretFile !== '' || options.peerCa !== ''
+  if (jetstream === '' && peerListen !== '' && !authenticatesPeers)
+    yield 'any process on this machine can read and publish through the peer port, without a token: set --secret-file'
+
   if (jetstream === '' && join.length + observe.length === 0)
     yield 'a single node loses its messages when it stops: run three nodes, and list their peer addresses in --join'
   yield* findQuorumProblems(options)

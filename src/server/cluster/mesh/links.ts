@@ -9,7 +9,6 @@ import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 import type { LinkMessage } from '../../../core/peer-messages.js'
-import type { Report } from '../../../shared/report.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { ClusterTransportOptions } from '../transport.js'
 import { encode } from '../wire/codec.js'
@@ -20,6 +19,7 @@ import { Dialer, type DialerDependencies, type DialOutcome } from './dialer.js'
 import { HandshakeExchange, type Hello, nonceBytes, PeerHandshake, type Role } from './handshake.js'
 import { checksUntilSilent, Link, type LinkEvents, type PeerConnection } from './link.js'
 import { PeerListener, type UnauthenticatedPeer } from './listener.js'
+import { RefusalLog } from './refusal-log.js'
 
 export interface LinksOptions
   extends ClusterTransportOptions,
@@ -61,6 +61,8 @@ export class Links {
   readonly #listener: PeerListener
   readonly #dialer: Dialer
   readonly #refusals: RefusalLog
+  /** Incoming connections have a log of their own, so that strangers cannot displace the entries about known nodes. */
+  readonly #incomingRefusals: RefusalLog
   readonly #abort = new AbortController()
   readonly #events: LinkEvents
   /** The frames and bytes sent to peers. A frame that goes to two peers counts twice. */
@@ -77,10 +79,11 @@ export class Links {
     // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
+    this.#incomingRefusals = new RefusalLog(options.reportMs, report)
 
     this.#listener = new PeerListener(dependencies, {
       onAccepted: (peer) => this.#accept(peer),
-      onRefused: (from, reason, code) => this.#refusals.add(from, reason, code),
+      onRefused: (from, reason, code) => this.#incomingRefusals.add(from, reason, code),
     })
     this.#dialer = new Dialer({
       ...dependencies,
@@ -207,7 +210,7 @@ export class Links {
       links: [...this.#links.values()].map(({ peer, queuedBytes }) => ({ ...peer, queued: queuedBytes })),
       addresses: this.#dialer.all,
       unauthenticated: this.#listener.unauthenticated,
-      refused: this.#refusals.count,
+      refused: this.#refusals.count + this.#incomingRefusals.count,
     }
   }
 
@@ -241,7 +244,7 @@ export class Links {
           this.#addLink(connection, sinceMs)
         },
         onRefused: ({ code, reason }) => {
-          if (!unreported.has(code)) this.#refusals.add(from, reason, code)
+          if (!unreported.has(code)) this.#incomingRefusals.add(from, reason, code)
         },
       },
     })
@@ -448,38 +451,6 @@ export class Links {
     for (const [peer, link] of this.#links) {
       if (link.needsReplacement && this.#blockedMs(peer) === 0) this.#dialer.redial(peer)
     }
-  }
-}
-
-const maxEntries = 1024
-
-/**
- * Logs refused connections, but each combination of address and reason only once per interval, so that unauthenticated
- * clients cannot flood the log.
- */
-export class RefusalLog {
-  readonly #reported = new Map<string, number>()
-  /** The total number of refused peer connections, including those that were not logged. */
-  count = 0
-
-  constructor(
-    readonly everyMs: number,
-    readonly report: (report: Report) => void,
-  ) {}
-
-  /** Counts a refusal, and logs it unless the same address and reason were logged within `everyMs`. */
-  add(address: string, reason: string, code: number | string): void {
-    this.count++
-    const now = performance.now()
-    const key = `${address} ${reason}`
-    const last = this.#reported.get(key)
-    if (last !== undefined && now - last < this.everyMs) return
-    // Clear the map when it is full, to bound its memory. Some refusals are then logged more than once per interval.
-    if (this.#reported.size >= maxEntries) this.#reported.clear()
-    this.#reported.set(key, now)
-    // Silence is no warning, because each rollout in Kubernetes leaves addresses behind at which nothing responds.
-    const event = isResponse(code) ? 'peer_rejected' : 'peer_unreachable'
-    this.report({ event, detail: { address, reason, code } })
   }
 }
 

@@ -45,6 +45,35 @@ test('an embedded node retains its last values across a restart, in a private fi
   t.match(messages, { length: 1, 0: { channel: 'v:1', message: { n: 1 } } })
 })
 
+test('a file that another program changes under a running node is written anew', async (t) => {
+  const changes: Record<string, (path: string, backup: Buffer) => void> = {
+    'a backup is copied over it': (path, backup) => writeFileSync(path, backup),
+    'it is overwritten at the same length': (path) => writeFileSync(path, Buffer.alloc(statSync(path).size)),
+    'it is deleted': (path) => rmSync(path),
+  }
+  for (const [name, change] of Object.entries(changes)) {
+    const stateFile = join(scratchFolder(), 'state')
+    const node = await start(t, stateFile)
+    const save = async (channel: string): Promise<void> => {
+      await publish(node, channel, {})
+      await until('the value is saved', () => node.stateFile?.flush(waitLimitMs))
+    }
+    await save('v:1')
+    const backup = readFileSync(stateFile)
+    await save('v:2')
+    // File times have the resolution of the kernel's tick.
+    const savedMs = statSync(stateFile).mtimeMs
+    await until('the clock has moved on', () => Date.now() > savedMs + 20)
+    change(stateFile, backup)
+    await save('v:3')
+    await node.close()
+
+    const next = await embed(t, { stateFile, channelRetention })
+    await next.whenReady()
+    t.equal((await next.history(['v:1', 'v:2', 'v:3'], { from: 'last' })).messages.length, 3, name)
+  }
+})
+
 test('a file that cannot be used stops the start, and stays as it is', async (t) => {
   const folder = scratchFolder()
   const stateFile = join(folder, 'state')

@@ -1,3 +1,5 @@
+import { existsSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { test } from 'tap'
 import { Cli, patientStatus, run } from '../../../support/cli.js'
 import { ClusterCommand } from '../../../support/node-processes.js'
@@ -118,4 +120,12 @@ test('a token for commands, left in the terminal, does not keep a cluster withou
     return cli.ended
   })
   await cli.shows(/ready: node-1\n/)
+})
+
+test('the folder with the secret is deleted even if the command is killed', async (t) => {
+  const { cli } = await ClusterCommand.start(t, 1)
+  const [, configFile = ''] = await cli.shows(/--config (\S+)/)
+  t.ok(existsSync(configFile))
+  cli.process.kill('SIGKILL')
+  await until('the folder is gone', () => !existsSync(dirname(configFile)))
 })

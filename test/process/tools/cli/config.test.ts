@@ -144,7 +144,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   chmodSync(join(folder, 'open'), 0o644)
   chmodSync(join(folder, 'key'), 0o600)
   const remediesFor = (given: Partial<Options>): string => listProductionProblems({ ...defaults, ...given }).join('\n')
-  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file']
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file', '--secret-file']
   for (const option of wanted) t.match(remediesFor({}), option)
   const cases: readonly (readonly [Partial<Options>, string])[] = [
     [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
@@ -166,7 +166,8 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     t.notMatch(remediesFor({}), remedy)
   }
   const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
-  t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
+  t.match(remediesFor(good), /^any process on this machine .* --secret-file$/)
+  t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key'), secretFile: join(folder, 'key') }), '')
   t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 3 }), '')
   // It is valid for two days.
   const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
@@ -229,8 +230,8 @@ test('carillon config checks, shows and prints configurations', async (t) => {
   t.match(unread, { code: 2, stderr: /\/nowhere/ })
 })
 
-test('for production, workers with tokens need no secret, and an observer needs no --join', (t) => {
+test('for production, an observer needs neither --join nor a state file', (t) => {
   const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
-  t.notMatch(listProductionProblems(resolveOptions(given)).join(), /--secret-file|--join|--state-file/)
+  t.notMatch(listProductionProblems(resolveOptions(given)).join(), /--join|--state-file/)
   t.end()
 })

@@ -1,6 +1,6 @@
 // The rate limit on log entries about refused peers.
 import { test } from 'tap'
-import { RefusalLog } from '../../../../../src/server/cluster/mesh/links.js'
+import { RefusalLog, refusalLogLimits } from '../../../../../src/server/cluster/mesh/refusal-log.js'
 
 test('a refusal is reported once per interval for each address and reason', (t) => {
   const reported: unknown[] = []
@@ -12,8 +12,16 @@ test('a refusal is reported once per interval for each address and reason', (t) 
   const unlimited = new RefusalLog(0, (report) => reported.push(report.event))
   for (let i = 0; i < 2; i++) unlimited.add('c', 'reason', 1)
   t.equal(reported.length, 5)
-  for (let i = 0; i < 2000; i++) limited.add(`address ${i}`, 'reason', 1)
-  limited.add('a', 'reason', 1)
-  t.equal(reported.at(-1), 'a', 'the log remembers a bounded number of refusals')
+  t.end()
+})
+
+test('a stranger floods the log neither with many reasons nor from many addresses', (t) => {
+  let entries = 0
+  const log = new RefusalLog(60_000, () => entries++)
+  for (let i = 0; i < 500; i++) log.add('a', `it speaks protocol ${i}`, 1)
+  t.equal(entries, refusalLogLimits.perAddress)
+  for (let i = 0; i < 5000; i++) log.add(`address ${i}`, 'reason', 1)
+  t.equal(entries, refusalLogLimits.total)
+  t.equal(log.count, 5500)
   t.end()
 })
