@@ -20,7 +20,7 @@ export const reportLevels = {
   http_client_error: 'info',
   /** `--jwks-url` responds again. */
   keys_available: 'info',
-  /** Not all limits fit the memory, which is normal in a container. `memory_mib` is the heap budget, `--max-memory`. */
+  /** Not all limits fit the memory or the open files, which is normal in a container. `memory_mib` is the heap budget, `--max-memory`. */
   limits_exceed_memory: 'info',
   /** A connection to a peer was established. */
   linked: 'info',

@@ -32,7 +32,7 @@ test('nodes in unequal containers form a cluster without a warning, and say what
   const doctor = new Cli(['doctor', '--server', small.url])
   await doctor.ended
   t.match(doctor.stdout, /\(small\): 10,800 users and 1,\d{3},\d{3} messages.*more messages, raise the memory limit/)
-  t.match(doctor.stdout, /\(large\): 10,800 users and 2,\d{3},\d{3} messages/)
+  t.match(doctor.stdout, /\(large\): (?!10,800)\d\d,\d{3} users and 2,\d{3},\d{3} messages/)
   t.notMatch(doctor.stdout, 'differ')
 })
 
@@ -51,6 +51,17 @@ test('workers, and the nodes of `carillon cluster`, share the container', async 
 
   t.capture(process, 'constrainedMemory', () => 1.9 * minProcessBytes)
   t.equal(workerCount('auto'), 0)
+})
+
+test('--memory-limit states a limit that the platform hides', async (t) => {
+  const hidden = { ...containerEnv(1024), CARILLON_TEST_CONTAINER_MIB: '0' }
+  const nodes = await Promise.all([
+    startProcess(t, [], containerEnv(1024)),
+    startProcess(t, ['--memory-limit', '1GiB'], hidden),
+    startProcess(t, ['--memory-limit', '2GiB', '--workers', '1'], hidden),
+  ])
+  const statuses: NodeStatus[] = await Promise.all(nodes.map((node) => until('a status', () => node.status())))
+  for (const { capacity } of statuses) t.strictSame(capacity, statuses[0]?.capacity)
 })
 
 test('without a limit, and in an embedded node, the default is 256 MiB', async (t) => {

@@ -1,5 +1,6 @@
 // Fills a node with messages, then with users, and then with connections without a token. The kernel's record of its
-// peak memory must stay below the container's limit, and no subscriber may lose a message without a gap.
+// peak memory, with its socket buffers, must stay below the container's limit, and no subscriber may lose a message
+// without a gap.
 import { readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -54,6 +55,11 @@ class Load {
       await this.#post('publish', { messages })
       if (done % 20 === 0) await this.#goOffline(`user:${random.below(channelCount)}`)
     }
+  }
+
+  /** Gives a channel more history than a socket's buffer holds. */
+  async publishLarge(channel: string): Promise<void> {
+    for (let n = 0; n < 100; n++) await this.#post('publish', { channel, message: { text: filler.slice(0, 50_000) } })
   }
 
   async #goOffline(channel: string): Promise<void> {
@@ -111,11 +117,18 @@ class User {
 const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
   const node = await ContainerNode.start(t, { mib, hasTls, flags: ['--channel-retention', rules] })
   const load = new Load(node)
+  // The kernel records no peak of the socket buffers, so they are sampled.
+  let sampledMib = 0
+  const sample = (): void => {
+    sampledMib = Math.max(sampledMib, Math.ceil(node.usedMib))
+  }
   const checkPeak = async (phase: string): Promise<void> => {
     const { gauges, counters } = await node.status()
     const retained = `${gauges['retained_messages']} messages of ${Math.round(Number(gauges['retained_bytes']) / 2 ** 20)} MiB`
-    t.comment(`${phase}: peak ${node.peakMib} MiB, ${retained}, ${counters['http_connections']} connections`)
-    compare(t, node.peakMib, '<', 0.9 * mib, `the peak with ${phase}`)
+    sample()
+    const peaks = `peak ${node.peakMib} MiB, ${sampledMib} MiB with socket buffers`
+    t.comment(`${phase}: ${peaks}, ${retained}, ${counters['http_connections']} connections`)
+    compare(t, Math.max(node.peakMib, sampledMib), '<', 0.9 * mib, `the peak with ${phase}`)
     // A smaller container cannot hold that much beside all its users.
     if (mib >= 1024) compare(t, Number(gauges['max_retained_bytes']), '>=', protectedBytes, 'the protected retention')
   }
@@ -150,6 +163,25 @@ const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
   for (const [kind, open] of Object.entries(strangers)) {
     const sockets: Socket[] = []
     const flood = inLanes(count, 32, async () => sockets.push(await open()))
+    await Promise.all([flood, load.publish(mib / 64, 5000)])
+    await sleep(1000)
+    await checkPeak(kind)
+    for (const socket of sockets) socket.destroy()
+  }
+
+  await load.publishLarge('rare:large')
+  const nonReaders = {
+    'strangers that do not read': () => node.openUnread(2000),
+    'strangers that do not read a last response': () => node.openUnread(20, { closes: true }),
+    'one user who does not read': () => node.openUnreadHistory('eve', 'rare:large'),
+    'many users who do not read': (n: number) => node.openUnreadHistory(`reader ${n}`, 'rare:large'),
+  }
+  for (const [kind, open] of Object.entries(nonReaders)) {
+    const sockets: Socket[] = []
+    const flood = inLanes(800, 32, async (n) => {
+      sockets.push(await open(n))
+      if (n % 40 === 0) sample()
+    })
     await Promise.all([flood, load.publish(mib / 64, 5000)])
     await sleep(1000)
     await checkPeak(kind)

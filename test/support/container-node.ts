@@ -15,15 +15,20 @@ import { host } from './free-port.js'
 import { limitsEnv } from './limits.js'
 import { startProcess, type TestProcess } from './node-processes.js'
 import { frame } from './raw-socket.js'
+import { cgroupFolder, RealCgroup } from './real-cgroup.js'
 import type { Reply } from './request.js'
 import { until } from './until.js'
 
-/** Returns the environment of a node in a container of this size. As in a real one, half of it may be heap. */
+/** As in a real container, half of the memory may be heap. */
+const heapOptions = (mib: number, more = ''): string =>
+  `--max-old-space-size=${Math.floor(mib / 2)} ${heapOption} ${more}`
+
+/** Returns the environment of a node in a simulated container of this size. */
 export const containerEnv = (mib: number, nodeOptions = ''): NodeJS.ProcessEnv => {
   const preload = new URL('./container-limit.js', import.meta.url)
   return {
     CARILLON_TEST_CONTAINER_MIB: `${mib}`,
-    NODE_OPTIONS: `--import=${preload} --max-old-space-size=${Math.floor(mib / 2)} ${heapOption} ${nodeOptions}`,
+    NODE_OPTIONS: `--import=${preload} ${heapOptions(mib, nodeOptions)}`,
   }
 }
 
@@ -64,6 +69,7 @@ export class ContainerNode {
   private constructor(
     readonly process: TestProcess,
     private readonly secureContext: SecureContext | undefined,
+    private readonly cgroup: RealCgroup | undefined,
   ) {
     this.#agent = secureContext
       ? new https.Agent({ secureContext, keepAlive: true })
@@ -74,16 +80,18 @@ export class ContainerNode {
     const authority = hasTls ? new Authority(t.testdir(), 'ca') : undefined
     const files = authority?.issue('node')
     const tlsFlags = files ? ['--tls-cert', files.cert, '--tls-key', files.key] : []
+    const cgroup = cgroupFolder === undefined ? undefined : new RealCgroup(mib)
     const env = {
-      ...containerEnv(mib, nodeOptions),
+      ...(cgroup ? { NODE_OPTIONS: heapOptions(mib, nodeOptions) } : containerEnv(mib, nodeOptions)),
       ...limitsEnv(limits),
       CARILLON_JWT_SECRET: secret,
       CARILLON_API_KEY: apiKey,
     }
-    const started = await startProcess(t, ['--auth', 'jwt', ...tlsFlags, ...flags], env)
+    const spawn = () => startProcess(t, ['--auth', 'jwt', ...tlsFlags, ...flags], env)
+    const started = await (cgroup?.spawnInside(spawn) ?? spawn())
     await until('the node is ready', () => started.joined(1))
 
-    const node = new ContainerNode(started, authority && createSecureContext({ ca: authority.pem }))
+    const node = new ContainerNode(started, authority && createSecureContext({ ca: authority.pem }), cgroup)
     t.teardown(() => {
       node.#agent.destroy()
       for (const socket of node.#sockets) socket.destroy()
@@ -100,6 +108,22 @@ export class ContainerNode {
     return Math.ceil(
       Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${this.process.pid}/status`, 'utf8'))?.[1]) / 1024,
     )
+  }
+
+  /** The container's memory now, with its socket buffers, in MiB. */
+  get usedMib(): number {
+    if (this.cgroup) return this.cgroup.usedMib
+    const residentKib = /VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${this.process.pid}/status`, 'utf8'))?.[1]
+    return Number(residentKib) / 1024 + this.socketMib
+  }
+
+  /** The data in the kernel's buffers of the node's client sockets, including closed ones, in MiB. */
+  get socketMib(): number {
+    const port = `:${this.process.port.toString(16).toUpperCase().padStart(4, '0')}`
+    const rows = readFileSync('/proc/net/tcp', 'latin1').trim().split('\n').slice(1)
+    const own = rows.map((row) => row.trim().split(/\s+/)).filter(([, local]) => local?.endsWith(port))
+    const queues = own.flatMap((fields) => fields[4]?.split(':') ?? [])
+    return queues.reduce((sum, hex) => sum + Number.parseInt(hex, 16), 0) / 2 ** 20
   }
 
   /** Sends a request with a token of this user, or with the API key if `user` is `apiKey`. */
@@ -141,6 +165,20 @@ export class ContainerNode {
   /** Opens a connection whose request stops after this many bytes of its head. */
   openStalledHead(bytes = 15_000): Promise<Socket> {
     return this.send('GET /livez HTTP/1.1\r\nCookie: '.padEnd(bytes, 'x'))
+  }
+
+  /** Opens a connection without a token, which requests a file many times, and reads nothing. */
+  async openUnread(requests: number, { closes = false } = {}): Promise<Socket> {
+    const request = `GET /openapi.yaml HTTP/1.1\r\nHost: ${host}\r\n`
+    const last = `${request}${closes ? 'Connection: close\r\n' : ''}\r\n`
+    return (await this.send(`${request}\r\n`.repeat(requests - 1) + last)).pause()
+  }
+
+  /** Opens a user's SSE connection, which requests the whole history of a channel, and reads nothing. */
+  async openUnreadHistory(user: string, channel: string): Promise<Socket> {
+    const target = `/main/bus/events?channel=${channel}&from=earliest`
+    const head = `GET ${target} HTTP/1.1\r\nHost: ${host}\r\nAuthorization: Bearer ${tokenOf(user)}\r\n\r\n`
+    return (await this.send(head)).pause()
   }
 
   /** Begins a TLS handshake, and does not react to the node's reply. */

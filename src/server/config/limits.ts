@@ -112,7 +112,7 @@ export const accessSettingsFor = ({
 // biome-ignore format: grouped as in the table of options
 type DirectOption =
   | 'listen' | 'url' | 'adminListen' | 'healthListen' | 'workers' | 'name' | 'machine' | 'drainTimeout'
-  | 'logLevel' | 'logFormat'
+  | 'logLevel' | 'logFormat' | 'memoryLimit'
   | 'peerListen' | 'advertise' | 'join' | 'observe' | 'cluster' | 'balance'
   | 'jetstream' | 'jetstreamPrefix' | 'jetstreamReplicas' | 'jetstreamStorage' | 'jetstreamRetentionBytes'
   | 'jetstreamCredentials' | 'jetstreamTokenFile' | 'jetstreamTlsCa'
@@ -174,13 +174,15 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     trackChannels: { core: { trackChannels: options.trackChannels } },
     trackUsers: { core: { trackUsers: options.trackUsers } },
     longPollTimeout: { http: { longPollTimeoutMs: toMs(options.longPollTimeout) } },
-    maxStreamingConnections: { http: { maxStreamingConnections: options.maxStreamingConnections } },
+    maxStreamingConnections: {
+      http: { maxStreamingConnections: options.maxStreamingConnections || httpDefaults.maxStreamingConnections },
+    },
     heartbeatInterval: { http: { heartbeatIntervalMs: toMs(options.heartbeatInterval) } },
     compression: { http: { compression: options.compression === 'on' } },
 
     maxConnections: {
       core: { maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections) },
-      http: { maxConnections: options.maxConnections },
+      http: { maxConnections: options.maxConnections || httpDefaults.maxConnections },
     },
     maxConnectionsPerAddress: { http: { maxConnectionsPerAddress: options.maxConnectionsPerAddress } },
     trustProxy: { http: { trustProxy: access.trustProxy } },

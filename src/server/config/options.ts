@@ -172,6 +172,8 @@ const retention = {
     help: "Maximum total size of the messages that the node retains. Each counts with its channel name and 200 bytes. 0 uses the free memory of the container, or 256 MiB without a memory limit and in an embedded node." },
   stateFile: { kind: 'text', default: '', blank: true,
     help: 'File in which this node saves bans, revocations and last values, so that they survive a stop of all nodes. Each node needs its own.' },
+  memoryLimit: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
+    help: 'Memory limit of the container, for platforms that hide it from the process. 0 reads it from the cgroup and its parents. The lower of the two applies.' },
   maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
     help: 'Heap memory budget. Message metadata gets 25%. Channels and client connections get 75%, and new ones are refused beyond that. 0 uses 60% of the Node.js heap limit.' },
   maxChannels: { kind: 'count', default: core.maxChannels, min: 1, max: 100 * million,
@@ -214,8 +216,8 @@ const subscribing = {
     help: 'File with the secret that signs webhooks. Secrets on additional lines also sign them, for rotation.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
     advanced: true, help: 'Maximum time that a long poll waits for a message.' },
-  maxStreamingConnections: { kind: 'count', default: http.maxStreamingConnections, min: 1, max: 10 * million,
-    help: 'Maximum number of streaming connections (WebSocket and SSE).' },
+  maxStreamingConnections: { kind: 'count', default: 0, min: 0, max: 10 * million,
+    help: 'Maximum number of streaming connections (WebSocket and SSE). 0 allows 12,000 for each GiB of the memory limit, and at least 12,000, as far as memory and open files suffice.' },
   heartbeatInterval: { kind: 'seconds', default: http.heartbeatIntervalMs / 1000, min: 1, max: 3600,
     help: 'Interval between heartbeats on an idle streaming connection.' },
   compression: { kind: 'choice', default: 'on', choices: ['on', 'off'],
@@ -224,8 +226,8 @@ const subscribing = {
 
 // biome-ignore format: a table with two lines per option
 const clients = {
-  maxConnections: { kind: 'count', default: http.maxConnections, min: 1, max: million,
-    help: 'Maximum number of client connections.' },
+  maxConnections: { kind: 'count', default: 0, min: 0, max: million,
+    help: 'Maximum number of client connections. 0 allows 36,000 beside the streaming connections, and at least 48,000, as far as memory and open files suffice.' },
   maxConnectionsPerAddress: { kind: 'count', default: http.maxConnectionsPerAddress, min: 1, max: million,
     help: 'Maximum number of connections per IP address or IPv6 /64 network. Connections via a trusted proxy are exempt if they have a valid token.' },
   trustProxy: { kind: 'networks', reload: true, default: http.trustProxy,

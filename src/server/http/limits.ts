@@ -31,6 +31,8 @@ export const httpDefaults = {
    * bytes are disconnected. What WebSocket compression keeps is a part of this memory.
    */
   maxOutboundTotalBytes: 256 * 2 ** 20,
+  /** The budget of `SocketBuffers` for the data in the kernel's buffers, which a node derives from its memory. */
+  maxSocketBufferBytes: Number.POSITIVE_INFINITY,
   /**
    * The maximum number of messages in one publish, where a message counts once for each of its channels. A larger batch
    * gets status 400.

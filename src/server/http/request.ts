@@ -556,6 +556,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     this.reply = undefined
     if (reply === undefined || connection.ended) return
     connection.socket.write(toWritable(reply), 'latin1')
+    this.context.connections.socketBuffers.onWrite(reply.length)
     if (connection.socket.writableLength === 0) this.#onSent(nowMs)
     else connection.whenSent(reply.length, () => this.#onSent(performance.now()))
   }

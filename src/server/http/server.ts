@@ -136,8 +136,8 @@ export class HttpServer {
       parserServer: createParserServer(options),
     }
 
-    if (tls) this.#handshakes = new Handshakes(tls, context, memory)
-    this.#server = createServer(this.#socketOptions, (socket) => this.#accept(socket, this.#handshakes))
+    if (tls) this.#handshakes = new Handshakes(tls, context, memory, this.connections.socketBuffers)
+    this.#server = createServer(this.#socketOptions, (socket) => this.#accept(socket, 'own'))
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
     this.#server.on('error', (error) => {
@@ -157,6 +157,7 @@ export class HttpServer {
     this.usesInternals = mayUseInternals && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
 
     const { port } = server.address() as AddressInfo
+    this.connections.socketBuffers.addPort(port)
     this.#otherServers = await listenOnOtherAddresses(server, others, { ...listenOptions, port }, this.#socketOptions)
     return port
   }
@@ -189,7 +190,7 @@ export class HttpServer {
    * connection's handler, or undefined if its client has already closed it.
    */
   adopt(socket: Socket, address = socket.remoteAddress): HttpProtocol | undefined {
-    return this.#accept(socket, undefined, address)
+    return this.#accept(socket, 'adopted', address)
   }
 
   /**
@@ -197,8 +198,9 @@ export class HttpServer {
    * because a connection that never finishes the handshake still takes memory. A connection beyond a limit is refused
    * only once its request has arrived, because the request may be a health check.
    */
-  #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
+  #accept(socket: Socket, origin: 'own' | 'adopted', remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
+    const handshakes = this.#handshakes
     context.workQueue.recordAccept()
     this.#resizeBacklog()
 
@@ -212,10 +214,11 @@ export class HttpServer {
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
     if (limit) connections.addExcess(socket, address, limit)
-    if (!handshakes) return this.#open(socket, address, limit)
+    if (origin === 'adopted') return this.#open(socket, address, limit)
+    if (!handshakes) return this.#open(socket, address, limit, socket)
 
     const onSecure = (secure: Socket): void => {
-      this.#open(secure, address, limit)
+      this.#open(secure, address, limit, socket)
     }
     const onAbandoned = (): void => {
       // `admit` has counted the connection only if it was within the limits.
@@ -242,11 +245,15 @@ export class HttpServer {
     this.#accepts = { count: 0, sinceMs: performance.now() }
   }
 
-  /** Starts to serve HTTP on an accepted socket. `limit` is the connection limit that it exceeds, if any. */
-  #open(socket: Socket, address: string, limit: Limit | undefined): HttpProtocol {
+  /**
+   * Starts to serve HTTP on an accepted socket. `limit` is the connection limit that it exceeds, if any. `tcp` is the
+   * socket without its TLS, if this port has accepted it.
+   */
+  #open(socket: Socket, address: string, limit: Limit | undefined, tcp?: Socket): HttpProtocol {
     const create = (connection: Connection): HttpProtocol => new HttpProtocol(this.#protocolContext, connection)
     const connection = this.connections.open(socket, address, create)
     connection.exceededLimit = limit
+    if (tcp && connection.allocation) this.connections.socketBuffers.add(socket, tcp, address, connection.allocation)
     this.#httpProtocols.push(connection.protocol as HttpProtocol)
     return connection.protocol as HttpProtocol
   }

@@ -12,13 +12,28 @@ import type { CoreMemory } from '../../core/status.js'
 import type { Report } from '../../shared/report.js'
 import type { Limits } from '../config/limits.js'
 import { connectionCosts } from '../http/connections/memory.js'
-import type { HttpOptions } from '../http/limits.js'
+import { type HttpOptions, httpDefaults } from '../http/limits.js'
 import type { ProcessMemory } from './process-memory.js'
 
 const mib = 2 ** 20
 
 /** The fraction of the memory that the process may fill. The rest is for the kernel's socket buffers. */
 export const usableShare = 0.9
+
+/**
+ * The data in the buffers of clients' sockets may take the fraction `fixed` of the memory, and the fraction `spare` of
+ * the shared memory that is free.
+ */
+const socketBufferShares = { fixed: 0.05, spare: 0.5 }
+
+/** Unless an option limits them, a node allows one streaming connection for this many bytes of its memory limit. */
+const bytesPerStreamingConnection = 2 ** 30 / httpDefaults.maxStreamingConnections
+
+/**
+ * Client connections leave this many open files, or this share of a low limit, to other nodes, files and refusals.
+ * Streaming connections take at most `streamingShare` of the rest, so that publishes still find a connection.
+ */
+const fileReserve = { count: 1024, share: 0.25, streamingShare: 0.9 }
 
 /**
  * What Node.js itself takes under load: its code, the young generation, and buffers that await garbage collection. In a
@@ -76,6 +91,12 @@ export interface BudgetOptions extends ProcessMemory {
   readonly hasTls?: boolean
   /** True if messages may use all memory that is free, instead of `retentionBytes`. */
   readonly retainsAll?: boolean
+  /** True if `totalBytes` is a limit that was set for this node, and not the memory of a machine or of an application. */
+  readonly hasMemoryLimit?: boolean
+  /** The process's limit of open files. Default: none. */
+  readonly openFiles?: number
+  /** Which limits on connections no option has set, so that they follow the memory and the open files. */
+  readonly automatic?: { readonly streaming: boolean; readonly connections: boolean }
   /** The number of the node's processes that serve clients. Default: 1. */
   readonly servingProcesses?: number
 }
@@ -88,10 +109,12 @@ export interface PortMemory {
   readonly transitBytes: number
 }
 
-/** The fields of the engine's input `retain`. */
 export interface RetentionBudget {
+  /** The fields of the engine's input `retain`. */
   readonly bytes: number
   readonly reclaimedBytes: number
+  /** See `SocketBuffers.spareBytes`. */
+  readonly spareSocketBytes: number
 }
 
 /** How much fits into a node. Each `raise_` field names the setting that limits the figure before it. */
@@ -108,6 +131,7 @@ export type Capacity = {
 const settings = {
   memory: 'the memory limit',
   heap: 'the heap size (--max-old-space-size in NODE_OPTIONS)',
+  files: 'the limit of open files (ulimit -n, LimitNOFILE=)',
 }
 
 export class MemoryBudget {
@@ -122,13 +146,21 @@ export class MemoryBudget {
   readonly #protectedBytes: number
   /** The memory of a typical user, including its connection. */
   readonly #userBytes: number
+  /** The given limits, with those on connections raised to what a node of this size should allow. */
+  readonly #configured: Limits
+  /** How many connections the open files allow. */
+  readonly #inFiles: { readonly connections: number; readonly streaming: number }
   #peakTableBytes = 0
 
   constructor(
-    private readonly configured: Limits,
+    given: Limits,
     private readonly options: BudgetOptions,
   ) {
-    const { heapBytes, totalBytes, hasTls } = options
+    const { heapBytes, totalBytes, hasTls, openFiles = Number.POSITIVE_INFINITY } = options
+    const configured = scaleConnectionLimits(given, options)
+    this.#configured = configured
+    const files = Math.floor(openFiles - Math.min(fileReserve.count, openFiles * fileReserve.share))
+    this.#inFiles = { connections: files, streaming: Math.floor(files * fileReserve.streamingShare) }
     this.#heapBytes = Math.min(heapBytes, totalBytes / 2)
     this.#availableBytes = totalBytes * usableShare - Math.min(runtime.bytes, totalBytes * runtime.share)
     this.#protectedBytes = Math.min(protectedRetention.bytes, totalBytes * protectedRetention.share)
@@ -146,6 +178,7 @@ export class MemoryBudget {
       ...fixed.http,
       ...this.#computeConnectionLimits(users),
       maxRequestMemoryBytes,
+      maxSocketBufferBytes: Math.min(configured.http.maxSocketBufferBytes, totalBytes * socketBufferShares.fixed),
     }
     this.limits = { ...configured, core, http }
   }
@@ -171,12 +204,13 @@ export class MemoryBudget {
     // Beyond its fixed share, a heavy publisher may use only the shared memory that messages leave free.
     const spareBytes = Math.max(0, freeSharedBytes - core.retainedBytes)
     const reclaimedBytes = Math.max(0, core.heavyPublisherBytes - maxPublisherMemory - spareBytes)
-    return { bytes, reclaimedBytes }
+    return { bytes, reclaimedBytes, spareSocketBytes: spareBytes * socketBufferShares.spare }
   }
 
   /** How many users and messages fit, and which setting raises each number. */
   get capacity(): Capacity {
-    const { configured, options } = this
+    const { options } = this
+    const configured = this.#configured
     const { core, http } = this.limits
     const ofHeap = options.heapBytes < options.totalBytes / 3 ? settings.heap : settings.memory
     const ofMaxMemory = core.maxMemory === configured.core.maxMemory ? '--max-memory' : ofHeap
@@ -184,6 +218,7 @@ export class MemoryBudget {
     const tenantShare = core.maxTenantShare / 100
     const [users, raiseUsers] = lowestOf([
       [configured.http.maxStreamingConnections * tenantShare, '--max-streaming-connections'],
+      [this.#inFiles.streaming * tenantShare, settings.files],
       [http.maxStreamingConnections * tenantShare, settings.memory],
       [configured.http.maxConnections, '--max-connections'],
       [http.maxConnections, ofHeap],
@@ -225,7 +260,7 @@ export class MemoryBudget {
   }
 
   #computeFixedShares() {
-    const { core, http } = this.configured
+    const { core, http } = this.#configured
     const share = (name: keyof typeof fixedShares): number => Math.floor(this.#availableBytes * fixedShares[name])
     const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * maxHeapShares.unacknowledged)
     const outbound = Math.min(share('outbound'), this.#heapBytes * maxHeapShares.outbound)
@@ -245,7 +280,7 @@ export class MemoryBudget {
   }
 
   #computeCoreLimits(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'maxLastValueBytes'> {
-    const { core } = this.configured
+    const { core } = this.#configured
     const configuredBytes = this.options.retainsAll ? 0 : core.retentionBytes
     return {
       maxMemory: this.#clampBytes('maxMemory', core.maxMemory, this.#heapBytes * maxHeapShares.memory),
@@ -260,7 +295,7 @@ export class MemoryBudget {
    * its memory back to messages. That retention may consist of large messages, with holes between them.
    */
   #divideUsersAndTables(connectionReserveBytes: number): { users: number; maxMessages: number } {
-    const { core, http } = this.configured
+    const { core, http } = this.#configured
     const protectedBytes = Math.min(this.#protectedBytes, core.retentionBytes)
     const leftBytes = this.#availableBytes - connectionReserveBytes - protectedBytes * (1 + wasteShare)
 
@@ -268,28 +303,34 @@ export class MemoryBudget {
     const forUsers = Math.max(leftBytes * tlsUsers.share, this.#sharedBytes * tlsUsers.minShare)
     const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
 
-    const forTables = leftBytes - Math.min(users, http.maxStreamingConnections) * this.#userBytes
+    const forTables =
+      leftBytes - Math.min(users, http.maxStreamingConnections, this.#inFiles.streaming) * this.#userBytes
     const messages = Math.max(forTables / typicalRowBytes, this.#protectedBytes / typical.messageBytes)
     return { users, maxMessages: Math.min(core.maxMessages, Math.floor(messages)) }
   }
 
   #computeConnectionLimits(users: number): Pick<HttpOptions, ConnectionLimit> {
-    const { http } = this.configured
+    const { http } = this.#configured
     const inHeap = Math.floor((this.#heapBytes * maxHeapShares.connections) / costs.subscriber)
-    const maxConnections = this.#clamp('maxConnections', http.maxConnections, inHeap)
+    const { automatic } = this.options
+    const fit = (name: 'maxConnections' | 'maxStreamingConnections', max: number, isAutomatic = false): number =>
+      isAutomatic ? Math.min(http[name], max) : this.#clamp(name, http[name], max)
+
+    const maxConnections = fit('maxConnections', Math.min(inHeap, this.#inFiles.connections), automatic?.connections)
+    const maxStreaming = fit('maxStreamingConnections', Math.min(users, this.#inFiles.streaming), automatic?.streaming)
     const perAddressShare = Math.max(minAddressShare, http.maxConnectionsPerAddress / http.maxConnections)
-    const perAddress = Math.ceil(maxConnections * perAddressShare)
+    const perAddress = Math.ceil(Math.min(http.maxConnections, inHeap) * perAddressShare)
     return {
       maxConnections,
       maxConnectionsPerAddress: this.#clamp('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
       maxUserConnections: Math.min(http.maxUserConnections, users),
-      maxStreamingConnections: this.#clamp('maxStreamingConnections', http.maxStreamingConnections, users),
+      maxStreamingConnections: maxStreaming,
     }
   }
 
   /** Lowers a limit in bytes, but not below the size of one batch, or the node could not accept a valid request. */
   #clampBytes(name: string, configured: number, bytes: number): number {
-    return this.#clamp(name, configured, Math.max(this.configured.http.maxBatchBytes, Math.floor(bytes)))
+    return this.#clamp(name, configured, Math.max(this.#configured.http.maxBatchBytes, Math.floor(bytes)))
   }
 
   /**
@@ -299,6 +340,17 @@ export class MemoryBudget {
     if (configured > max) this.#lowered.push(`${name}: ${configured} to ${max}`)
     return configured > 0 ? Math.min(configured, max) : max
   }
+}
+
+/** Raises the automatic limits on connections: streaming connections follow the memory, and all connections follow those. */
+const scaleConnectionLimits = (limits: Limits, { automatic, hasMemoryLimit, totalBytes }: BudgetOptions): Limits => {
+  const { core, http } = limits
+  const inMemory = automatic?.streaming && hasMemoryLimit ? Math.round(totalBytes / bytesPerStreamingConnection) : 0
+  const maxStreamingConnections = Math.max(http.maxStreamingConnections, inMemory)
+  const added = automatic?.connections ? maxStreamingConnections - httpDefaults.maxStreamingConnections : 0
+  const maxConnections = http.maxConnections + Math.max(0, added)
+  const maxSubscribers = added > 0 ? Math.max(core.maxSubscribers, maxConnections) : core.maxSubscribers
+  return { ...limits, core: { ...core, maxSubscribers }, http: { ...http, maxStreamingConnections, maxConnections } }
 }
 
 type ConnectionLimit = `max${'' | 'User' | 'Streaming'}Connections` | 'maxConnectionsPerAddress'

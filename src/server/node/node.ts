@@ -36,7 +36,7 @@ import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { type Capacity, MemoryBudget } from './memory-budget.js'
 import { Monitor } from './monitor.js'
-import { containerLimit, processMemory } from './process-memory.js'
+import { containerLimit, openFilesLimit, processMemory } from './process-memory.js'
 import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
 import { WebhookSender } from './webhooks.js'
@@ -123,10 +123,14 @@ export class NodeRuntime implements NodeHandle {
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
 
+    const hasMemoryLimit = containerLimit(options.memoryLimit) !== undefined && !parts.isEmbedded
     this.#budget = new MemoryBudget(limits, {
-      ...processMemory(role?.processes),
+      ...processMemory(options.memoryLimit, role?.processes),
+      openFiles: openFilesLimit(),
+      hasMemoryLimit,
+      automatic: { streaming: options.maxStreamingConnections === 0, connections: options.maxConnections === 0 },
       hasTls: secrets.tls !== undefined,
-      retainsAll: options.retentionBytes === 0 && containerLimit() !== undefined && !parts.isEmbedded,
+      retainsAll: options.retentionBytes === 0 && hasMemoryLimit,
       servingProcesses: role ? role.processes - 1 : 1,
     })
     const { http, core } = this.#budget.limits
@@ -479,7 +483,9 @@ export class NodeRuntime implements NodeHandle {
 
   /** Gives retained messages the memory that nothing else uses. */
   #updateRetention(engine: Engine): void {
-    const { bytes, reclaimedBytes } = this.#budget.computeRetention(engine.measureMemory(), this.http.measureMemory())
+    const retention = this.#budget.computeRetention(engine.measureMemory(), this.http.measureMemory())
+    const { bytes, reclaimedBytes, spareSocketBytes } = retention
+    this.http.server.connections.socketBuffers.spareBytes = spareSocketBytes
     if (bytes !== engine.retentionLimit || reclaimedBytes > 0) this.step({ type: 'retain', bytes, reclaimedBytes })
   }
 

@@ -297,9 +297,9 @@ export const minProcessBytes = 384 * 2 ** 20
  * Returns the number of workers to start. `auto` means one process for each core, including the main process, as far as
  * the memory allows.
  */
-export const workerCount = (workers: Options['workers']): number => {
+export const workerCount = (workers: Options['workers'], memoryLimit = 0): number => {
   if (workers !== 'auto') return workers
-  const fitting = Math.max(1, Math.floor(processMemory().totalBytes / minProcessBytes))
+  const fitting = Math.max(1, Math.floor(processMemory(memoryLimit).totalBytes / minProcessBytes))
   return Math.min(availableParallelism(), fitting) - 1
 }
 

@@ -76,16 +76,24 @@ const markingFlag = '--incremental-marking-soft-trigger=80'
  */
 const growthFlag = '--heap-growing-percent=40'
 
+const limitGarbage = (memoryLimit: number | undefined): void => {
+  if (containerLimit(memoryLimit) !== undefined) setFlagsFromString(growthFlag)
+}
+
 /** Starts either a node with all its processes or, if this process is a worker, only that worker. */
 const create = async (flags: StartFlags, startSingleNode: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
-  if (containerLimit() !== undefined) setFlagsFromString(growthFlag)
   try {
-    if (flags.asWorker) return await startWorker()
+    if (flags.asWorker) {
+      const worker = await startWorker()
+      limitGarbage(worker.node.config.options.memoryLimit)
+      return worker
+    }
     const explicitOptions = readOptions(flags, process.env)
+    limitGarbage(explicitOptions.memoryLimit)
     if (!explicitOptions.workers) return { node: await startSingleNode(explicitOptions) }
     const { Workers, workerCount } = await import('../../server/node/workers.js')
-    const count = workerCount(explicitOptions.workers)
+    const count = workerCount(explicitOptions.workers, explicitOptions.memoryLimit)
     if (count === 0) return { node: await startNode(explicitOptions) }
     const workers = await Workers.start(explicitOptions, count)
     return { node: workers.node, workers, started: workers.started }

@@ -6,6 +6,7 @@ import { test } from 'tap'
 import { parse } from 'yaml'
 import { peerDefaults } from '../../../src/server/cluster/mesh/limits.js'
 import { defaults, type Options } from '../../../src/server/config/options.js'
+import { httpDefaults } from '../../../src/server/http/limits.js'
 import type { NodeRuntime } from '../../../src/server/node/node.js'
 import { heapOption } from '../../../src/server/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
@@ -220,7 +221,7 @@ test('compose.yaml: three nodes with valid options that find each other and need
       secrets.map((each) => `/run/secrets/${each}`),
     )
     compare(t, Number.parseInt(stop_grace_period, 10), '>', options.drainTimeout)
-    compare(t, ulimits.nofile, '>', options.maxConnections + peerDefaults.maxLinks)
+    compare(t, ulimits.nofile, '>', httpDefaults.maxConnections + peerDefaults.maxLinks)
     const { CARILLON_AUTH: _, CARILLON_JWT_SECRET_FILE: __, CARILLON_API_KEY_FILE: ___, ...open } = environment
     t.throws(() => optionsOf(command, open), /open to other machines/, 'without auth it refuses to start')
   }

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { peerDefaults } from '../../../src/server/cluster/mesh/limits.js'
 import { defaults } from '../../../src/server/config/options.js'
+import { httpDefaults } from '../../../src/server/http/limits.js'
 import { heapOption } from '../../../src/server/runtime/supervised-process.js'
 import { formatDefaultConfig } from '../../../src/tools/cli/config.js'
 import { compare } from '../../support/compare.js'
@@ -38,7 +39,7 @@ test('the unit reloads by SIGHUP, and allows enough time to drain and enough ope
   t.equal(setting('RestartForceExitStatus'), 'SIGHUP', 'a reload before Node.js has started')
   t.equal(setting('RestartPreventExitStatus'), '2', 'wrong usage')
   compare(t, Number(setting('TimeoutStopSec')), '>', defaults.drainTimeout)
-  compare(t, Number(setting('LimitNOFILE')), '>', defaults.maxConnections + peerDefaults.maxLinks)
+  compare(t, Number(setting('LimitNOFILE')), '>', httpDefaults.maxConnections + peerDefaults.maxLinks)
   t.end()
 })
 

@@ -9,6 +9,7 @@ import type { Limit } from '../../../shared/errors.js'
 import { Quota, SharedLimit } from '../../../shared/quota.js'
 import { type Output, toWritable } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
+import { LinuxTcpQueues } from '../../runtime/tcp-queues.js'
 import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type ClientLogContext, readsTooSlowly } from '../client-events.js'
@@ -17,6 +18,7 @@ import { connectionMemoryFull, createErrorResponse, requestMemoryFull, shedding 
 import type { HttpOptions } from '../limits.js'
 import { Charges, unmeasuredMs } from './charges.js'
 import { type Allocation, ConnectionMemory, connectionCosts, trustedUser } from './memory.js'
+import { SocketBuffers } from './socket-buffers.js'
 
 /**
  * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an SSE response or a WebSocket later.
@@ -183,7 +185,7 @@ export class Connection implements Sheddable {
   /** Closes the connection to free its memory, also if it is already closing gracefully. */
   evict(): void {
     this.shed(connectionMemoryFull)
-    this.socket.destroy()
+    this.all.socketBuffers.abort(this.socket)
   }
 
   /**
@@ -416,7 +418,8 @@ export class Connection implements Sheddable {
   close(): void {
     // Destroy a plain TCP socket that has nothing left to send, which is cheaper than a graceful close and has the same
     // effect. A TLS socket must still send its close_notify alert.
-    if (this.socket instanceof BufferedSocket && this.socket.writableLength === 0) this.destroy()
+    const isFlushed = this.socket instanceof BufferedSocket && this.socket.writableLength === 0
+    if (isFlushed && !this.all.socketBuffers.isWatched) this.destroy()
     else {
       this.end()
       this.socket.destroySoon()
@@ -473,6 +476,7 @@ export class Connections {
   readonly requestMemory: Quota<Charges>
   readonly forwarded = new SharedLimit(Number.POSITIVE_INFINITY, 1)
   readonly accountPrefix: string
+  readonly socketBuffers: SocketBuffers
   readonly #all = new Map<Socket, Connection>()
   /** The connections whose timeout is waiting in the work queue. */
   readonly #expiring = new Set<Connection>()
@@ -498,6 +502,7 @@ export class Connections {
     clientPort?: Connections,
   ) {
     this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
+    this.socketBuffers = clientPort?.socketBuffers ?? new SocketBuffers(options, () => new LinuxTcpQueues())
     this.accountPrefix = clientPort ? 'health ' : ''
     this.requestMemory = new Quota(options.maxRequestMemoryBytes, { maxTenantShare: 100 * maxClientShare })
     this.unsent = new SharedLimit(options.maxOutboundTotalBytes, maxClientShare)
@@ -628,6 +633,7 @@ export class Connections {
   }
 
   destroy(): void {
+    this.socketBuffers.close()
     for (const socket of [...this.#all.keys(), ...this.#lingering]) socket.destroy()
   }
 
@@ -636,6 +642,7 @@ export class Connections {
     const connection = this.#all.get(socket)
     if (!connection) return
     this.#all.delete(socket)
+    this.socketBuffers.remove(socket)
     if (connection.allocation) this.memory.free(connection.allocation)
     if (!connection.exceededLimit) this.release(connection.address)
     connection.abandon()

@@ -9,6 +9,7 @@ import type { PortContext } from '../base-request.js'
 import { connectionMemoryFull, shedding, throttling } from '../errors.js'
 import { anonymousAccount, isFree, unmeasuredMs } from './charges.js'
 import { type Allocation, type ConnectionMemory, connectionCosts } from './memory.js'
+import type { SocketBuffers } from './socket-buffers.js'
 import { splitLargeWrites } from './tls-writes.js'
 
 /**
@@ -61,6 +62,7 @@ export class Handshakes {
     tls: Tls,
     private readonly context: Pick<PortContext, 'options' | 'counters' | 'workQueue'>,
     private readonly memory: ConnectionMemory,
+    private readonly socketBuffers: Pick<SocketBuffers, 'add' | 'remove'>,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPortOptions(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
@@ -91,6 +93,7 @@ export class Handshakes {
     }
     const allocation = this.memory.allocate({ account, evict }, connectionCosts.plain)
     const handshake = { ...given, allocation }
+    this.socketBuffers.add(socket, socket, address, allocation)
 
     // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
     this.#open.get(endpoints)?.onAbandoned()
@@ -103,6 +106,7 @@ export class Handshakes {
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
       this.memory.free(allocation)
+      this.socketBuffers.remove(socket)
       if (this.#open.get(endpoints) !== handshake) return
       this.#open.delete(endpoints)
       handshake.onAbandoned()
@@ -147,6 +151,7 @@ export class Handshakes {
     splitLargeWrites(socket)
     // From here on, the `Connection` counts the socket's memory.
     this.memory.free(handshake.allocation)
+    this.socketBuffers.remove(handshake.socket)
     handshake.onSecure(socket)
   }
 

@@ -9,6 +9,7 @@ import { sliceFairly } from '../../runtime/fair-slices.js'
 import type { Identity } from '../access/authenticator.js'
 import type { PortContext } from '../base-request.js'
 import { readingMs, smallUnsentBytes } from '../connections/connection.js'
+import type { SocketBuffers } from '../connections/socket-buffers.js'
 import { createErrorResponse, toErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import { isUnready, type NodeHandle } from '../node-handle.js'
@@ -64,6 +65,7 @@ export class PushRegistry {
   /** The metrics counters of each transport, by the transport's name. */
   readonly counts = new Map<string, TransportCounts>()
   readonly compressor: Compressor
+  readonly socketBuffers: SocketBuffers
   #opened = 0
   #slow = 0
   readonly #connections = new Set<PushConnection>()
@@ -93,6 +95,7 @@ export class PushRegistry {
     this.node = context.node
     this.options = context.options
     this.compressor = new Compressor(context.options)
+    this.socketBuffers = context.connections.socketBuffers
     this.#quota = new Quota(context.options.maxStreamingConnections, context.options)
   }
 
@@ -226,15 +229,24 @@ export class PushRegistry {
   /**
    * Makes a large delivery wait until the next periodic check, and returns true, if the memory for unread deliveries is
    * full. Subscribers with different subscription numbers get different frames, so one broadcast could otherwise take a
-   * buffer for each of them. Small deliveries never wait, so that slow readers cannot stall the other clients.
+   * buffer for each of them. Small deliveries wait only while the kernel's buffers are full, which closing the
+   * connections of slow readers soon ends.
    */
   postponeIfFull(subscription: PushSubscription, { messages }: Delivery): boolean {
     const usedBytes = this.context.connections.unsentCopyBytes + this.compressor.bytes
-    if (usedBytes < this.options.maxOutboundTotalBytes) return false
+    const isFull = usedBytes >= this.options.maxOutboundTotalBytes
+    if (!isFull && !this.socketBuffers.isCrowded) return false
+
     const bytes = messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
-    if (bytes <= smallUnsentBytes) return false
-    this.#postponed.add(subscription)
-    return true
+    const isLarge = bytes > smallUnsentBytes
+    const mustWait = (isFull && isLarge) || !this.socketBuffers.admits(isLarge, this.#resumePostponed)
+    if (mustWait) this.#postponed.add(subscription)
+    return mustWait
+  }
+
+  readonly #resumePostponed = (): void => {
+    for (const subscription of this.#postponed) this.resumeSoon(subscription)
+    this.#postponed.clear()
   }
 
   /**
@@ -286,8 +298,7 @@ export class PushRegistry {
     const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked))
     for (const { items, principal } of slices) this.#defer(items, () => this.#runChecks(items), principal)
 
-    for (const subscription of this.#postponed) this.resumeSoon(subscription)
-    this.#postponed.clear()
+    this.#resumePostponed()
   }
 
   /** Sets how early pings are sent, given how late this periodic check is. */

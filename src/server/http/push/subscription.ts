@@ -8,6 +8,7 @@ import type { Delivery, Effect, From, Membership } from '../../../core/step.js'
 import { type Output, Rope, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
+import type { SocketBuffers } from '../connections/socket-buffers.js'
 import { createErrorResponse, type ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import type { NodeHandle, ResultHandler } from '../node-handle.js'
@@ -70,6 +71,7 @@ export interface SubscriptionScheduler {
   readonly node: NodeHandle
   readonly options: HttpOptions
   readonly nowMs: number
+  readonly socketBuffers: Pick<SocketBuffers, 'onWrite' | 'isCrowded'>
   isBacklogged(subscription: PushSubscription): boolean
   postponeIfFull(subscription: PushSubscription, delivery: Delivery): boolean
   resumeSoon(subscription: PushSubscription): void
@@ -429,7 +431,9 @@ export class PushSubscription implements ResultHandler {
    */
   #deliverEphemeral(delivery: Delivery): void {
     const { socket, writtenMs } = this
-    const hasMemory = this.request.context.connections.unsentCopyBytes < this.#scheduler.options.maxOutboundTotalBytes
+    const { options, socketBuffers } = this.#scheduler
+    const { unsentCopyBytes } = this.request.context.connections
+    const hasMemory = unsentCopyBytes < options.maxOutboundTotalBytes && !socketBuffers.isCrowded
     const keepsUp = socket.writableLength <= maxUnsentBeforeEphemeral && !this.#scheduler.isBacklogged(this)
     const window = this.#connection.transport.getOrCreateEphemeralWindow?.()
     if (!this.isCurrent || !keepsUp || !hasMemory || window?.isFull) return
@@ -457,6 +461,7 @@ export class PushSubscription implements ResultHandler {
     const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
     if (body.length > 0) socket.write(toWritable(body), 'latin1')
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength, copyBytes)
+    this.#scheduler.socketBuffers.onWrite(body.length)
     return body.length
   }
 }

@@ -25,6 +25,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
     { cert: '', key: '' },
     { options, counters, workQueue },
     new ConnectionMemory(options),
+    { add() {}, remove() {} },
   )
   let remotePort = 0
   const connect = (address: string): Socket => {

@@ -19,7 +19,8 @@ const open = (t: Test, from: From) => {
     cork() {},
     uncork() {},
   }
-  const connections = { unsent: { used: 0 }, unsentCopyBytes: 0, isBacklogged: () => true }
+  const socketBuffers = { isCrowded: false, onWrite() {}, admits: () => true }
+  const connections = { unsent: { used: 0 }, unsentCopyBytes: 0, isBacklogged: () => true, socketBuffers }
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { node, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
   const pushRegistry = new PushRegistry(context as never)

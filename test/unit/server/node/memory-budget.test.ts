@@ -15,7 +15,9 @@ const mib = 2 ** 20
 
 const budgetOf = (gib: number, options: Partial<Options> = {}, more: Partial<BudgetOptions> = {}): MemoryBudget => {
   const memory = { heapBytes: gib * 2 ** 29, totalBytes: gib * 2 ** 30, retainsAll: !options.retentionBytes }
-  return new MemoryBudget(limitsFor({ ...defaults, ...options }), { ...memory, ...more })
+  const automatic = { streaming: !options.maxStreamingConnections, connections: !options.maxConnections }
+  const given = { ...memory, automatic, hasMemoryLimit: true, ...more }
+  return new MemoryBudget(limitsFor({ ...defaults, ...options }), given)
 }
 
 const empty = {
@@ -99,9 +101,38 @@ test('a given --retention-bytes is an upper bound, and last values do not follow
 
 test('limits are lowered to the memory of the process, and the log says so', (t) => {
   t.has(budgetOf(1).limits.http, { maxConnections: 48_000, maxStreamingConnections: 12_000 })
-  const { limits, reports } = budgetOf(0.5, { retentionBytes: 1024 * mib })
+  const { limits, reports } = budgetOf(0.5, { retentionBytes: 1024 * mib, maxConnections: 48_000 })
   compare(t, limits.http.maxConnectionsPerAddress, '<', limits.http.maxConnections / 2)
   t.match(JSON.stringify(reports), /limits_exceed_memory.*retentionBytes.*maxConnections.*capacity/)
+  t.end()
+})
+
+test('unless they are set, the limits on connections follow the memory and the open files', (t) => {
+  const limitsOf = ({ limits: { http } }: MemoryBudget) => [http.maxStreamingConnections, http.maxConnections]
+  t.strictSame(limitsOf(budgetOf(4)), [48_000, 84_000])
+  t.strictSame(limitsOf(budgetOf(4, {}, { hasMemoryLimit: false })), [12_000, 48_000])
+  t.strictSame(limitsOf(budgetOf(4, { maxStreamingConnections: 100 })), [100, 48_000])
+  t.strictSame(limitsOf(budgetOf(4, { maxStreamingConnections: 60_000 })), [60_000, 96_000])
+  t.strictSame(limitsOf(budgetOf(4, { maxConnections: 100 })), [48_000, 100])
+  t.strictSame(limitsOf(budgetOf(4, {}, { openFiles: 11_024 })), [9000, 10_000])
+  t.strictSame(limitsOf(budgetOf(4, {}, { openFiles: 400 })), [270, 300])
+  t.equal(budgetOf(8).limits.core.maxSubscribers, 132_000)
+
+  const loweredOf = (options: Partial<Options>) => JSON.stringify(budgetOf(4, options, { openFiles: 4096 }).reports)
+  t.notMatch(loweredOf({}), 'maxConnections')
+  t.match(loweredOf({ maxConnections: 5000 }), 'maxConnections: 5000 to 3072')
+  t.end()
+})
+
+test('socket buffers get a fixed share, and half of the shared memory that is free', (t) => {
+  const budget = budgetOf(1)
+  const spareMib = (retainedBytes: number): number => {
+    const core = { ...empty, retainedBytes, contentBytes: retainedBytes }
+    return Math.floor(budget.computeRetention(core, { userBytes: 0, transitBytes: 0 }).spareSocketBytes / mib)
+  }
+  t.equal(Math.floor(budget.limits.http.maxSocketBufferBytes / mib), 51)
+  t.equal(spareMib(0), Math.floor(limitWith({}) / 2))
+  t.equal(spareMib(600 * mib), 0)
   t.end()
 })
 
@@ -115,11 +146,12 @@ test('a small connection limit per address is unchanged, and a large one shrinks
 })
 
 test('the capacity names the setting that limits each figure', (t) => {
-  const many = { maxStreamingConnections: 100_000 }
+  const many = { maxStreamingConnections: 100_000, maxConnections: 48_000 }
   const cases = [
     [budgetOf(1), '--max-streaming-connections', 'the memory limit'],
     [budgetOf(1, { retentionBytes: 2048 * mib }, { hasTls: true }), 'the memory limit', 'the memory limit'],
     [budgetOf(4, many, { retainsAll: false }), '--max-connections', '--retention-bytes'],
+    [budgetOf(1, {}, { openFiles: 4096 }), 'the limit of open files', 'the memory limit'],
     [budgetOf(4, { maxMemory: 16 * mib }), '--max-memory', '--max-memory'],
     [budgetOf(4, many, { heapBytes: 128 * mib }), 'the heap size', 'the heap size'],
   ] as const
@@ -146,7 +178,7 @@ test('the chart and the Compose files have memory for the users that the sizing 
   const read = (path: string) => parse(readFileSync(path, 'utf8'))
   const usersOf = (limit: string, hasTls: boolean): number =>
     budgetOf(Number(/^(\d+)(g|Gi)$/.exec(limit)?.[1]), {}, { hasTls }).capacity.users
-  t.equal(usersOf(read('docs/deploy/helm/values.yaml').resources.limits.memory, true), 10_800)
+  compare(t, usersOf(read('docs/deploy/helm/values.yaml').resources.limits.memory, true), '>=', 10_800)
   for (const path of ['compose.yaml', 'docs/deploy/compose.jetstream.yaml'])
     t.equal(usersOf(read(path)['x-node'].mem_limit, false), 10_800, path)
   t.end()

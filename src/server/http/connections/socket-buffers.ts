@@ -1,0 +1,293 @@
+// Keeps the data in the kernel's buffers of a port's sockets within its budget.
+//
+// A write succeeds as soon as the kernel has copied it, and the kernel takes megabytes for each socket. That memory counts
+// against the container, although the process does not see it. Node.js cannot limit the size of a TCP socket's buffers, so
+// the node measures them. `../README.md` has the rules.
+import type { Socket } from 'node:net'
+import type { TcpQueue, TcpQueues } from '../../runtime/tcp-queues.js'
+import type { HttpOptions } from '../limits.js'
+import { type Allocation, trustedUser } from './memory.js'
+
+/**
+ * The thresholds, as fractions of the budget.
+ * - `watched`: from here on, the sockets are measured one by one, and none is closed with data left in it.
+ * - `crowded`: large deliveries wait. Heavy and slow clients lose connections, until only `relieved` is used.
+ * - `full`: all deliveries wait.
+ * - `overfull`: any client loses connections, until only `full` is used.
+ * - `heavy`: what one user may hold while the buffers are crowded. All anonymous clients count as one user.
+ * - `growth`: the sockets are measured again as soon as the host's TCP memory has grown by this much.
+ * - `sample`: the host's TCP memory is read each time that this much has been written.
+ */
+export const socketBufferShares = {
+  watched: 0.2,
+  relieved: 0.3,
+  crowded: 0.4,
+  full: 0.6,
+  overfull: 0.8,
+  heavy: 0.1,
+  growth: 0.2,
+  sample: 0.025,
+}
+
+/**
+ * While the port has connections, the host's TCP memory is read every `sampleMs`. Unless it grows, measuring the sockets
+ * takes at most `maxCpuShare` of the time.
+ */
+export const socketBufferPace = { sampleMs: 50, maxCpuShare: 0.05 }
+
+/** A connection, or its TLS handshake. */
+interface Tracked {
+  /** The socket that the port reads and writes. */
+  readonly socket: Socket
+  /** The same socket, or the one beneath its TLS. */
+  readonly tcp: Socket
+  readonly address: string
+  readonly allocation: Allocation
+  /** What the port had written at some time. A client is slow if it has not acknowledged that within `slowMs`. */
+  mark: { readonly writtenBytes: number; readonly ms: number } | undefined
+}
+
+/** A connection with data in its buffers. */
+interface Holder {
+  readonly tracked: Tracked
+  readonly bytes: number
+  readonly sendBytes: number
+}
+
+export class SocketBuffers {
+  /** The memory that the buffers may take beyond `maxSocketBufferBytes`, because nothing else needs it now. */
+  spareBytes = 0
+  /** An upper estimate of the data in the buffers. */
+  bytes = 0
+  readonly #ports = new Set<number>()
+  readonly #tracked = new Map<Socket, Tracked>()
+  /** The sockets that have ended gracefully, and stay open until their data is known to be acknowledged. */
+  readonly #closing = new Set<Socket>()
+  /** Replaces `destroy` of all tracked sockets. */
+  readonly #destroy: (this: Socket, error?: Error) => Socket
+  #queues: TcpQueues | undefined
+  #hostBytes = 0
+  #measuredBytes = 0
+  /** The sum of all increases of `#hostBytes` since `#measuredBytes` was measured. */
+  #grownBytes = 0
+  #unsampledBytes = 0
+  #nextMeasureMs = 0
+  #onRelieved: (() => void) | undefined
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(
+    private readonly options: Pick<HttpOptions, 'maxSocketBufferBytes' | 'slowMs'>,
+    private readonly openQueues: () => TcpQueues,
+  ) {
+    const close = (socket: Socket, error?: Error): void => this.#close(socket, error)
+    this.#destroy = function (error) {
+      close(this, error)
+      return this
+    }
+  }
+
+  /** True if closing a socket could leave data in the kernel for which there is no memory. */
+  get isWatched(): boolean {
+    return this.bytes >= this.#limit('watched')
+  }
+
+  get isCrowded(): boolean {
+    return this.bytes > this.#limit('crowded')
+  }
+
+  /** Starts to measure the sockets of this local port. */
+  addPort(port: number): void {
+    this.#queues ??= this.openQueues()
+    this.#ports.add(port)
+  }
+
+  /** Tracks a connection until `remove` is called. `tcp` is the socket that the port has accepted. */
+  add(socket: Socket, tcp: Socket, address: string, allocation: Allocation): void {
+    this.#tracked.set(socket, { socket, tcp, address, allocation, mark: undefined })
+    socket.destroy = this.#destroy
+    this.#timer ??= setInterval(() => this.check(performance.now()), socketBufferPace.sampleMs).unref()
+  }
+
+  remove(socket: Socket): void {
+    this.#tracked.delete(socket)
+    this.#closing.delete(socket)
+  }
+
+  /** True if a delivery may be written now. Otherwise the latest `onRelieved` is called when it may. */
+  admits(isLarge: boolean, onRelieved: () => void): boolean {
+    const isAdmitted = this.bytes <= this.#limit(isLarge ? 'crowded' : 'full')
+    if (!isAdmitted) this.#onRelieved = onRelieved
+    return isAdmitted
+  }
+
+  /** Must be called after writing a response or a delivery, because one broadcast can fill the buffers between two checks. */
+  onWrite(bytes: number): void {
+    this.#unsampledBytes += bytes
+    if (this.#unsampledBytes >= this.#limit('sample')) this.#sample(performance.now())
+  }
+
+  /** The periodic check. */
+  check(nowMs: number): void {
+    this.#sample(nowMs)
+    if (!this.isWatched) this.#releaseClosing(new Set())
+    if (!this.isCrowded) {
+      this.#onRelieved?.()
+      this.#onRelieved = undefined
+    }
+    if (this.#tracked.size > 0) return
+    clearInterval(this.#timer)
+    this.#timer = undefined
+  }
+
+  /** Closes a socket immediately, even if it has ended gracefully. */
+  abort(socket: Socket): void {
+    const tracked = this.#tracked.get(socket)
+    if (tracked && this.isWatched) this.#reset(tracked)
+    else destroyNow(socket)
+  }
+
+  /** Stops measuring. From now on, sockets close as usual. */
+  close(): void {
+    this.#queues?.close()
+    this.#queues = undefined
+    this.bytes = 0
+    this.#releaseClosing(new Set())
+  }
+
+  #limit(name: keyof typeof socketBufferShares): number {
+    return (this.options.maxSocketBufferBytes + this.spareBytes) * socketBufferShares[name]
+  }
+
+  /**
+   * Updates the estimate from the host's TCP memory, which includes that of other ports and programs. Only if that is
+   * high are the sockets measured one by one.
+   */
+  #sample(nowMs: number): void {
+    this.#unsampledBytes = 0
+    const queues = this.#queues
+    if (!queues) return
+
+    const hostBytes = queues.measureHost()
+    this.#grownBytes += Math.max(0, hostBytes - this.#hostBytes)
+    this.#hostBytes = hostBytes
+    this.bytes = Math.min(hostBytes, this.#measuredBytes + this.#grownBytes)
+    const isDue = nowMs >= this.#nextMeasureMs || this.#grownBytes >= this.#limit('growth')
+    if (!isDue || hostBytes < this.#limit('watched')) return
+
+    const startMs = performance.now()
+    this.#measure(queues.list(this.#ports), nowMs)
+    const pauseMs = (performance.now() - startMs) / socketBufferPace.maxCpuShare
+    this.#nextMeasureMs = nowMs + Math.max(socketBufferPace.sampleMs, pauseMs)
+    this.#hostBytes = queues.measureHost()
+    this.#grownBytes = 0
+    this.#measuredBytes = this.bytes
+  }
+
+  /** Sets `bytes` from the sockets' queues, and closes connections if that is too much. */
+  #measure(queues: readonly TcpQueue[], nowMs: number): void {
+    const holders = this.#findHolders(queues)
+    // Nothing can free the data of orphans, which a crashed node may have left. So it must not stop deliveries.
+    const orphanBytes = sumOf(queues.filter(({ isOrphan }) => isOrphan).map(bytesOf))
+    this.bytes = Math.min(orphanBytes, this.#limit('watched')) + sumOf(holders.map(({ bytes }) => bytes))
+
+    // The kernel counts the end of the stream as one byte.
+    const sending = holders.filter(({ sendBytes }) => sendBytes > 1)
+    this.#releaseClosing(new Set(sending.map(({ tracked }) => tracked.socket)))
+    const slow = sending.filter((holder) => this.#isSlow(holder, nowMs))
+    if (!this.isCrowded) return
+
+    this.#evictHeavy(holders)
+    this.#evictDownTo('relieved', slow)
+    if (this.bytes > this.#limit('overfull')) this.#evictDownTo('full', holders)
+  }
+
+  /** Returns the connections that have data in their buffers, the largest first. */
+  #findHolders(queues: readonly TcpQueue[]): readonly Holder[] {
+    const remotePorts = new Set(queues.map(({ remotePort }) => remotePort))
+    const byEnds = new Map(queues.map((each) => [`${each.localPort} ${each.remoteAddress} ${each.remotePort}`, each]))
+    const holders: Holder[] = []
+    for (const tracked of this.#tracked.values()) {
+      const { tcp, address } = tracked
+      if (!remotePorts.has(tcp.remotePort ?? 0)) continue
+      const [addressWithoutZone] = address.split('%')
+      const queue = byEnds.get(`${tcp.localPort} ${addressWithoutZone} ${tcp.remotePort}`)
+      if (queue) holders.push({ tracked, bytes: bytesOf(queue), sendBytes: queue.sendBytes })
+    }
+    return holders.sort((a, b) => b.bytes - a.bytes)
+  }
+
+  /** True if the client has not acknowledged what was in its buffer `slowMs` ago. Also updates its `mark`. */
+  #isSlow({ tracked, sendBytes }: Holder, nowMs: number): boolean {
+    const { socket, mark } = tracked
+    const writtenBytes = socket.bytesWritten - socket.writableLength
+    const hasPassedMark = !mark || writtenBytes - sendBytes >= mark.writtenBytes
+    if (hasPassedMark) tracked.mark = { writtenBytes, ms: nowMs }
+    return !hasPassedMark && nowMs - mark.ms >= this.options.slowMs
+  }
+
+  /** Closes the largest connection of whichever user holds the most, as long as that is more than a user's share. */
+  #evictHeavy(holders: readonly Holder[]): void {
+    const bytesByUser = new Map<string | undefined, number>()
+    const excess: (Holder & { readonly withSmaller: number })[] = []
+    for (const holder of holders.toReversed()) {
+      const { user } = holder.tracked.allocation
+      const withSmaller = (bytesByUser.get(user) ?? 0) + holder.bytes
+      bytesByUser.set(user, withSmaller)
+      if (user !== trustedUser && withSmaller > this.#limit('heavy')) excess.push({ ...holder, withSmaller })
+    }
+    excess.sort((a, b) => b.withSmaller - a.withSmaller)
+    this.#evictDownTo('relieved', excess)
+  }
+
+  #evictDownTo(level: keyof typeof socketBufferShares, holders: readonly Holder[]): void {
+    for (const { tracked, bytes } of holders) {
+      if (this.bytes <= this.#limit(level)) return
+      if (!this.#tracked.has(tracked.socket)) continue
+      this.bytes -= bytes
+      this.#reset(tracked)
+      // This may run in the middle of a write, so the connection's handler learns of its end later.
+      process.nextTick(() => tracked.allocation.owner.evict())
+    }
+  }
+
+  /**
+   * Handles each call of a socket's `destroy`. The kernel would keep the data of a closed socket, and nothing could free
+   * it. So while the buffers are watched, a graceful close waits until its data is acknowledged, and any other resets.
+   */
+  #close(socket: Socket, error: Error | undefined): void {
+    const tracked = this.#tracked.get(socket)
+    const isGraceful = socket.writableFinished && !error
+    if (!tracked || !this.isWatched) destroyNow(socket, error)
+    else if (isGraceful) this.#closing.add(socket)
+    else this.#reset(tracked)
+  }
+
+  /** Completes the graceful close of all sockets that are not `sending`. */
+  #releaseClosing(sending: ReadonlySet<Socket>): void {
+    for (const socket of this.#closing) {
+      if (sending.has(socket)) continue
+      this.remove(socket)
+      socket.destroy()
+    }
+  }
+
+  /** Closes a connection with a TCP reset, which frees its buffers. */
+  #reset({ socket, tcp }: Tracked): void {
+    this.remove(socket)
+    // libuv cannot reset a socket in the moment in which it shuts down its sending side, and would leak it.
+    const isShuttingDown = socket.writableEnded && !socket.writableFinished && socket.writableLength === 0
+    const reset = (): void => {
+      if (!tcp.destroyed) tcp.resetAndDestroy()
+      socket.destroy()
+    }
+    if (isShuttingDown && !socket.errored) setImmediate(() => setImmediate(reset))
+    else reset()
+  }
+}
+
+/** Calls the `destroy` that `SocketBuffers.add` has replaced. */
+const destroyNow = (socket: Socket, error?: Error): void => Object.getPrototypeOf(socket).destroy.call(socket, error)
+
+const bytesOf = ({ sendBytes, receiveBytes }: TcpQueue): number => sendBytes + receiveBytes
+
+const sumOf = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0)
