@@ -401,16 +401,17 @@ export class Engine {
   /** Returns the memory that the core holds, from which the node computes the input `retain`. */
   measureMemory(): CoreMemory {
     const { memory, eviction, dedupQuotas, heavySubscriberBytes, heavyPublisher } = this.#usage
-    const { stores, staging } = this.#log
+    const { stores, staging, pages } = this.#log
     const recordStores = stores.map(({ orderedLog }) => orderedLog.records).concat(staging?.records ?? [])
     const messages = stores.reduce((sum, { channels }) => sum + channels.count, 0)
     // The tables already include `costs.message`. The remaining heap holds attributes and publishers' accounts.
     const extraHeapBytes = Math.max(0, eviction.total.heap - messages * costs.message)
+    const pageBytes = pages?.bytes ?? 0
     const dedupBytes = (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap
     return {
       retainedBytes: eviction.total.bytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
-      contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes),
+      contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes + pageBytes),
       clientBytes: memory.used + dedupBytes + this.#ephemeral.bytes,
       heavySubscriberBytes,
       heavyPublisherBytes: heavyPublisher.measure(),

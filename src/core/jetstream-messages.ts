@@ -176,6 +176,11 @@ export type LogRequest =
       readonly epoch: number
       readonly from: JetStreamStart
     }
+  /**
+   * Fetches one page of the messages that a `read` would deliver. Unlike a `read`, it makes NATS send a bounded number
+   * of bytes. The response is `loaded` or `broken`.
+   */
+  | { readonly type: 'load'; readonly tenant: string; readonly epoch: number; readonly from: JetStreamStart }
   /** Stores a batch as one JetStream message. The response is `stored` or `store_failed`. */
   | {
       readonly type: 'store'
@@ -223,23 +228,26 @@ export type LogEvent =
 /** An event from JetStream that concerns one tenant. */
 export type TenantEvent = { readonly tenant: string } & TenantEventDetails
 
+/** Where a new consumer starts. */
+export interface ConsumerStart {
+  readonly epoch: number
+  readonly stream: NodeId
+  /** Delivery starts at this sequence number, or at the next message that exists. */
+  readonly from: number
+  /** The number of messages that were already waiting to be delivered. */
+  readonly pending: number
+  /** The time at which the read began, by the clock of the NATS servers. */
+  readonly serverMs: number
+}
+
 type TenantEventDetails =
   /** The response to an `open` request. `stream` is undefined if the tenant has no JetStream stream. */
   | { readonly type: 'opened'; readonly stream: JetStreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
-  /**
-   * The response to a `read` request: delivery starts at sequence number `from`, or at the next message that exists.
-   * `pending` is the number of messages that were already waiting to be delivered.
-   */
-  | {
-      readonly type: 'reading'
-      readonly epoch: number
-      readonly stream: NodeId
-      readonly from: number
-      readonly pending: number
-      /** The time at which the read began, by the clock of the NATS servers. */
-      readonly serverMs: number
-    }
+  /** The response to a `read` request. */
+  | ({ readonly type: 'reading' } & ConsumerStart)
+  /** The response to a `load` request, with the first of the `pending` messages. */
+  | ({ readonly type: 'loaded'; readonly messages: readonly Delivery[] } & ConsumerStart)
   | { readonly type: 'arrived'; readonly epoch: number; readonly messages: readonly Delivery[] }
   /**
    * A heartbeat from the server, sent when there are no new messages. `delivery` is the counter of the last delivered

@@ -22,6 +22,8 @@ export interface ReplicatedLog {
   readonly stores: readonly MessageStore[]
   /** The records that were copied from other nodes, and have not entered a store yet. JetStream has none. */
   readonly staging?: { readonly records: RecordStore }
+  /** The pages that are on their way from NATS. Only JetStream has them. */
+  readonly pages?: { readonly bytes: number }
   /** The last values that the state file saves and restores. Undefined unless this node is a member of the mesh. */
   readonly durable: SavedState | undefined
   /** The wall clock, corrected if it is behind that of most members. Only a member knows the clocks of others. */

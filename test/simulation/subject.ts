@@ -4,6 +4,7 @@ import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
 import { retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
+import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
 import * as latest from '../scenarios/latest-write.js'
@@ -37,6 +38,7 @@ export const scenarios = {
   ...stateFile,
   ...purges,
   ...jetStreamPurges,
+  ...jetStreamLoads,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

@@ -32,6 +32,10 @@ export const containerEnv = (mib: number, nodeOptions = ''): NodeJS.ProcessEnv =
   }
 }
 
+/** Returns the most resident memory that a process has had, as the kernel has recorded it, in MiB. */
+export const peakMibOf = ({ pid }: TestProcess): number =>
+  Math.ceil(Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024)
+
 interface Setup {
   readonly mib: number
   readonly hasTls: boolean
@@ -103,11 +107,8 @@ export class ContainerNode {
     return until('the node reports its status', () => this.process.status())
   }
 
-  /** The most resident memory that the process has had, as the kernel has recorded it, in MiB. */
   get peakMib(): number {
-    return Math.ceil(
-      Number(/VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${this.process.pid}/status`, 'utf8'))?.[1]) / 1024,
-    )
+    return peakMibOf(this.process)
   }
 
   /** The container's memory now, with its socket buffers, in MiB. */

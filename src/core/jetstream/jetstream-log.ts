@@ -18,6 +18,7 @@ import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import type { Publish, Subscribe, Subscriber } from '../step.js'
+import { PageQueue } from './page-queue.js'
 import { JetStreamTenant } from './tenant.js'
 import type { SharedState } from './tenant-context.js'
 
@@ -87,6 +88,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   readonly presenceTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 } satisfies CounterValues
   readonly unconfirmed = { bytes: 0 }
+  readonly pages: PageQueue
   /** The open tenants by name, including the internal tenants that hold presence leases. */
   readonly #tenants = new Map<string, JetStreamTenant>()
   /**
@@ -115,6 +117,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 
   constructor(readonly context: LogContext) {
     this.now = context.now
+    this.pages = new PageQueue(context.results)
     this.#outage = { reason: 'no connection has succeeded yet', sinceMs: Number.NEGATIVE_INFINITY }
   }
 
@@ -375,6 +378,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         this.#wasConnected = true
         this.#connectedMs = this.now.ms
         this.#nodes.announce(this.now.ms)
+        this.pages.onConnected()
         for (const { reader } of this.#useAllTenants()) reader.open()
         if (this.context.options.hasUsers) this.#useTenant(revocationTenant)
         break
@@ -391,6 +395,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         break
       }
       default:
+        this.pages.onEvent(event)
         this.#dispatchToTenant(event)
     }
   }
@@ -448,6 +453,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   /** Runs the timers of all tenants, closes the idle tenants, and checks whether start-up is complete. */
   #tick(): void {
     this.#nodes.tick(this.now.ms)
+    this.pages.tick()
     this.#nextMs = Number.POSITIVE_INFINITY
     for (const tenant of this.#useAllTenants()) tenant.tick()
     for (const tenant of this.#publicTenants) {
@@ -480,6 +486,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     if (tenant.leases) this.#close(tenant.leases)
     tenant.admission.expire(Number.POSITIVE_INFINITY)
     tenant.reset()
+    for (const reader of [tenant.reader, tenant.history, tenant.saver]) this.pages.cancel(reader)
     this.#tenants.delete(tenant.name)
     this.#awaited.delete(tenant)
     this.sendRequest({ type: 'close', tenant: tenant.name })

@@ -2,8 +2,17 @@
 // feeds the reader with the events from NATS, and asks it whether subscribers may be served. The reader passes on every
 // stream message exactly once and in order, or reports the message as deleted.
 import { describeTenant, kindOf } from '../channels/names.js'
-import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
+import type {
+  ConsumerStart,
+  Delivery,
+  JetStreamDescription,
+  JetStreamStart,
+  LogRequest,
+  SavedValue,
+  TenantEvent,
+} from '../jetstream-messages.js'
 import type { JetStreamStatus } from '../status.js'
+import type { PageReader } from './page-queue.js'
 import { RetransmissionTimeout } from './retransmission-timeout.js'
 import type { TenantContext } from './tenant-context.js'
 import { endOf } from './tenant-log.js'
@@ -52,6 +61,11 @@ export const slowLoadMs = 2000
 export const missingMs = 4000
 /** A node's copy is stale if it is older than this, which is two heartbeats of the consumer. */
 const staleMs = 2000
+/**
+ * A JetStream stream of at most this many bytes is loaded without pages. Even if all open tenants and their leases load
+ * that much together, it fits into the buffer of NATS.
+ */
+export const maxUnpagedBytes = 4096
 
 interface SavedValues {
   /**
@@ -78,6 +92,7 @@ interface StreamConflict {
 }
 
 interface JetStreamListener extends TenantContext {
+  readonly isAwaited: boolean
   /** Called when the JetStream stream has been deleted, and possibly replaced by a new one. */
   reset(): void
   /** Called with each JetStream message in order. `ageMs` is the time since the stream stored it. */
@@ -93,8 +108,11 @@ interface JetStreamListener extends TenantContext {
  * Follows a JetStream stream in order through a NATS consumer. If the consumer fails, a new one starts after the last
  * message read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has
  * deleted it.
+ *
+ * A read has up to three phases: it fetches the saved values, loads the backlog, and then starts the consumer. The
+ * first two go page by page through `PageQueue`, because NATS would send a consumer up to 32 MiB at a time.
  */
-export class JetStreamReader {
+export class JetStreamReader implements PageReader {
   state: JetStreamStatus['state'] = 'opening'
   /**
    * The JetStream stream's state at the last check. Undefined before the first check, and if the tenant has no stream.
@@ -165,6 +183,8 @@ export class JetStreamReader {
    * them.
    */
   #completeFromMs = 0
+  /** Requests the page for which this reader is waiting in `PageQueue`. Undefined if it is not waiting. */
+  #queuedRequest: (() => void) | undefined
   #streamConflict: StreamConflict | undefined
   readonly #timeout = new RetransmissionTimeout()
 
@@ -182,6 +202,17 @@ export class JetStreamReader {
   get hasValues(): boolean {
     const { name, log } = this.tenant
     return kindOf(name) === 'revocations' || log.store.channels.lastValues.isInUse || this.stream?.hasMarkers === true
+  }
+
+  get isAwaited(): boolean {
+    return this.tenant.isAwaited
+  }
+
+  /** The size of the unread messages, if they are as large as the stream's average message. */
+  get remainingBytes(): number {
+    const { first = 1, last = 0, bytes = 0 } = this.stream ?? {}
+    const unread = last + 1 - Math.max(first, this.next)
+    return unread > 0 ? (bytes * unread) / (last + 1 - first) : 0
   }
 
   /** The current time by the clock of the NATS servers. */
@@ -315,7 +346,7 @@ export class JetStreamReader {
     this.reason = reason
     this.#openingMs = undefined
     this.isCreatingStream = false
-    this.#epoch = 0
+    this.#abandonRead()
     this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
     this.tenant.onStreamChanged()
@@ -336,9 +367,16 @@ export class JetStreamReader {
    * and publishes keep waiting instead of being refused.
    */
   #openAgain(): void {
-    this.#epoch = 0
+    this.#abandonRead()
     this.state = this.isOpen ? 'lost' : 'opening'
     this.open()
+  }
+
+  /** Ignores all further events of the current read, and no longer waits for a slot. */
+  #abandonRead(): void {
+    this.#epoch = 0
+    this.#queuedRequest = undefined
+    this.tenant.shared.pages.cancel(this)
   }
 
   /**
@@ -347,14 +385,16 @@ export class JetStreamReader {
    */
   tick(): void {
     const nowMs = this.#nowMs
-    const isRestarting = this.isLoaded && this.state === 'loading'
+    // A reader that waits for a slot expects nothing from NATS.
+    const isExpecting = this.#isReading && !this.#queuedRequest
+    const isRestarting = isExpecting && this.isLoaded && this.state === 'loading'
     const awaitsConsumer = !this.#needsValues && this.#pendingAtStart === Number.POSITIVE_INFINITY
     if (isRestarting && awaitsConsumer && nowMs >= this.#consumerMs + this.#timeout.ms) {
       this.#timeout.double()
       this.#startRead()
     } else if (this.#openingMs !== undefined) {
       if (nowMs >= this.#openingMs + silentMs) this.#onFailure('NATS does not respond')
-    } else if (this.#isReading && nowMs >= this.#lastReceivedMs + silentMs) {
+    } else if (isExpecting && nowMs >= this.#lastReceivedMs + silentMs) {
       this.#onFailure('the log is silent')
     } else if (nowMs >= this.#checkAtMs) {
       this.open()
@@ -378,11 +418,14 @@ export class JetStreamReader {
       case 'restored':
         this.#onRestored(event)
         break
+      case 'loaded':
+        this.#onPage(event)
+        break
       case 'reading':
-        this.#onConsumerStarted(event)
+        if (this.#onConsumerStarted(event)) this.#finishLoading()
         break
       case 'arrived':
-        this.#onMessages(event.messages)
+        if (this.#onMessages(event.messages)) this.#finishLoading()
         break
       case 'idle':
         this.#lastReceivedMs = this.#nowMs
@@ -456,6 +499,7 @@ export class JetStreamReader {
     this.isLoaded = false
     this.next = 0
     this.#saved = undefined
+    this.#abandonRead()
     this.tenant.reset()
   }
 
@@ -504,15 +548,12 @@ export class JetStreamReader {
 
   /**
    * Begins a new read of the JetStream stream. Fetches the saved last values first if the read may skip messages, and
-   * otherwise starts the consumer immediately.
+   * otherwise begins with the messages.
    */
   #startRead(): void {
+    this.#abandonRead()
     this.state = 'loading'
-    this.#lastDelivery = 0
-    this.#lastReceivedMs = this.#nowMs
     this.#readMs = this.#nowMs
-    this.#epoch = this.tenant.shared.nextRequestId()
-    this.#pendingAtStart = Number.POSITIVE_INFINITY
     // Note which messages the load must wait for: those up to the stream's last one, except the deleted ones.
     const { first = 1, last: upTo = 0, lacksLast } = this.stream ?? {}
     this.#deletedUpTo = lacksLast ? upTo : first - 1
@@ -526,32 +567,86 @@ export class JetStreamReader {
     if (this.hasValues && mustRestore) {
       this.#needsValues = true
       this.#saved = { upTo, values: new Map() }
-      this.#sendRequest({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })
+      this.#restore(1)
     } else {
-      this.#startConsumer()
+      this.#readMessages()
     }
   }
 
-  /** Collects one page of saved last values. Requests the `next` page, or starts the consumer after the last page. */
-  #onRestored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
+  /** Prepares for the response to the next request of this read, and returns the id for that request. */
+  #beginRequest(): number {
+    this.#epoch = this.tenant.shared.nextRequestId()
+    this.#lastDelivery = 0
+    this.#lastReceivedMs = this.#nowMs
+    this.#consumerMs = this.#nowMs
+    this.#pendingAtStart = Number.POSITIVE_INFINITY
+    return this.#epoch
+  }
+
+  /** Sends the request for a page, as soon as `PageQueue` has a slot for it. */
+  #requestPage(createRequest: (epoch: number) => LogRequest): void {
+    const { pages } = this.tenant.shared
+    this.#queuedRequest = () => {
+      const epoch = this.#beginRequest()
+      pages.occupy(epoch)
+      this.#sendRequest(createRequest(epoch))
+    }
+    if (pages.admit(this)) this.onSlotFree()
+  }
+
+  onSlotFree(): void {
+    const request = this.#queuedRequest
+    this.#queuedRequest = undefined
+    request?.()
+  }
+
+  #restore(from: number): void {
+    this.#requestPage((epoch) => ({ type: 'restore', tenant: this.tenant.name, epoch, from }))
+  }
+
+  /** Collects one page of saved last values. Requests the `next` page, or the messages after the last page. */
+  #onRestored({ values, next }: Extract<TenantEvent, { type: 'restored' }>): void {
     this.#lastReceivedMs = this.#nowMs
     for (const value of values) {
       if (value.stream === this.stream?.id) this.#saved?.values.set(value.message.channel, value)
     }
     this.#needsValues = next !== undefined
-    if (next === undefined) this.#startConsumer()
-    else this.#sendRequest({ type: 'restore', tenant: this.tenant.name, epoch, from: next })
+    if (next === undefined) this.#readMessages()
+    else this.#restore(next)
   }
 
-  /** Asks NATS for a consumer that starts at the next unread message or, for the first load, at a point in time. */
+  /** Loads the first page of the backlog, or starts the consumer if there is too little for a page. */
+  #readMessages(): void {
+    const { last = 0, bytes = 0 } = this.stream ?? {}
+    const hasBacklog = last >= this.next && bytes > maxUnpagedBytes
+    if (hasBacklog) this.#loadPage()
+    else this.#startConsumer()
+  }
+
+  #loadPage(): void {
+    this.#requestPage((epoch) => ({ type: 'load', tenant: this.tenant.name, epoch, from: this.#start }))
+  }
+
+  /** Handles a page of the backlog. After the last page the consumer starts, and it decides when the load has ended. */
+  #onPage(page: Extract<TenantEvent, { type: 'loaded' }>): void {
+    const { messages, pending } = page
+    if (!this.#onConsumerStarted(page) || !this.#onMessages(messages)) return
+    const hasMore = messages.length > 0 && messages.length < pending
+    if (hasMore) this.#loadPage()
+    else this.#startConsumer()
+  }
+
   #startConsumer(): void {
-    const { name, context } = this.tenant
-    this.#consumerMs = this.#nowMs
+    this.#sendRequest({ type: 'read', tenant: this.tenant.name, epoch: this.#beginRequest(), from: this.#start })
+  }
+
+  /** Where the next request begins: at the next unread message or, for the first load, at a point in time. */
+  get #start(): JetStreamStart {
+    if (this.next > 0) return this.next
     // Compute the start time from the timestamp of the JetStream stream's last message, and not from this node's clock,
     // which may be wrong.
-    const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(context.options.retentionMs))
-    const from = this.next > 0 ? this.next : { sinceMs }
-    this.#sendRequest({ type: 'read', tenant: name, epoch: this.#epoch, from })
+    const { retentionMs } = this.tenant.context.options
+    return { sinceMs: Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(retentionMs)) }
   }
 
   /** Starts a new consumer after the last message read, because a message or the previous consumer was lost. */
@@ -562,9 +657,10 @@ export class JetStreamReader {
 
   /**
    * Handles the confirmation that NATS has created the consumer, which starts at the sequence number `from` and has
-   * `pending` messages to deliver. Also estimates the clock of the NATS servers from `serverMs`.
+   * `pending` messages to deliver. Also estimates the clock of the NATS servers from `serverMs`. Returns false if the
+   * read begins again.
    */
-  #onConsumerStarted({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
+  #onConsumerStarted({ stream, from, pending, serverMs }: ConsumerStart): boolean {
     this.#pendingAtStart = pending
     this.#timeout.observe(this.#nowMs - this.#consumerMs)
     // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
@@ -573,35 +669,35 @@ export class JetStreamReader {
     this.#offsetMs = serverMs - this.#consumerMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
-      return
+      return false
     }
     this.#lastReceivedMs = this.#nowMs
-    if (this.#skipTo(from)) this.#finishLoading()
+    return this.#skipTo(from)
   }
 
   /**
    * Passes the consumer's messages to the tenant in order, without repeats. Restarts the consumer if a hole in the
-   * delivery numbers shows that a message was lost in transit.
+   * delivery numbers shows that a message was lost in transit. Returns false if the read begins again.
    */
-  #onMessages(messages: readonly Delivery[]): void {
+  #onMessages(messages: readonly Delivery[]): boolean {
     this.#lastReceivedMs = this.#nowMs
     for (const message of messages) {
       if (message.delivery <= this.#lastDelivery) continue
       const isOneLost = message.delivery > this.#lastDelivery + 1
       if (isOneLost || this.next === 0) {
         this.#restartConsumer()
-        return
+        return false
       }
       this.#lastDelivery = message.delivery
 
       if (message.seq < this.next) continue
-      if (!this.#skipTo(message.seq)) return
+      if (!this.#skipTo(message.seq)) return false
       this.next = message.seq + 1
       const ageMs = this.#measureAge(message)
       this.#updateLag(ageMs)
       this.tenant.onMessage(message, ageMs)
     }
-    this.#finishLoading()
+    return true
   }
 
   /**

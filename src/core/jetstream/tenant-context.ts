@@ -4,6 +4,7 @@ import type { Refusal } from '../../shared/errors.js'
 import type { JetStreamDescription } from '../jetstream-messages.js'
 import type { Now } from '../log/hybrid-logical-clock.js'
 import type { LogContext } from '../replicated-log.js'
+import type { PageQueue } from './page-queue.js'
 import type { TenantLog } from './tenant-log.js'
 
 /** The state of the JetStream log that all open tenants of a node share. */
@@ -20,6 +21,7 @@ export interface SharedState {
    * The total size, over all tenants, of the published messages that are queued or that JetStream has not stored yet.
    */
   readonly unconfirmed: { bytes: number }
+  readonly pages: PageQueue
   readonly counters: { stream_fetches: number; stream_restarts: number; stream_holes: number }
   /**
    * Returns a unique id for a request to JetStream. Ids are counted for the whole node, so that a reopened tenant

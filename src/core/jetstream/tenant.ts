@@ -47,6 +47,9 @@ const joinPauseMs = 5000
  */
 const correctionMs = 500
 
+/** A client that was refused is expected to retry, so it counts as waiting for the tenant for this long. */
+const awaitedMs = 5000
+
 /**
  * One open tenant on JetStream: its JetStream stream, the messages that this node retains in memory, and the publishes
  * in progress.
@@ -128,6 +131,12 @@ export class JetStreamTenant {
     return this.log.store.subscribers.waiting + queue.size - queue.publishes
   }
 
+  /** True if clients are waiting for this tenant. All of them wait for the revocations. */
+  get isAwaited(): boolean {
+    if (this.chargedTo instanceof JetStreamTenant) return this.chargedTo.isAwaited
+    return kindOf(this.name) === 'revocations' || this.context.results.nowMs < this.usedMs + awaitedMs
+  }
+
   get nextMs(): number {
     return Math.min(this.#stores.nextMs, this.admission.nextMs, this.log.store.subscribers.nextMs)
   }
@@ -158,7 +167,8 @@ export class JetStreamTenant {
    */
   get knowsLeases(): boolean {
     const { isLoaded, state, failure } = this.reader
-    if (this.context.results.nowMs < this.#recoveredMs) return false
+    const { results, usage } = this.context
+    if (results.nowMs < this.#recoveredMs || usage.presenceOverflow.lacksRecords(results.nowMs)) return false
     const isCurrent = isLoaded && state !== 'lost' && failure === undefined
     return isCurrent && this.leases?.reader.isSteady === true
   }

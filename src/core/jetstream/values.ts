@@ -10,6 +10,7 @@ import { splitAll } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Publish } from '../step.js'
+import type { PageReader } from './page-queue.js'
 import { RetransmissionTimeout } from './retransmission-timeout.js'
 import type { TenantContext } from './tenant-context.js'
 import { toSaved } from './tenant-log.js'
@@ -52,7 +53,10 @@ interface SaveRequest {
 }
 
 /** Saves values with one request at a time, so that the publishes which arrive meanwhile share the next request. */
-export class ValueSaver {
+export class ValueSaver implements PageReader {
+  /** Only repairs wait for a slot, and they come after everything else. */
+  readonly isAwaited = false
+  readonly remainingBytes = Number.POSITIVE_INFINITY
   /** The publishes that wait for their values, oldest first. */
   readonly waiters = new Map<PendingPublish, Waiter>()
   /** The channels whose current value may not be saved or deleted yet, in the order in which their repair is due. */
@@ -147,16 +151,28 @@ export class ValueSaver {
     return this.tenant.log.store.channels.find(this.tenant.name, channel)?.value
   }
 
+  onSlotFree(): void {
+    this.send()
+  }
+
   /** Sends the next request, unless one is in flight or nothing is due. */
   send(): void {
     const { name: tenant, context, shared, reader } = this.tenant
     const { nowMs } = context.results
     if (this.unsaved.size === 0 && this.waiters.size === 0) return
     if (this.#request && nowMs < this.#request.untilMs) return
-    const { values, offsets, publishes } = this.#collect(nowMs)
-    if (offsets.size === 0 && publishes.length === 0) return
 
+    // A repair reads the saved values to compare them, and each tenant repairs all values that it has just loaded.
+    const isOnlyRepair = this.waiters.size === 0
+    if (isOnlyRepair) {
+      const [oldest] = this.unsaved.values()
+      const isDue = oldest !== undefined && oldest.dueMs <= nowMs
+      if (!isDue || !shared.pages.admit(this)) return
+    }
+
+    const { values, offsets, publishes } = this.#collect(nowMs)
     const ticket = shared.nextRequestId()
+    if (isOnlyRepair) shared.pages.occupy(ticket)
     if (this.#request) this.#timeout.double()
     const untilMs = nowMs + Math.min(this.#timeout.ms, saveLimits.silentMs)
     this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }

@@ -136,6 +136,10 @@ export class FakeLog {
       case 'read':
         this.#read(link, request)
         break
+      case 'load':
+        link.readings.delete(request.tenant)
+        link.events.push(this.#load(request))
+        break
       case 'store':
         this.#store(link, request, outcome)
         break
@@ -283,17 +287,32 @@ export class FakeLog {
     }
   }
 
-  #read(link: NatsLink, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
+  /** Returns where a new consumer starts, and the messages that it has to deliver. */
+  #startConsumer({ tenant, epoch, from }: Extract<LogRequest, { type: 'read' | 'load' }>) {
+    const { id: stream, first, last, messages } = this.stream(tenant)
+    const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
+    const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
+    const backlog = messages.filter(({ seq }) => seq >= next)
+    return { start: { tenant, epoch, stream, from: next, pending: backlog.length, serverMs: this.wall() }, backlog }
+  }
+
+  #load(request: Extract<LogRequest, { type: 'load' }>): LogEvent {
+    const { tenant, epoch } = request
+    if (!this.streams.has(tenant)) return { type: 'broken', tenant, epoch, reason: 'stream not found' }
+    const { start, backlog } = this.#startConsumer(request)
+    const messages = backlog.slice(0, this.pageSize).map(({ message }, i) => ({ ...message, delivery: i + 1 }))
+    return { type: 'loaded', ...start, messages }
+  }
+
+  #read(link: NatsLink, request: Extract<LogRequest, { type: 'read' }>): void {
+    const { tenant, epoch } = request
     if (!this.streams.has(tenant)) {
       link.events.push({ type: 'broken', tenant, epoch, reason: 'stream not found' })
       return
     }
-    const { id: stream, first, last, messages } = this.stream(tenant)
-    const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
-    const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
-    link.readings.set(tenant, { epoch, delivery: 0, next })
-    const pending = messages.filter(({ seq }) => seq >= next).length
-    link.events.push({ type: 'reading', tenant, epoch, stream, from: next, pending, serverMs: this.wall() })
+    const { start } = this.#startConsumer(request)
+    link.readings.set(tenant, { epoch, delivery: 0, next: start.from })
+    link.events.push({ type: 'reading', ...start })
   }
 
   #store(link: NatsLink, request: Extract<LogRequest, { type: 'store' }>, outcome: string): void {

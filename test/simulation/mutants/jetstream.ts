@@ -61,6 +61,12 @@ export const jetStreamMutants: Mutants = {
     caughtBy: 'scanCrossesHoles',
   },
 
+  /** History reads share the bound on pages. */
+  historyNeedsSlot: {
+    file: 'core/jetstream/history/scheduler.ts',
+    edits: [['if (!this.tenant.shared.pages.admit(this)) return', '']],
+    caughtBy: 'historySharesBound',
+  },
   /** On JetStream, a history read skips purged messages. */
   streamHidesPurged: {
     file: 'core/jetstream/history/scheduler.ts',
@@ -87,6 +93,37 @@ export const jetStreamMutants: Mutants = {
     caughtBy: 'eraseAwaitsRetries',
   },
 
+  /** The reader that has least left to fetch gets the next slot. */
+  smallestLoadFirst: {
+    file: 'core/jetstream/page-queue.ts',
+    edits: [['a.remainingBytes < b.remainingBytes', 'false']],
+    caughtBy: 'smallTenantOvertakes',
+  },
+  /** A reader that clients are waiting for comes before all others. */
+  awaitedLoadFirst: {
+    file: 'core/jetstream/page-queue.ts',
+    edits: [['a.isAwaited === b.isAwaited', 'true']],
+    caughtBy: 'awaitedTenantOvertakes',
+  },
+
+  /** Each page of a load needs a slot. */
+  loadNeedsSlot: {
+    file: 'core/jetstream/reader.ts',
+    edits: [['if (pages.admit(this)) this.onSlotFree()', 'this.onSlotFree()']],
+    caughtBy: 'loadsShareOneBound',
+  },
+  /** A tenant that is loaded already also catches up in pages. */
+  catchUpInPages: {
+    file: 'core/jetstream/reader.ts',
+    edits: [['if (hasBacklog) this.#loadPage()', 'if (hasBacklog && !this.isLoaded) this.#loadPage()']],
+    caughtBy: 'catchUpSharesBound',
+  },
+  /** The time that a reader waits for a slot is no silence of NATS. */
+  queuedIsNotSilent: {
+    file: 'core/jetstream/reader.ts',
+    edits: [[' && !this.#queuedRequest', '']],
+    caughtBy: 'waitingIsNoSilence',
+  },
   /** A node loads the markers that are older than its messages. */
   streamLoadsMarkers: {
     file: 'core/jetstream/reader.ts',
@@ -114,6 +151,12 @@ export const jetStreamMutants: Mutants = {
     caughtBy: 'retriedPurgeErasesNoMore',
   },
 
+  /** Repairs share the bound on pages. */
+  repairNeedsSlot: {
+    file: 'core/jetstream/values.ts',
+    edits: [[' || !shared.pages.admit(this)', '']],
+    caughtBy: 'valuesShareBound',
+  },
   /** A purged value is deleted from the saved values. */
   purgeSavedValues: {
     file: 'core/jetstream/values.ts',

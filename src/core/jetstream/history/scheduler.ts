@@ -4,6 +4,7 @@ import { overloaded, type Refusal } from '../../../shared/errors.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
 import type { JetStreamPage, TenantEvent } from '../../jetstream-messages.js'
 import type { Subscribe, Subscriber } from '../../step.js'
+import { type PageReader, pageQueueLimits } from '../page-queue.js'
 import type { TenantContext } from '../tenant-context.js'
 import { ForwardRead } from './forward-read.js'
 import { type HistoryRead, progressOf } from './history-read.js'
@@ -23,7 +24,10 @@ interface Fetch {
  * Runs the history reads of one tenant. Subscribers with the same request share one read, because thousands may fall
  * behind together.
  */
-export class HistoryScheduler {
+export class HistoryScheduler implements PageReader {
+  readonly isAwaited = true
+  /** Most reads need only one page. */
+  readonly remainingBytes = pageQueueLimits.pageBytes
   /**
    * The history reads in progress, keyed by their request parameters. After each page, a read moves to the end of the
    * map, so that the reads are served round-robin.
@@ -76,10 +80,15 @@ export class HistoryScheduler {
       for (const { principal } of read.requests.keys()) {
         const hasFetch = principal !== undefined && inFlight.some((fetch) => fetch.principal === principal)
         if (hasFetch) continue
+        if (!this.tenant.shared.pages.admit(this)) return
         this.#fetchPage(read, principal)
         break
       }
     }
+  }
+
+  onSlotFree(): void {
+    this.#fetchPages(this.#reads.values())
   }
 
   /** Asks NATS for the next page of a read. The fetch uses up the turn of the user `principal`. */
@@ -89,6 +98,7 @@ export class HistoryScheduler {
     const { range } = read
     this.#fetches.set(id, { read, principal, until: range.until })
     shared.counters.stream_fetches++
+    shared.pages.occupy(id)
     context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch: id, ...range } })
   }
 

@@ -1,7 +1,7 @@
 // Receives the new messages of one JetStream stream from NATS.
-import type { ConsumerConfig } from '@nats-io/jetstream'
+import type { ConsumerConfig, ConsumerInfo, StreamInfo } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
-import type { Delivery, JetStreamStart, LogRequest } from '../../../core/jetstream-messages.js'
+import type { ConsumerStart, Delivery, JetStreamStart, LogRequest } from '../../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
 import { fetchInfoFromLeader, formatStreamName, type TenantResult, toDescription } from './streams.js'
@@ -57,6 +57,14 @@ export const createConsumerConfig = (from: JetStreamStart, inactiveMs = unusedMs
   num_replicas: 1,
 })
 
+/** Returns where a new consumer starts. The stream's info must have been fetched after the consumer was created. */
+export const describeStart = (consumer: ConsumerInfo, stream: StreamInfo): Omit<ConsumerStart, 'epoch'> => ({
+  stream: toDescription(stream).id,
+  from: consumer.delivered.stream_seq + 1,
+  pending: consumer.num_pending,
+  serverMs: Date.parse(consumer.created),
+})
+
 /**
  * Reads a JetStream stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The
  * server numbers its deliveries, which lets the core detect lost ones. Messages are held back until the core has the
@@ -96,17 +104,15 @@ export class JetStreamConsumer {
       flow_control: true,
       idle_heartbeat: heartbeatMs * nanosPerMs,
     })
-    const { name, created, delivered, num_pending: pending } = consumer
-    this.#name = name
+    this.#name = consumer.name
     if (this.#closed) this.#delete()
     // Look up the JetStream stream's id again, because the stream may have been deleted and recreated since it was
     // opened.
     const info = await fetchInfoFromLeader(this.#options, this.#stream)
     if (!info) throw new Error('stream not found')
-    const { id: stream } = toDescription(info)
     this.server = consumer.cluster?.leader
     setImmediate(() => this.#flush())
-    return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
+    return { type: 'reading', epoch, ...describeStart(consumer, info) }
   }
 
   /**

@@ -20,6 +20,7 @@ import type { ClusterTransport, ClusterTransportOptions, CreateClusterTransport,
 import { decode, encode } from '../wire/codec.js'
 import { decodeAnnouncement, decodeBroadcast, encodeAnnouncement, encodeBroadcast } from './codec.js'
 import { JetStreamConsumer } from './consumer.js'
+import { DisconnectCause } from './disconnect-cause.js'
 import { erase } from './erase.js'
 import {
   checkVersion,
@@ -32,7 +33,7 @@ import {
   type NatsSecrets,
   requestMs,
 } from './nats.js'
-import { fetchPage } from './pages.js'
+import { fetchPage, loadPage } from './pages.js'
 import {
   formatAnnouncementSubject,
   formatEphemeralSubject,
@@ -231,9 +232,11 @@ class JetStreamTransport implements ClusterTransport {
 
   /** Reports disconnects, reconnects and permission errors. Connects anew if the NATS client closes the connection. */
   async #watchConnection(access: NatsAccess): Promise<void> {
+    const cause = new DisconnectCause(access.connection)
     for await (const status of access.connection.status()) {
       if (this.#closed) return
-      if (status.type === 'disconnect') this.#onDisconnect(`the connection to ${status.server} is lost`)
+      cause.observe(status)
+      if (status.type === 'disconnect') this.#onDisconnect(`the connection to ${status.server} is lost: ${cause.text}`)
       if (status.type === 'reconnect') this.#onConnect(access)
       if (status.type === 'error' && status.error instanceof access.nats.transport.PermissionViolationError)
         this.#reportDenied(status.error.subject.replace(/\.[^.]+$/, '.*'))
@@ -336,11 +339,16 @@ class JetStreamTransport implements ClusterTransport {
         this.#consumers.set(request.tenant, consumer)
         return await consumer.start()
       }
+      case 'load':
+        // A consumer that the core has abandoned would keep delivering the backlog.
+        this.#closeConsumer(request.tenant)
+        return await loadPage(access, options, request)
       case 'store':
         return await store(access, prefix, request)
       case 'save':
         return await saveValues(access, options, request)
       case 'restore':
+        this.#closeConsumer(request.tenant)
         return await restoreValues(access, options, request)
       case 'erase':
         return await erase(access, prefix, request)
@@ -360,7 +368,7 @@ class JetStreamTransport implements ClusterTransport {
 /** Returns the event that tells the core that this request has failed. */
 const createFailure = (request: RequestWithResult, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
-  if (request.type === 'read' || request.type === 'restore') return { type: 'broken', epoch: request.epoch, reason }
+  if ('epoch' in request) return { type: 'broken', epoch: request.epoch, reason }
   if (request.type === 'save') return { type: 'saved', ticket: request.ticket, failure: reason }
   if (request.type === 'erase') return { type: 'erased', failure: reason }
   if (request.type === 'fetch') return { type: 'fetch_failed', fetch: request.fetch, reason }

@@ -5,22 +5,33 @@
 // temporary consumer. A filtered consumer would be better than both, but NATS 2.9 can filter by only one subject, and a
 // channel needs two: its own, and the subject shared by batches for several channels.
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { ConsumerInfo } from '@nats-io/jetstream'
 import {
   hasHoles,
   type JetStreamMessage,
   type JetStreamPage,
   type JetStreamStart,
+  type LogRequest,
   type PageRange,
   unseenFrom,
 } from '../../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { createConsumerConfig, type Delivered, parseReplySubject } from './consumer.js'
-import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
-import { formatStreamName, formatSubject, formatSubjectFilter, toDescription } from './streams.js'
+import { createConsumerConfig, type Delivered, describeStart, parseReplySubject } from './consumer.js'
+import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
+import {
+  fetchInfoFromLeader,
+  formatStreamName,
+  formatSubject,
+  formatSubjectFilter,
+  type TenantResult,
+  toDescription,
+} from './streams.js'
 
 export const pageLimits = {
   /** The maximum number of JetStream messages in one scanned page. */
   maxScanned: 1000,
+  /** The maximum number of JetStream messages in one page of a load. They are all committed in one step. */
+  maxLoaded: 2000,
   /**
    * The maximum number of channels for which messages are looked up individually. For a subscriber with more channels
    * the JetStream stream is scanned instead, because each page would need at least one lookup per channel.
@@ -203,6 +214,23 @@ const countComplete = async (options: PageOptions, page: readonly RawMessage[], 
   return unexplained?.index ?? page.length
 }
 
+/** Returns the next page of the backlog of a tenant that is being loaded. */
+export const loadPage = (
+  access: NatsAccess,
+  { jetstreamPrefix, maxPageBytes }: JetStreamOptions,
+  { tenant, epoch, from }: Extract<LogRequest, { type: 'load' }>,
+): Promise<TenantResult> => {
+  const name = formatStreamName(jetstreamPrefix, tenant)
+  return withConsumer(access, name, from, async (consumer) => {
+    // The JetStream stream may have been deleted and recreated since it was opened.
+    const info = await fetchInfoFromLeader(access, name)
+    if (!info) throw new Error('stream not found')
+    const page = await pullPage(access, consumer, { batch: pageLimits.maxLoaded, max_bytes: maxPageBytes })
+    const messages = page.map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
+    return { type: 'loaded', epoch, ...describeStart(consumer, info), messages }
+  })
+}
+
 type RawMessage = Delivered & { readonly data: Uint8Array }
 
 interface PullLimits {
@@ -211,22 +239,38 @@ interface PullLimits {
 }
 
 /**
- * Returns a `page` of the next messages of a JetStream stream, within `limits`. One message is returned even if it
- * exceeds them. `serverMs` is when the read began, by the clock of the NATS servers.
+ * Returns a `page` of the next messages of a JetStream stream, within `limits`. `serverMs` is when the read began, by
+ * the clock of the NATS servers.
  */
-export const scanRaw = async (access: NatsAccess, stream: string, from: JetStreamStart, limits: PullLimits) => {
-  const { manager } = access
-  const { name, created } = await manager.consumers.add(stream, createConsumerConfig(from, 2 * requestMs))
+export const scanRaw = (access: NatsAccess, stream: string, from: JetStreamStart, limits: PullLimits) =>
+  withConsumer(access, stream, from, async (consumer) => {
+    const page = await pullPage(access, consumer, limits)
+    return { page, serverMs: Date.parse(consumer.created) }
+  })
+
+/** Calls `use` with a temporary pull consumer that starts at `from`, and deletes the consumer afterwards. */
+const withConsumer = async <Result>(
+  { manager }: NatsAccess,
+  stream: string,
+  from: JetStreamStart,
+  use: (consumer: ConsumerInfo) => Promise<Result>,
+): Promise<Result> => {
+  const consumer = await manager.consumers.add(stream, createConsumerConfig(from, 2 * requestMs))
   try {
-    const consumer = `${stream}.${name}`
-    let page = await pull(access, consumer, limits)
-    if (!page) await sleep(pageLimits.retryMs)
-    if (!page || page.length === 0) page = await pull(access, consumer, { batch: 1 })
-    if (!page) throw new Error('the consumer is unavailable')
-    return { page, serverMs: Date.parse(created) }
+    return await use(consumer)
   } finally {
-    manager.consumers.delete(stream, name).catch(() => {})
+    manager.consumers.delete(stream, consumer.name).catch(() => {})
   }
+}
+
+/** Returns the first messages of a pull consumer, within `limits`. One message is returned even if it exceeds them. */
+const pullPage = async (access: NatsAccess, { stream_name, name }: ConsumerInfo, limits: PullLimits) => {
+  const consumer = `${stream_name}.${name}`
+  let page = await pull(access, consumer, limits)
+  if (!page) await sleep(pageLimits.retryMs)
+  if (!page || page.length === 0) page = await pull(access, consumer, { batch: 1 })
+  if (!page) throw new Error('the consumer is unavailable')
+  return page
 }
 
 /**
@@ -242,7 +286,8 @@ const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLi
     // NATS sends 404 or 408 when it has no more messages, and 409 when `max_bytes` is reached or the consumer is gone.
     const endStatuses = limits.max_bytes ? [404, 408, 409] : [404, 408]
 
-    const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
+    // On a slow link, a page ends with the messages that have arrived in time.
+    const timer = setTimeout(() => end(messages.length > 0 ? null : new Error('the page took too long')), requestMs)
     const end = (error?: Error | null, status?: number): void => {
       clearTimeout(timer)
       subscription.unsubscribe()

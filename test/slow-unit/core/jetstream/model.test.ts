@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { maxUnpagedBytes } from '../../../../src/core/jetstream/reader.js'
 import type { Owned } from '../../../../src/core/log/record.js'
 import type { Delivery } from '../../../../src/core/step.js'
 import type { FakeStream } from '../../../scenarios/support/fake-jetstream.js'
@@ -164,7 +165,8 @@ class Play {
   #text = 0
 
   /** `hasStream`: the stream exists before the subscribers get their first cursors. */
-  constructor(retentionCount: number, hasStream: boolean) {
+  constructor(retentionCount: number, hasStream: boolean, messageBytes: number) {
+    this.site.log.messageBytes = messageBytes
     if (hasStream) this.site.log.stream('main')
     this.#options = { retentionCount }
     for (let i = 0; i < nodes; i++) this.jetStreamNodes.push(this.#jetStreamNode(i))
@@ -303,17 +305,19 @@ class Play {
 }
 
 test('despite faults of the stream, a subscriber gets each message once and in order, or a gap', (t) => {
+  // Nodes load a stream of large messages in pages.
+  const sizes = fc.constantFrom(0, maxUnpagedBytes)
   fc.assert(
-    fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
+    fc.property(moves, fc.integer({ min: 1, max: 12 }), sizes, (list, perChannel, messageBytes) => {
       // A cursor from before the first stream cannot tell that stream from one that has replaced it.
       const hasStream = list.some(({ type }) => type === 'replace')
-      const play = new Play(perChannel, hasStream)
+      const play = new Play(perChannel, hasStream, messageBytes)
       for (const move of list) play.make(move)
       const wrong = play.end()
       if (wrong !== undefined) throw new Error(wrong)
     }),
-    { numRuns: 400 },
+    { numRuns: 800 },
   )
-  t.pass('400 histories agreed')
+  t.pass('800 histories agreed')
   t.end()
 })

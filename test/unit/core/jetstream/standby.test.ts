@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs, slowLoadMs } from '../../../../src/core/jetstream/reader.js'
-import type { Announcement } from '../../../../src/core/jetstream-messages.js'
+import type { Announcement, LogEvent } from '../../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { type JetStreamNode, ScriptedJetStreamCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message } from '../../../support/single-node.js'
@@ -22,12 +22,23 @@ const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {
   return { site, one, subscribers }
 }
 
+/** Passes the waiting events to the node. The pages of its loads keep waiting. */
+const receiveAllButPages = (node: JetStreamNode): void => {
+  const { events } = node.link
+  const pages: LogEvent[] = []
+  for (let event = events.shift(); event; event = events.shift()) {
+    if (event.type === 'loaded') pages.push(event)
+    else node.step({ type: 'log', event })
+  }
+  events.push(...pages)
+}
+
 /** Lets time pass, during which the node gets no message of its streams. */
 const passWithoutMessages = (site: ScriptedJetStreamCluster, node: JetStreamNode, ms: number): void => {
   for (const endMs = site.ms + ms; site.ms < endMs; site.ms += 100)
     for (const jetStreamNode of site.nodes) {
       jetStreamNode.step({ type: 'tick' })
-      if (jetStreamNode === node) while (node.link.events.length > 0) node.receiveEvents(1)
+      if (jetStreamNode === node) receiveAllButPages(node)
       else jetStreamNode.receiveEvents()
     }
 }
