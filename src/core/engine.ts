@@ -9,6 +9,7 @@ import { outdated, stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import {
   isMarkerName,
+  isPresenceName,
   kindOf,
   leaseName,
   leaseTenantOf,
@@ -24,6 +25,7 @@ import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
 import { createNodeId, type NodeId } from './log/node-id.js'
+import { lacksRooms } from './memory/presence-overflow.js'
 import { costs, type Reclaimable, Usage } from './memory/usage.js'
 import type { CounterValues, GaugeValues } from './metric-names.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
@@ -312,7 +314,9 @@ export class Engine {
   }
 
   /** Reserves the channels for the leases and member lists of a poll's rooms. Returns a refusal if a quota is full. */
-  #reserveRooms({ subscriber: { principal }, tenant, memberships }: Subscribe): Refusal | undefined {
+  #reserveRooms({ subscriber: { principal }, tenant, channels, memberships }: Subscribe): Refusal | undefined {
+    const mayLackRoom = this.#usage.presenceOverflow.lacksRecords(this.#results.nowMs) && channels.some(isPresenceName)
+    if (mayLackRoom) return lacksRooms
     if (!memberships) return undefined
     const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
     return this.#reserve(leaseTenantOf(tenant), leases, principal) ?? this.#reserve(tenant, memberships, principal)
@@ -350,13 +354,15 @@ export class Engine {
    * Removes expired data, and then evicts data that exceeds the memory limits, as far as the step's work budget allows.
    */
   #sweep(nowMs: number, isNew: boolean): void {
-    const { eviction, heavyPublisher } = this.#usage
+    const { eviction, heavyPublisher, presenceOverflow } = this.#usage
     eviction.isBehind = false
     for (const store of this.#log.stores) store.sweep(nowMs, isNew)
+    this.#log.staging?.evictToLimit()
     eviction.evictToLimit()
     eviction.evictChannelsToLimit()
     heavyPublisher.shrink(this.#results)
     eviction.report(this.#results)
+    presenceOverflow.report(this.#results)
   }
 
   /**
@@ -409,7 +415,7 @@ export class Engine {
     const pageBytes = pages?.bytes ?? 0
     const dedupBytes = (dedupQuotas.keys.used + dedupQuotas.producers.used) * costs.keyHeap
     return {
-      retainedBytes: eviction.total.bytes,
+      retainedBytes: eviction.total.bytes + eviction.stagedBytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes + pageBytes),
       clientBytes: memory.used + dedupBytes + this.#ephemeral.bytes,

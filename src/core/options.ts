@@ -79,6 +79,8 @@ export const coreDefaults = {
   jetStreamRetentionMs: 0,
   /** The most bytes of messages that are retained. The input `retain` lowers it while other things need the memory. */
   retentionBytes: 256 * 2 ** 20,
+  /** This many bytes of copied messages may wait in staging without counting against `retentionBytes`. */
+  stagingAllowanceBytes: 2 ** 20,
   /** Limits the quota for last values, which is otherwise as large as `retentionBytes`. */
   maxLastValueBytes: Number.POSITIVE_INFINITY,
   /**

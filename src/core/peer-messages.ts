@@ -129,6 +129,8 @@ export interface MemberState extends KnownMember {
    * group that it wants to join.
    */
   readonly isLagging: boolean
+  /** True if the node has too little memory for all presence records, and so should not be the presence leader. */
+  readonly lacksRooms: boolean
   /**
    * True until all last values in this node's state file have been restored to the cluster. Members that start in the
    * meantime wait for those values before they serve clients.

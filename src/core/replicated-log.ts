@@ -21,7 +21,7 @@ export interface ReplicatedLog {
   /** The message stores of this node. The mesh has one store, and JetStream has one store for each tenant. */
   readonly stores: readonly MessageStore[]
   /** The records that were copied from other nodes, and have not entered a store yet. JetStream has none. */
-  readonly staging?: { readonly records: RecordStore }
+  readonly staging?: { readonly records: RecordStore; evictToLimit(): void }
   /** The pages that are on their way from NATS. Only JetStream has them. */
   readonly pages?: { readonly bytes: number }
   /** The last values that the state file saves and restores. Undefined unless this node is a member of the mesh. */

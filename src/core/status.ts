@@ -209,11 +209,11 @@ export interface HistogramData {
 
 /** The memory that the core holds, on the heap and outside it, in bytes. */
 export interface CoreMemory {
-  /** What the retained messages are charged against the retention limit. */
+  /** What the retained and staged messages are charged against the retention limit. */
   readonly retainedBytes: number
   /** The tables of all stored and staged records, including their free rows and indexes. */
   readonly tableBytes: number
-  /** All other memory of those records: payloads, the unused space between payloads, and attributes. */
+  /** All other memory of those records: payloads, the unused space between payloads, attributes, and pages from NATS. */
   readonly contentBytes: number
   /** Subscribers, channels and dedup keys. */
   readonly clientBytes: number

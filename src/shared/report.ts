@@ -64,7 +64,7 @@ export const reportLevels = {
   handover_incomplete: 'warn',
   /** The NATS user lacks the permission for a subject. */
   jetstream_denied: 'warn',
-  /** NATS is unreachable. */
+  /** NATS is unreachable, or has dropped the node. `reason` has the cause. */
   jetstream_disconnected: 'warn',
   /** NATS refuses a request, for example because of full storage or an outdated server version. */
   jetstream_refused: 'warn',
@@ -100,6 +100,8 @@ export const reportLevels = {
   producers_evicted: 'warn',
   /** Requests of Tryton clients come through a proxy that is not in `--trust-proxy`. */
   proxy_not_trusted: 'warn',
+  /** The node has too little memory for the rooms of its cluster, and refuses subscriptions to them. */
+  rooms_evicted: 'warn',
   /** A setting that must be equal on all nodes differs. */
   config_mismatch: 'warn',
   /** The last cluster member stopped without a state file, so bans and last values are lost. */

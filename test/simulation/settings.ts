@@ -145,6 +145,10 @@ const smallLimits = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.4) ? { maxDeliveryBytes: prng.integer(100, 2000) } : {}),
   ...(prng.chance(0.3) ? { maxQueue: prng.integer(1, 8) } : {}),
 })
+const smallStaging = (prng: Prng): Partial<CoreOptions> => ({
+  retentionBytes: prng.integer(4000, 20_000),
+  stagingAllowanceBytes: 0,
+})
 
 const hourMs = 3_600_000
 const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.logUniform(1, 60_000) : 0)
@@ -474,6 +478,16 @@ export const profiles: { readonly [name: string]: Profile } = {
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, maxPadding: 0, hasCrowding: true }),
   },
+  /** The sides of a partition are full when they merge, so nodes evict messages that they are still copying. */
+  merges: {
+    ...withObservers,
+    kinds: (prng) => ['partition', 'partition', ...swarm(prng)],
+    hosts: (prng) => prng.integer(2, 4),
+    observers: (prng) => prng.pick([0, 0, 1]),
+    longestMs: () => 9000,
+    core: (prng) => ({ maxObserverLagMs: 4000, ...smallStaging(prng) }),
+  },
+  mergeslasting: { ...withLastValues, core: (prng) => ({ ...withLastValues.core?.(prng), ...smallStaging(prng) }) },
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },

@@ -29,6 +29,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['majorityrestarts', 20],
   ['producers', 25],
   ['crowded', 10],
+  ['merges', 20],
+  ['mergeslasting', 4],
   ['features', 20],
   ['featuresmajority', 5],
   ['ephemeral', 10],

@@ -9,6 +9,7 @@ import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
 import * as latest from '../scenarios/latest-write.js'
 import * as membership from '../scenarios/membership.js'
+import * as memory from '../scenarios/memory.js'
 import * as observers from '../scenarios/observers.js'
 import * as orphans from '../scenarios/orphans.js'
 import * as presence from '../scenarios/presence.js'
@@ -39,6 +40,7 @@ export const scenarios = {
   ...purges,
   ...jetStreamPurges,
   ...jetStreamLoads,
+  ...memory,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

@@ -358,6 +358,7 @@ export interface MemberContext extends ClusterLog {
   readonly clock: HybridLogicalClock
   readonly detector: FailureDetector
   readonly durable: { readonly isRestoring: boolean }
+  readonly lacksRooms: boolean
   readonly viewChange: {
     readonly view: View
     readonly promised: ViewId

@@ -3,14 +3,20 @@
 // A node that serves clients must add all copied records to its log in one engine step (rule R6), because a partial
 // copy could contain a message without the messages that preceded it. A node that serves no clients commits the records
 // as they arrive. Staged records have their own record store, so they use no more heap than retained records.
+//
+// Staged messages share the limit of the retained messages. If both do not fit, each gets half of it, and loses its
+// oldest messages. As in the log, dedup keys have a separate limit, and last values and presence records are never
+// evicted.
 
+import { namesIn } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { freeUnusedMemory } from '../log/arena.js'
-import { blocksAfter } from '../log/block.js'
-import { byOrder } from '../log/lamport-order.js'
+import { blocksAfter, recordOverhead } from '../log/block.js'
+import { byOrder, earliestOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, StampedBlock } from '../log/record.js'
-import { type Entry, lastOf, OriginLog, RecordStore, type Run, sizeOfRun } from '../log/record-store.js'
+import { type Entry, lastOf, OriginLog, RecordStore, type Run } from '../log/record-store.js'
+import { costs } from '../memory/usage.js'
 import type { Floor, Page, PagePart } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
 import { windowLimits } from './page-sender.js'
@@ -20,6 +26,9 @@ interface StagingContext extends Pick<LogContext, 'options' | 'now'> {
   readonly store: MessageStore
   readonly tombstones: Tombstones
 }
+
+/** What an evictable record is kept for: its message or, if the payload has been evicted, only its dedup key. */
+type EvictableKind = 'message' | 'key'
 
 /** The records and floors that were copied from one node's log, but have not been applied yet. */
 interface Staged {
@@ -41,9 +50,12 @@ interface Staged {
    * position in the total order.
    */
   undecided: number
+  /** For each kind, the sequence number up to which eviction has examined the staged records. */
+  examined: Record<EvictableKind, number>
   /** The sequence number after which the eviction information in the fields `floors`, `lost` and `owed` applies. */
   since: number
-  floors: Floor[]
+  /** The highest floor for each key. See `keyOf`. */
+  readonly floors: Map<string, Floor>
   /** The sequence number up to which all channels count as evicted, whatever later pages report. */
   lost: number
   /**
@@ -62,11 +74,26 @@ const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.map(({
 const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
   records.every(({ seq, batchRemaining = 0 }) => seq + batchRemaining <= to)
 
+/** Returns a string that is the same for the floors that cover the same channels. */
+const keyOf = (floor: Floor): string => {
+  if (floor.kind === 'channel') return `${floor.tenant}\0${floor.channel}`
+  return `\0${floor.kind}\0${floor.kind === 'prefix' ? floor.prefix : floor.fingerprint}`
+}
+
+/** Unlike `Entry.size`, this falls when the record's payload is evicted. */
+const sizeOfStaged = ({ payloadBytes, channel }: Entry): number => payloadBytes + channel.length + recordOverhead
+
 export class Staging {
   /** The total size of all staged records, in bytes. */
   bytes = 0
   readonly records = new RecordStore()
   readonly #staged = new Map<NodeId, Staged>()
+  /** The part of `bytes` that is in evictable messages. */
+  #messageBytes = 0
+  /** The number of staged records that are only kept for their dedup keys. */
+  #keyCount = 0
+  /** The size of the messages that have moved into the log, and wait there for the view to be installed. */
+  #movedBytes = 0
 
   constructor(private readonly context: StagingContext) {
     this.records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
@@ -137,7 +164,99 @@ export class Staging {
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       this.#addEvictions(staged, part, sender, isComplete)
     }
+    if (!isCommitting) this.evictToLimit()
     return true
+  }
+
+  /** Adds a staged record to the totals, or removes it if `sign` is -1. */
+  #count(entry: Entry, sign: 1 | -1): void {
+    const bytes = sign * sizeOfStaged(entry)
+    this.bytes += bytes
+    const kind = this.#classify(entry)
+    if (kind === 'message') this.#messageBytes += bytes
+    if (kind === 'key') this.#keyCount += sign
+  }
+
+  /** Last values and presence records are pinned. Bans and purge markers are last values too. */
+  #classify({ tenant, channel, lastValue, hasPayload }: Entry): EvictableKind | 'pinned' {
+    if (!hasPayload) return 'key'
+    const isPinned =
+      lastValue !== undefined || this.context.store.channels.rules.of(tenant, channel).kind === 'presence'
+    return isPinned ? 'pinned' : 'message'
+  }
+
+  /** The bytes that count against the limit on retained messages. */
+  get #chargedBytes(): number {
+    return Math.max(0, this.#messageBytes + this.#movedBytes - this.context.options.stagingAllowanceBytes)
+  }
+
+  #updateCharge(): void {
+    this.context.store.channels.usage.eviction.stagedBytes = this.#chargedBytes
+  }
+
+  /** Evicts staged records beyond their limits, and then retained messages to make room for the rest. */
+  evictToLimit(): void {
+    if (this.bytes === 0) return
+    const { eviction, dedupQuotas } = this.context.store.channels.usage
+    const maxKeys = dedupQuotas.keys.max + dedupQuotas.producers.max
+    this.#evictWhile('message', () => this.#chargedBytes > eviction.maxStagedBytes)
+    this.#evictWhile('key', () => this.#keyCount > maxKeys)
+    this.#freeMemory()
+    eviction.evictToLimit()
+  }
+
+  /** Evicts staged records of one kind, oldest first. */
+  #evictWhile(kind: EvictableKind, isNeeded: () => boolean): void {
+    while (isNeeded()) {
+      const oldest = earliestOf([...this.#staged.values()].map((staged) => this.#findEvictable(staged, kind)))
+      if (!oldest) return
+      this.#evict(oldest, kind)
+    }
+  }
+
+  /** Returns a log's oldest record of this kind. As in a channel, only a committed record may be evicted. */
+  #findEvictable({ log, examined }: Staged, kind: EvictableKind): Entry | undefined {
+    for (const entry of log.between(examined[kind])) {
+      if (!entry.positionSource) return undefined
+      if (this.#classify(entry) === kind) return entry
+      examined[kind] = entry.seq
+    }
+    return undefined
+  }
+
+  /** Evicts a staged record as if its sender had evicted it: its channels get a floor, and so report a gap. */
+  #evict(entry: Entry, kind: EvictableKind): void {
+    const { origin, seq, tenant } = entry
+    const staged = this.#staged.get(origin.id) as Staged
+    staged.examined[kind] = seq
+    if (kind === 'message') {
+      for (const channel of namesIn(entry.channel)) this.#addFloor(staged, { kind: 'channel', tenant, channel, seq })
+    }
+
+    this.#count(entry, -1)
+    // A message leaves its key behind, unless newer keys have been evicted already.
+    const keepsKey = entry.dedupKey !== undefined && seq > staged.examined.key
+    if (keepsKey) {
+      entry.freePayload()
+      this.#count(entry, 1)
+    } else {
+      origin.drop(seq)
+    }
+  }
+
+  /** Buffers a floor. If there are more floors than this node can have channels, it applies to all channels instead. */
+  #addFloor(staged: Staged, floor: Floor): void {
+    const key = keyOf(floor)
+    const known = staged.floors.get(key)
+    if (known && known.seq > floor.seq) return
+    if (known || this.#hasRoomForFloor) staged.floors.set(key, floor)
+    else staged.lost = Math.max(staged.lost, floor.seq)
+  }
+
+  get #hasRoomForFloor(): boolean {
+    let count = 0
+    for (const { floors } of this.#staged.values()) count += floors.size
+    return count * costs.channel < this.context.store.channels.usage.memory.max
   }
 
   /** Buffers what one part of a page says about evicted records. */
@@ -155,7 +274,7 @@ export class Staging {
     else if (owed > 0) staged.owed.push({ sender, since: part.since, seq: owed })
 
     staged.since = Math.min(staged.since, part.since)
-    for (const floor of part.floors) staged.floors.push(floor)
+    for (const floor of part.floors) this.#addFloor(staged, floor)
   }
 
   /**
@@ -163,8 +282,13 @@ export class Staging {
    * records do not directly follow the buffered records, the buffer is emptied first.
    */
   #getOrCreate({ origin: id, after, since }: PagePart): Staged {
-    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: [] }
-    const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.records), senders: new Set(), ...none }
+    const none = { from: 0, batchEnd: 0, undecided: 0, examined: { message: 0, key: 0 }, since, lost: 0, owed: [] }
+    const staged: Staged = this.#staged.get(id) ?? {
+      log: new OriginLog(id, this.records),
+      senders: new Set(),
+      floors: new Map(),
+      ...none,
+    }
     const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
     if (!isContinued) this.#freeAll(staged, after)
     this.#staged.set(id, staged)
@@ -181,7 +305,7 @@ export class Staging {
     if (log !== staged.log) return
     staged.batchEnd = Math.max(staged.batchEnd, seq + batchRemaining)
     if (!position) staged.undecided = Math.min(staged.undecided, seq)
-    this.bytes += sizeOfRun(run)
+    for (const entry of run) this.#count(entry, 1)
   }
 
   #store(log: OriginLog, block: StampedBlock, acceptedAtMs: number): Run {
@@ -193,12 +317,17 @@ export class Staging {
   /** Frees the copied records of one log that are waiting to be applied, up to the sequence number `to`. */
   #freeUpTo({ log }: Staged, to?: number): void {
     for (const entry of log.between(0, to)) {
-      this.bytes -= entry.size
+      this.#count(entry, -1)
       log.drop(entry.seq)
     }
-    // No effect ever points into the staging buffer, so its memory can be freed within the step.
+    this.#freeMemory()
+  }
+
+  /** No effect ever points into the staging buffer, so its memory can be freed within the step. */
+  #freeMemory(): void {
     this.records.endStep()
     freeUnusedMemory()
+    this.#updateCharge()
   }
 
   /**
@@ -212,6 +341,7 @@ export class Staging {
     staged.from = seq
     staged.batchEnd = 0
     staged.undecided = Number.POSITIVE_INFINITY
+    staged.examined = { message: seq, key: seq }
   }
 
   /**
@@ -228,7 +358,9 @@ export class Staging {
     // messages the sender has evicted there.
     const seq = this.context.tombstones.heldUpTo(id)
     this.#freeAll(staged, Math.min(seq, staged.from))
-    staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
+    for (const [key, floor] of staged.floors) {
+      staged.floors.set(key, { ...floor, seq: Math.min(floor.seq, staged.from) })
+    }
     staged.lost = Math.min(staged.from, lostIn(staged))
     staged.owed = []
     if (staged.from <= staged.since) this.#staged.delete(id)
@@ -247,6 +379,7 @@ export class Staging {
   clear(): void {
     this.drop()
     this.#staged.clear()
+    this.releaseMoved()
   }
 
   /**
@@ -289,10 +422,19 @@ export class Staging {
     const time = log.timeAt(to)
     for (const run of toRuns(log.between(origin.received, to))) {
       this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
+      for (const entry of run) {
+        if (this.#classify(entry) === 'message') this.#movedBytes += sizeOfStaged(entry)
+      }
       // Free each run immediately, or the node would hold everything that it has copied twice.
       this.#freeUpTo(staged, lastOf(run).seq)
     }
     origin.skip(to, time, ms)
+  }
+
+  /** Must be called before the moved records are committed, from when they count as retained messages. */
+  releaseMoved(): void {
+    this.#movedBytes = 0
+    this.#updateCharge()
   }
 
   /**
@@ -306,6 +448,7 @@ export class Staging {
       log.received > from ? [[id, log.received]] : [],
     )
     this.move(ends)
+    this.releaseMoved()
 
     const endsById = new Map(ends.map(([id, to]) => [id, { to }]))
     for (const run of toRuns(uncommitted(orderedLog.origins, endsById))) {
@@ -343,9 +486,11 @@ export class Staging {
     const origin = store.orderedLog.get(staged.log.id)
     const end = Math.min(staged.from, origin?.committed ?? 0)
     if (!origin || end <= staged.since) return
-    const floors = staged.floors.map((floor) => (floor.seq > end ? { ...floor, seq: end } : floor))
+    const floors = [...staged.floors.values()].map((floor) => (floor.seq > end ? { ...floor, seq: end } : floor))
     store.skip(origin, floors, Math.min(lost, end))
-    staged.floors = staged.floors.filter(({ seq }) => seq > end)
+    for (const [key, { seq }] of staged.floors) {
+      if (seq <= end) staged.floors.delete(key)
+    }
   }
 
   /**
@@ -355,7 +500,7 @@ export class Staging {
   lostUpTo({ id }: OriginLog): number {
     const staged = this.#staged.get(id)
     if (!staged || staged.from <= staged.since) return 0
-    const highest = staged.floors.reduce((most, { seq }) => Math.max(most, seq), lostIn(staged))
+    const highest = [...staged.floors.values()].reduce((most, { seq }) => Math.max(most, seq), lostIn(staged))
     return Math.min(highest, staged.from)
   }
 }

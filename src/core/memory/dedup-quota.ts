@@ -56,7 +56,7 @@ export class DedupQuota {
   constructor(
     private readonly kind: 'keys' | 'producers',
     /** The maximum number of dedup records in this budget, across all users. */
-    private readonly max: number,
+    readonly max: number,
   ) {}
 
   /**

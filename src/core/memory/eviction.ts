@@ -98,6 +98,9 @@ const reportMs = 60_000
 /** The excess that a lowered limit may cause at one time, as a fraction of `maxUnacknowledgedBytes`. */
 const shrinkShare = 0.5
 
+/** If retained and staged messages do not fit together, each may use this fraction of their common limit. */
+const mergeShare = 0.5
+
 export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
   readonly heap = new Share<Evictable>()
@@ -114,7 +117,9 @@ export class Eviction implements Retained {
    * charged to a publisher.
    */
   readonly total = { bytes: 0, heap: 0 }
-  /** The current limit on `total.bytes`. */
+  /** The copied messages that are about to be retained, and so share the limit. `Staging` sets it. */
+  stagedBytes = 0
+  /** The current limit on `total.bytes` and `stagedBytes` together. */
   maxBytes: number
   /** The work that the current step has spent on removals. One unit is the removal of one message from one channel. */
   work = 0
@@ -145,7 +150,10 @@ export class Eviction implements Retained {
    * would make the node refuse publishes.
    */
   limitTo(bytes: number): void {
-    const lowest = Math.min(this.maxBytes, this.total.bytes - this.options.maxUnacknowledgedBytes * shrinkShare)
+    const lowest = Math.min(
+      this.maxBytes,
+      this.total.bytes + this.stagedBytes - this.options.maxUnacknowledgedBytes * shrinkShare,
+    )
     this.maxBytes = Math.max(bytes, lowest)
     if (this.excess > 0) this.isBehind = true
   }
@@ -156,7 +164,24 @@ export class Eviction implements Retained {
    */
   get excess(): number {
     const { bytes, heap } = this.total
-    return Math.max(0, bytes - this.maxBytes, heap - this.maxHeap)
+    return Math.max(0, bytes - this.#maxRetainedBytes, heap - this.maxHeap)
+  }
+
+  get #maxRetainedBytes(): number {
+    return Math.max(this.maxBytes * mergeShare, this.maxBytes - this.stagedBytes)
+  }
+
+  /** The limit on `stagedBytes`. */
+  get maxStagedBytes(): number {
+    return Math.max(this.maxBytes * mergeShare, this.maxBytes - this.total.bytes)
+  }
+
+  /** True if there are more channels than a limit allows. Only those that other nodes have accepted can cause that. */
+  get hasExcessChannels(): boolean {
+    for (const { limit } of this.channelLimits) {
+      if (limit.used > limit.max) return true
+    }
+    return false
   }
 
   /**
@@ -176,7 +201,8 @@ export class Eviction implements Retained {
    * running out of memory. That can happen while a node replicates from a node with more memory.
    */
   evictToLimit(): void {
-    const { total, maxBytes } = this
+    const { total } = this
+    const maxBytes = this.#maxRetainedBytes
     const hasSpareBytes = total.bytes < maxBytes * chargedFrom.bytes
     const hasSpareHeap = total.heap < this.maxHeap * chargedFrom.heap
     if (hasSpareBytes && hasSpareHeap) return
@@ -214,13 +240,14 @@ export class Eviction implements Retained {
   /**
    * Frees capacity for new channels. The heaviest publisher first loses its empty channels, and then its oldest
    * messages, which empties more channels. However, no message is evicted while other publishers' empty channels still
-   * use significant capacity.
+   * use significant capacity. The work budget is ignored while there are excess channels.
    */
   evictChannelsToLimit(): void {
     for (let account = this.chooseAccount('channels'); account; account = this.chooseAccount('channels')) {
       const { name } = account.tenant
       this.#checkedChannelBytes = this.channels.amount
-      const isNeeded = (): boolean => this.#isCrowded(name, channelShares.empty) && this.mayContinue()
+      const isNeeded = (): boolean =>
+        this.#isCrowded(name, channelShares.empty) && (this.hasExcessChannels || this.mayContinue())
       if (!isNeeded()) return
 
       // Remove empty channels first: the heaviest publisher's own, and then those of other publishers.

@@ -12,6 +12,7 @@ import type { Subscriber } from '../step.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
 import { HeavyPublisher } from './heavy-publisher.js'
+import { PresenceOverflow } from './presence-overflow.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. Each value has a
@@ -83,6 +84,7 @@ export class Usage {
   readonly memory: Quota<Reclaimable>
   readonly eviction: Eviction
   readonly heavyPublisher: HeavyPublisher
+  readonly presenceOverflow: PresenceOverflow
   readonly revocations: Revocations
   readonly quietFloors = new QuietFloors()
   /** Limits the number of purge markers, and shares that limit between the callers that request purges. */
@@ -112,6 +114,7 @@ export class Usage {
     this.subscriptions = new Quota(options.maxSubscriptions, options, this.byPrincipal)
     this.memory = new Quota(maxMemory * (1 - messageShare), options, this.byPrincipal, shareLimits.wideReserve)
     this.channels = new Quota(options.maxChannels, options)
+    this.presenceOverflow = new PresenceOverflow(this.memory, options)
     this.unconfirmed = new Headroom(options.maxUnacknowledgedBytes)
     this.revocations = new Revocations(maxMemory, options.maxTenantShare)
     const maxMarkers = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))

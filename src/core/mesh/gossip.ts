@@ -126,6 +126,7 @@ const memberState = (mesh: MemberContext, receivesFrom: readonly NodeId[], count
     receivesFrom: receivesFrom,
     ...copies,
     isRestoring,
+    lacksRooms: mesh.lacksRooms,
     observers: mesh.followers.known,
     clocks,
   }

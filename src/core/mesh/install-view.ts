@@ -44,6 +44,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // sequence numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped
   // records, so skipping them earlier would give other messages different ids on different nodes.
   const trimmedDecisions = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
+  mesh.staging.releaseMoved()
   merge(mesh, trimmedDecisions)
   advanceToEnds(orderedLog, decisions)
   catchUp.dropUncommitted(members)

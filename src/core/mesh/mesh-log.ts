@@ -197,7 +197,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /**
    * The id of the current view if this node should publish the member lists of presence rooms, and otherwise undefined.
-   * That job belongs to the oldest member, except:
+   * That job belongs to `#presenceLeader`, except:
    * - while commits are stalled, because a user's presence renewal may be among the uncommitted records;
    * - just after the node has started, because it may have formed a view with other new nodes before its old cluster
    *   finds it.
@@ -207,9 +207,21 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
       (origin.at(origin.committed + 1)?.acceptedAtMs ?? this.now.ms) < this.now.ms - stalledMs
-    if (view.members[0] !== this.self || frozen) return undefined
+    if (this.#presenceLeader !== this.self || frozen) return undefined
     const isCommitting = !this.orderedLog.origins.some(isWaiting)
     return isCommitting ? viewText(view.id) : undefined
+  }
+
+  /** The oldest member that has all presence records or, if none has, the oldest member. */
+  get #presenceLeader(): NodeId | undefined {
+    const { members } = this.viewChange.view
+    const lacksRooms = (id: NodeId): boolean | undefined =>
+      id === this.self ? this.lacksRooms : this.detector.get(id)?.state.lacksRooms
+    return members.find((id) => !lacksRooms(id)) ?? members[0]
+  }
+
+  get lacksRooms(): boolean {
+    return this.store.channels.usage.presenceOverflow.lacksRecords(this.now.ms)
   }
 
   memberHeartbeat(): MemberHeartbeat {

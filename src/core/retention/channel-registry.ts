@@ -67,6 +67,9 @@ export abstract class ChannelRegistry extends ChannelMap {
   /** Evicts a message, together with up to `maxBytes` bytes of the following messages in its batch. */
   protected abstract evict(first: Entry, maxBytes?: number): void
 
+  /** True if the channel has changed, and its subscribers have not been woken yet. */
+  protected abstract awaitsWake(channel: Channel): boolean
+
   /**
    * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long
    * as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
@@ -289,6 +292,11 @@ export abstract class ChannelRegistry extends ChannelMap {
    * ones that cover several channels, so subscribers still learn of missed messages.
    */
   #drop(channel: Channel): void {
+    // Waiting subscribers are not checked against the coarser floors, so the channel keeps its own until they are woken.
+    if (this.awaitsWake(channel)) {
+      this.accounts.assign(channel, undefined)
+      return
+    }
     for (const [origin, { seq }] of channel.floors) {
       origin.floors.addRemovedChannel(channel.tenant, channel.name, seq)
       channel.deleteFloor(origin)

@@ -4,7 +4,7 @@
 // message silently.
 
 import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/channel.js'
-import { isJoined, isMarkerName, kindOf, namesIn } from '../channels/names.js'
+import { isJoined, isMarkerName, kindOf, namesIn, occupancyTenant } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
 import { retainsOnlyNewest } from '../channels/retention-rules.js'
 import { rankOf } from '../channels/revocations.js'
@@ -125,6 +125,10 @@ export class Channels extends ChannelRegistry {
     return dirty
   }
 
+  protected awaitsWake(channel: Channel): boolean {
+    return channel.lastChangedRound === this.#round
+  }
+
   /** Queues a channel for the next wake-up of subscribers, unless it has none or is already queued. */
   #markChanged(channel: Channel): void {
     if (channel.lastChangedRound === this.#round || channel.subscribers.length === 0) return
@@ -205,6 +209,9 @@ export class Channels extends ChannelRegistry {
    */
   #insert(run: Run): void {
     const { origin, seq, acceptedAtMs, lastValue } = run[0]
+    const overflowing = this.usage.presenceOverflow.isFull
+      ? run.filter((entry) => this.#addsPresence(entry))
+      : undefined
     const channels = this.#fillRings(run)
 
     // Replace the publisher's name in the records with the equal string that the channel already holds. Each request
@@ -244,7 +251,34 @@ export class Channels extends ChannelRegistry {
       }
     }
 
+    if (overflowing) this.#evictPresence(overflowing)
     this.usage.eviction.evictToLimit()
+    this.#evictExcessChannels()
+  }
+
+  /** True for a presence record of a room that replaces no other record, and that no client of this node waits for. */
+  #addsPresence({ tenant, channel: name }: Entry): boolean {
+    if (tenant === occupancyTenant || this.rules.of(tenant, name).kind !== 'presence') return false
+    const channel = this.find(tenant, name)
+    if (!channel) return true
+    return channel.ring.length === 0 && channel.subscribers.length === 0 && this.nowMs >= channel.reservedUntilMs
+  }
+
+  /** Evicts presence records that do not fit into the memory. See `PresenceOverflow`. */
+  #evictPresence(entries: readonly Entry[]): void {
+    for (const entry of entries) {
+      if (!entry.isRetained) continue
+      const channel = entry.channelRef as Channel
+      this.evict(entry)
+      this.dropIfUnused(channel)
+      this.usage.presenceOverflow.onEvicted(this.nowMs)
+    }
+  }
+
+  /** Channels are normally evicted in the sweep, but a copy from a larger node creates them much faster than that. */
+  #evictExcessChannels(): void {
+    const { eviction } = this.usage
+    if (eviction.hasExcessChannels) eviction.evictChannelsToLimit()
   }
 
   /**
@@ -582,6 +616,7 @@ export class Channels extends ChannelRegistry {
     this.countChannel(channel)
     this.#wake(channel)
     this.#onContentChanged(channel, true)
+    this.#evictExcessChannels()
   }
 
   #raiseFloor(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {

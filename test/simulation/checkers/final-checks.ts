@@ -34,7 +34,9 @@ class EvictionLimits {
     if (!after) return attempt.origin === undefined && this.#run.facts.mayEvict()
     const { retentionCount = 1000, retentionMs = 300_000, retentionBytes = Number.POSITIVE_INFINITY } = core
     const ageMs = this.#run.world.nowMs - attempt.sentMs
-    return after.count >= retentionCount || after.bytes > retentionBytes || ageMs > retentionMs * 0.999
+    // While staged records count against the limit, they and the retained messages are each sure of only half of it.
+    const maxBytes = core.stagingAllowanceBytes === 0 ? retentionBytes / 2 : retentionBytes
+    return after.count >= retentionCount || after.bytes > maxBytes || ageMs > retentionMs * 0.999
   }
 }
 

@@ -188,4 +188,53 @@ export const clusterMutants: Mutants = {
     edits: [['const member = seq > 0 &&', 'const member = !origin?.retirement && seq > 0 &&']],
     caughtBy: 'forgottenAfterPartition',
   },
+
+  /** Staging evicts the records beyond its share. */
+  stagingEvicts: {
+    file: 'core/cluster/staging.ts',
+    edits: [['this.#chargedBytes > eviction.maxStagedBytes', 'false']],
+    caughtBy: 'fullSidesMerge',
+  },
+  /** A message that staging evicts raises the floor of its channel. */
+  stagedEvictionFloor: {
+    file: 'core/cluster/staging.ts',
+    edits: [["if (kind === 'message') {", 'if (false) {']],
+    caughtBy: 'stagedEvictionGivesGap',
+  },
+  /** A floor that does not fit into staging applies to all channels. */
+  stagedFloorOverflow: {
+    file: 'core/cluster/staging.ts',
+    edits: [['else staged.lost = Math.max(staged.lost, floor.seq)', '']],
+    caughtBy: 'stagedFloorsOverflow',
+  },
+  /** Staging evicts no last value. */
+  stagingPinsValues: {
+    file: 'core/cluster/staging.ts',
+    edits: [['lastValue !== undefined || ', '']],
+    caughtBy: 'stagingKeepsValues',
+  },
+  /** Staged last values do not displace staged messages. */
+  stagedValuesAreApart: {
+    file: 'core/cluster/staging.ts',
+    edits: [["if (kind === 'message') this.#messageBytes", "if (kind !== 'key') this.#messageBytes"]],
+    caughtBy: 'stagedValuesSpareMessages',
+  },
+  /** Staging evicts a payload before its key. */
+  stagingPinsKeys: {
+    file: 'core/cluster/staging.ts',
+    edits: [['if (keepsKey)', 'if (false)']],
+    caughtBy: 'stagingKeepsKeys',
+  },
+  /** Staged keys do not displace staged messages. */
+  stagedKeysAreApart: {
+    file: 'core/cluster/staging.ts',
+    edits: [['this.#messageBytes + this.#movedBytes', 'this.bytes + this.#movedBytes']],
+    caughtBy: 'stagedKeysSpareMessages',
+  },
+  /** Staging evicts the keys beyond the node's quota. */
+  stagingEvictsKeys: {
+    file: 'core/cluster/staging.ts',
+    edits: [['this.#keyCount > maxKeys', 'false']],
+    caughtBy: 'stagedKeysHaveLimit',
+  },
 }

@@ -39,6 +39,24 @@ export const engineMutants: Mutants = {
     caughtBy: 'markersHaveQuota',
   },
 
+  /** A node that lacks presence records refuses subscriptions to rooms. */
+  refusesLackingRooms: {
+    file: 'core/engine.ts',
+    edits: [['if (mayLackRoom) return lacksRooms', '']],
+    caughtBy: 'smallNodeDoesNotLead',
+  },
+  /** The budget sees staged records as messages, so it does not lower their limit. */
+  stagedCountsAsRetained: {
+    file: 'core/engine.ts',
+    edits: [['eviction.total.bytes + eviction.stagedBytes', 'eviction.total.bytes']],
+    caughtBy: 'fullSidesMerge',
+  },
+  /** Staging also evicts while no page arrives. */
+  sweepEvictsStaged: {
+    file: 'core/engine.ts',
+    edits: [['this.#log.staging?.evictToLimit()', '']],
+    caughtBy: 'stagingYieldsToNewMessages',
+  },
   /** A stopping node shortens no lease. */
   stopKeepsLeases: {
     file: 'core/engine.ts',

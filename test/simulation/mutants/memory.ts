@@ -14,4 +14,29 @@ export const memoryMutants: Mutants = {
     ],
     caughtBy: 'floodSparesQuietPattern',
   },
+
+  /** Retained messages make room for staged records. */
+  stagedSharesLimit: {
+    file: 'core/memory/eviction.ts',
+    edits: [['this.maxBytes - this.stagedBytes', 'this.maxBytes']],
+    caughtBy: 'fullSidesMerge',
+  },
+  /** Staging may use the memory that retained messages leave free. */
+  stagingUsesFreeMemory: {
+    file: 'core/memory/eviction.ts',
+    edits: [[', this.maxBytes - this.total.bytes)', ')']],
+    caughtBy: 'emptySideMerges',
+  },
+  /** Staging leaves half of the limit to the messages that the node accepts meanwhile. */
+  retainedKeepHalf: {
+    file: 'core/memory/eviction.ts',
+    edits: [['mergeShare, this.maxBytes - this.stagedBytes', '0, this.maxBytes - this.stagedBytes']],
+    caughtBy: 'stagingYieldsToNewMessages',
+  },
+  /** Excess channels are evicted whatever the work budget says. */
+  excessChannelsIgnoreBudget: {
+    file: 'core/memory/eviction.ts',
+    edits: [['this.hasExcessChannels || ', '']],
+    caughtBy: 'smallNodeCopiesChannels',
+  },
 }

@@ -280,6 +280,12 @@ export const meshMutants: Mutants = {
     caughtBy: ['messages', 6, 'commit order'],
   },
 
+  /** A member that lacks presence records is not the presence leader. */
+  leaderHasAllRooms: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [['members.find((id) => !lacksRooms(id)) ?? members[0]', 'members[0]']],
+    caughtBy: 'smallNodeDoesNotLead',
+  },
   /** R4: a node accepts nothing between its STATE message and the new view. */
   freeze: {
     file: 'core/mesh/mesh-log.ts',

@@ -34,6 +34,29 @@ export const retentionMutants: Mutants = {
     caughtBy: ['crowded', 5, 'unreported eviction'],
   },
 
+  /** Copied floors do not create excess channels. */
+  floorsEvictChannels: {
+    file: 'core/retention/channels.ts',
+    edits: [
+      [
+        'this.#onContentChanged(channel, true)\n    this.#evictExcessChannels()',
+        'this.#onContentChanged(channel, true)',
+      ],
+    ],
+    caughtBy: 'smallNodeCopiesFloors',
+  },
+  /** A channel keeps its floors until its subscribers are woken. */
+  dropAwaitsWake: {
+    file: 'core/retention/channels.ts',
+    edits: [['return channel.lastChangedRound === this.#round\n', 'return false\n']],
+    caughtBy: 'mergeEvictsAwaitedChannel',
+  },
+  /** A node far beyond its memory keeps no further presence records. */
+  presenceOverflows: {
+    file: 'core/retention/channels.ts',
+    edits: [['if (overflowing) this.#evictPresence(overflowing)', '']],
+    caughtBy: 'smallNodeCopiesRooms',
+  },
   /** R8: each channel remembers what it evicted of each origin. */
   floors: {
     file: 'core/retention/channels.ts',

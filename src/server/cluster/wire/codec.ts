@@ -215,6 +215,7 @@ const memberState = struct<MemberState>({
   have: logEnds,
   isLagging: flag,
   isRestoring: flag,
+  lacksRooms: flag,
   currentWith: ids,
   roster,
   info: nodeInfo,

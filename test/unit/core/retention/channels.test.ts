@@ -89,8 +89,9 @@ t.test('a channel is reserved once, and its first principal pays for as long as 
   store.nowMs += 100
   store.reserve(['a'], 'bo')
   t.strictSame([memory.usedByPrincipal('ann'), memory.usedByPrincipal('bo')], [costs.channel + 1, 0])
-  store.add(blockOn(['b', 'c']))
-  t.equal(store.reserve(['a', 'b'], 'bo'), undefined, 'a node beyond its limit still accepts the channels that it has')
+  // Other channels would be evicted immediately.
+  for (const room of ['presence:b', 'presence:c']) store.add(blockOn([room]))
+  t.equal(store.reserve(['a', 'presence:b'], 'bo'), undefined, 'a node beyond its limit still accepts its channels')
   t.equal(store.reserve(['d'], 'bo'), 'channels')
   t.end()
 })

@@ -60,6 +60,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         receivesFrom: [b],
         have,
         isLagging: false,
+        lacksRooms: false,
         isRestoring: true,
         currentWith: [b],
         roster,

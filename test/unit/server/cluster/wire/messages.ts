@@ -70,6 +70,7 @@ const state: Arbitrary<MemberState> = fc.record({
   receivesFrom: ids,
   have: reaches,
   isLagging: fc.boolean(),
+  lacksRooms: fc.boolean(),
   isRestoring: fc.boolean(),
   currentWith: ids,
   roster,
