@@ -1,4 +1,10 @@
 # Kept by hand. test/integration/server/protocols/native/traffic.test.ts checks real requests, responses, events and frames against it.
+#
+# test/releases/openapi runs code generators on it. For their sake:
+# - A rule about which fields go together is written with `if`, which they ignore. They take `oneOf` for a union of types.
+# - A constant text is an `enum` with a `type`. The constant true is a `Flag`.
+# - A `$ref` names a whole schema.
+# - A field that is not always allowed has no `default`, which generated clients would always send.
 openapi: 3.1.0
 info:
   title: Carillon
@@ -14,12 +20,13 @@ security: [{ bearer: [] }, {}]
 paths:
   /{tenant}/bus/publish:
     post:
+      operationId: publish
       summary: Publish one message, or a batch
       parameters:
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/idempotencyKey'
-        - $ref: '#/components/parameters/traceparent'
+        - $ref: '#/components/parameters/traceparentHeader'
       requestBody:
         required: true
         content: { application/json: { schema: { $ref: '#/components/schemas/Publish' } } }
@@ -32,6 +39,7 @@ paths:
 
   /{tenant}/bus/poll:
     post:
+      operationId: poll
       summary: Wait for messages after a cursor
       parameters:
         - $ref: '#/components/parameters/tenant'
@@ -48,6 +56,7 @@ paths:
 
   /{tenant}/bus/events:
     get:
+      operationId: subscribeToEvents
       summary: Subscribe with server-sent events
       parameters:
         - $ref: '#/components/parameters/tenant'
@@ -55,7 +64,7 @@ paths:
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
         - $ref: '#/components/parameters/presence_session'
-        - $ref: '#/components/parameters/info'
+        - $ref: '#/components/parameters/infoText'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
         - $ref: '#/components/parameters/ticket'
@@ -73,6 +82,7 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
     post:
+      operationId: multiplexEvents
       summary: Open several subscriptions on one SSE connection
       parameters:
         - $ref: '#/components/parameters/compact'
@@ -94,6 +104,7 @@ paths:
 
   /{tenant}/bus/socket:
     get:
+      operationId: openSocket
       summary: Subscribe and publish over a WebSocket
       parameters:
         - $ref: '#/components/parameters/compact'
@@ -107,7 +118,7 @@ paths:
         - $ref: '#/components/parameters/pattern'
         - $ref: '#/components/parameters/member'
         - $ref: '#/components/parameters/presence_session'
-        - $ref: '#/components/parameters/info'
+        - $ref: '#/components/parameters/infoText'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
         - $ref: '#/components/parameters/ticket'
@@ -122,6 +133,7 @@ paths:
 
   /{tenant}/connection/websocket:
     get:
+      operationId: openCentrifugoSocket
       summary: Connect with an SDK of Centrifugo
       security: []
       parameters:
@@ -137,18 +149,20 @@ paths:
 
   /{tenant}/bus/ticket:
     post:
+      operationId: createTicket
       summary: Exchange a token for a short-lived ticket that is safe to put in a URL
       parameters:
         - $ref: '#/components/parameters/tenant'
       responses:
         '200':
           description: The ticket.
-          content: { application/json: { schema: { $ref: '#/components/schemas/Ticket' } } }
+          content: { application/json: { schema: { $ref: '#/components/schemas/IssuedTicket' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
   /{tenant}/bus/occupancy:
     post:
+      operationId: getOccupancy
       summary: Count the subscribers of channels, and tell whether users are online
       description: Requires the occupancy permission, and nodes with --track-channels or --track-users.
       parameters:
@@ -165,6 +179,7 @@ paths:
 
   /{tenant}/bus/occupancy/watch:
     post:
+      operationId: watchOccupancy
       summary: Wait for a change of occupancy
       description: Requires the occupancy permission, and nodes with --track-channels or --track-users.
       parameters:
@@ -181,6 +196,7 @@ paths:
 
   /{tenant}/bus/revoke:
     post:
+      operationId: revoke
       summary: Remove users from channels, or revoke their whole access, in this tenant or in all tenants if it is *
       description: Requires the revoke permission for this tenant, or the admin permission.
       parameters:
@@ -197,6 +213,7 @@ paths:
 
   /{tenant}/bus/purge:
     post:
+      operationId: purge
       summary: Remove the retained messages and last values of channels
       description: Requires the purge permission, and the publish permission for each channel and pattern.
       parameters:
@@ -213,6 +230,7 @@ paths:
 
   /{tenant}/bus:
     post:
+      operationId: pollTryton
       summary: Wait for one message, as Tryton's clients do
       parameters:
         - $ref: '#/components/parameters/tenant'
@@ -228,11 +246,12 @@ paths:
 
   /{tenant}/bus/notify:
     post:
+      operationId: notifyTryton
       summary: Send a notification to a Tryton user or client
       parameters:
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/idempotencyKey'
-        - $ref: '#/components/parameters/traceparent'
+        - $ref: '#/components/parameters/traceparentHeader'
       requestBody:
         required: true
         content: { application/json: { schema: { $ref: '#/components/schemas/Notify' } } }
@@ -245,6 +264,7 @@ paths:
 
   /livez:
     get:
+      operationId: checkLiveness
       summary: Check that the node is running
       responses:
         '200': { $ref: '#/components/responses/Health' }
@@ -252,6 +272,7 @@ paths:
 
   /readyz:
     get:
+      operationId: checkReadiness
       summary: Check that the node is ready to serve clients
       parameters:
         - name: balance
@@ -264,6 +285,7 @@ paths:
 
   /cluster:
     get:
+      operationId: getCluster
       summary: The state of the cluster
       parameters:
         - $ref: '#/components/parameters/server'
@@ -277,6 +299,7 @@ paths:
 
   /cluster/nodes:
     get:
+      operationId: listNodes
       summary: The reports of all nodes, collected by one node
       responses:
         '200':
@@ -287,6 +310,7 @@ paths:
 
   /cluster/members:
     delete:
+      operationId: removeMember
       summary: Make all nodes forget a node that has crashed
       parameters:
         - { name: name, in: query, required: true, schema: { type: string }, description: The name of the node. }
@@ -299,6 +323,7 @@ paths:
 
   /clients:
     get:
+      operationId: listClients
       summary: List the clients of all nodes
       parameters:
         - { name: user, in: query, schema: { type: string }, description: 'Filter by user, and include the recent events of that user.' }
@@ -314,9 +339,10 @@ paths:
 
   /top:
     get:
+      operationId: getTop
       summary: Rank the channels, tenants and users of the cluster
       parameters:
-        - { name: sort, in: query, schema: { enum: [rate, bytes, subscribers], default: rate }, description: 'The metric to rank by.' }
+        - { name: sort, in: query, schema: { type: string, enum: [rate, bytes, subscribers], default: rate }, description: 'The metric to rank by.' }
         - { name: tenant, in: query, schema: { type: string }, description: 'Filter by tenant.' }
         - { name: channel, in: query, schema: { type: string }, description: 'Filter by channel. `*` matches any characters.' }
         - { name: limit, in: query, schema: { type: integer, minimum: 1, maximum: 100, default: 10 }, description: 'The maximum number of results.' }
@@ -329,6 +355,7 @@ paths:
 
   /history:
     get:
+      operationId: getHistory
       summary: Read one page of the retained messages of a channel
       parameters:
         - { name: channel, in: query, required: true, schema: { type: string }, description: 'The channel. The caller needs permission to subscribe to it.' }
@@ -344,6 +371,7 @@ paths:
 
   /revocations:
     get:
+      operationId: listRevocations
       summary: List the active revocations and bans
       parameters:
         - { name: user, in: query, schema: { type: string }, description: Filter by user. }
@@ -359,6 +387,7 @@ paths:
 
   /metrics:
     get:
+      operationId: getMetrics
       summary: Metrics for Prometheus
       responses:
         '200': { description: The metrics of this node., content: { text/plain: {} } }
@@ -367,6 +396,7 @@ paths:
 
   /:
     get:
+      operationId: getStatusPage
       summary: The status page
       responses:
         '200': { description: An HTML page., content: { text/html: {} } }
@@ -374,6 +404,7 @@ paths:
 
   /example:
     get:
+      operationId: getExample
       summary: An example chat application
       responses:
         '200': { description: An HTML page. A node with authentication needs `--example`., content: { text/html: {} } }
@@ -381,12 +412,14 @@ paths:
 
   /carillon.js:
     get:
+      operationId: getClientLibrary
       summary: The client library for browsers
       responses:
         '200': { description: An ES module., content: { text/javascript: {} } }
 
   /openapi.yaml:
     get:
+      operationId: getOpenApi
       summary: This document
       responses:
         '200': { description: This document., content: { application/yaml: {} } }
@@ -408,8 +441,8 @@ components:
       { name: member, in: query, schema: { $ref: '#/components/schemas/Member' } }
     presence_session:
       { name: presence_session, in: query, schema: { $ref: '#/components/schemas/PresenceSession' } }
-    info:
-      { name: info, in: query, content: { application/json: { schema: { $ref: '#/components/schemas/Info' } } } }
+    infoText:
+      { name: info, in: query, schema: { type: string }, description: The JSON text of an `Info`. }
     from:
       { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where the subscription starts. }
     lastEventId:
@@ -417,12 +450,12 @@ components:
     compact:
       name: compact
       in: query
-      schema: { const: '1' }
+      schema: { type: string, enum: ['1'] }
       description: Allows compact message frames, which are not JSON. The HTTP API reference defines them.
     resumes:
       name: resumes
       in: query
-      schema: { const: '1' }
+      schema: { type: string, enum: ['1'] }
       description: >-
         Declares that the client reconnects with its cursors, so a node with too many clients may end the connection with the error `moved`.
         A proxy adds this parameter to the request of an `EventSource` to get status 503 instead of an `end` event.
@@ -445,7 +478,7 @@ components:
       description: The `cluster` value from a list of nodes. On every path, a node of another cluster responds with `wrong_cluster`.
     idempotencyKey:
       { name: Idempotency-Key, in: header, schema: { $ref: '#/components/schemas/Key' }, description: The same as `key` in the body. }
-    traceparent:
+    traceparentHeader:
       { name: traceparent, in: header, schema: { type: string }, description: The trace context for each message that has no `traceparent` of its own. }
 
   responses:
@@ -496,39 +529,54 @@ components:
       maxLength: 128
     PresenceSession: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one presence session of a member, such as one browser tab. `leave` ends the session.' }
     Info: { type: object, additionalProperties: true, description: 'Data that member lists show about the member, at most 512 bytes. With a token, it comes from the claim `info`.' }
-    From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
+    From: { type: string, description: 'Where to start: `now`, `earliest`, `last`, `last:N`, `last:Ns` or a cursor.' }
+    Flag: { type: boolean, if: { const: true }, else: false, description: Either true or absent. }
+    UserId: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Replicas: { type: integer, minimum: 1, description: The number of nodes that store a message. }
     StateVersion: { type: integer, minimum: 0, description: 'Returned for a `state` or a `leave` instead of a message id.' }
-    GapReason: { enum: [evicted, purged, unknown_cursor, log_replaced, data_lost] }
+    GapReason: { type: string, enum: [evicted, purged, unknown_cursor, log_replaced, data_lost] }
 
     # Publishing
-    NewMessage:
+    Ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
+    Payload: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused.' }
+    OutgoingMessage:
       type: object
-      oneOf: [{ required: [channel] }, { required: [channels] }]
-      anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }]
+      description: Has either `channel` or `channels`, and one of `message`, `state` and `leave`.
+      if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
+      then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+      else: false
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
-        ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
-        message: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused.' }
+        ttl: { $ref: '#/components/schemas/Ttl' }
+        message: { $ref: '#/components/schemas/Payload' }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member to which `state` or `leave` applies. }
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
         state: { type: object, additionalProperties: true, description: 'Instead of `message` on a `presence:` channel: the state that member lists show for the member, at most 512 bytes.' }
-        leave: { const: true, description: 'Instead of `message` on a `presence:` channel: ends the presence session immediately.' }
-    Batch:
-      type: object
-      required: [messages]
-      properties:
-        messages: { type: array, items: { $ref: '#/components/schemas/NewMessage' }, minItems: 1, maxItems: 1000 }
+        leave: { $ref: '#/components/schemas/Flag', description: 'Instead of `message` on a `presence:` channel: ends the presence session immediately.' }
     Publish:
       type: object
-      anyOf: [{ $ref: '#/components/schemas/NewMessage' }, { $ref: '#/components/schemas/Batch' }]
+      description: Either one message, with the fields of `OutgoingMessage`, or a batch in `messages`.
+      if: { not: { required: [messages] } }
+      then: { $ref: '#/components/schemas/OutgoingMessage' }
       properties:
-        ack: { enum: [all, local], default: all }
+        channel: { $ref: '#/components/schemas/Name' }
+        channels: { $ref: '#/components/schemas/Channels' }
+        ttl: { $ref: '#/components/schemas/Ttl' }
+        message: { $ref: '#/components/schemas/Payload' }
+        key: { $ref: '#/components/schemas/Key' }
+        traceparent: { type: string, description: W3C Trace Context. }
+        member: { $ref: '#/components/schemas/Member' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
+        state_version: { type: integer, minimum: 0 }
+        state: { type: object, additionalProperties: true }
+        leave: { $ref: '#/components/schemas/Flag' }
+        messages: { type: array, items: { $ref: '#/components/schemas/OutgoingMessage' }, minItems: 1, maxItems: 1000 }
+        ack: { type: string, enum: [all, local], description: 'Default: `all`.' }
         min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
         ephemeral: { type: boolean, default: false, description: 'Delivers the messages only to the subscribers that are connected now, and stores nothing. On a WebSocket, only a refusal gets a response.' }
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
@@ -539,38 +587,33 @@ components:
       type: object
       additionalProperties: false
       required: [replicas]
-      oneOf: [{ required: [message_id] }, { required: [version] }]
+      if: { oneOf: [{ required: [message_id] }, { required: [version] }] }
+      else: false
       properties:
         version: { $ref: '#/components/schemas/StateVersion' }
         message_id: { $ref: '#/components/schemas/Cursor' }
         replicas: { $ref: '#/components/schemas/Replicas' }
-        duplicate: { const: true, description: The idempotency key was used before. }
-    PublishedBatch:
-      type: object
-      additionalProperties: false
-      required: [replicas]
-      oneOf: [{ required: [message_ids] }, { required: [versions] }]
-      properties:
-        versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
-        message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
-        replicas: { $ref: '#/components/schemas/Replicas' }
-        duplicates: { $ref: '#/components/schemas/Duplicates' }
+        duplicate: { $ref: '#/components/schemas/Flag', description: The idempotency key was used before. }
     Duplicates:
       description: The indexes of the messages whose idempotency key was used before.
       type: array
       items: { type: integer, minimum: 0 }
       minItems: 1
-    PublishedEphemeral:
+    Published:
+      description: One message gets `message_id` or `version`, and a batch gets `message_ids` or `versions`.
       type: object
       additionalProperties: false
       required: [replicas]
-      oneOf: [{ required: [message_id] }, { required: [message_ids] }]
+      if: { oneOf: [{ required: [message_id] }, { required: [version] }, { required: [message_ids] }, { required: [versions] }] }
+      else: false
       properties:
-        message_id: { const: '' }
-        message_ids: { type: array, items: { const: '' } }
-        replicas: { const: 0 }
-    Published:
-      anyOf: [{ $ref: '#/components/schemas/PublishedOne' }, { $ref: '#/components/schemas/PublishedBatch' }, { $ref: '#/components/schemas/PublishedEphemeral' }]
+        message_id: { $ref: '#/components/schemas/Cursor', description: Empty for an ephemeral message. }
+        message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
+        version: { $ref: '#/components/schemas/StateVersion' }
+        versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
+        replicas: { type: integer, minimum: 0, description: The number of nodes that store the messages. 0 if they are ephemeral. }
+        duplicate: { $ref: '#/components/schemas/Flag', description: The idempotency key was used before. }
+        duplicates: { $ref: '#/components/schemas/Duplicates' }
 
     # Subscribing
     Message:
@@ -589,8 +632,8 @@ components:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
-        late: { const: true, description: The message comes from the other side of a healed partition. }
-        ephemeral: { const: true, description: 'The message is not stored, and moves no cursor.' }
+        late: { $ref: '#/components/schemas/Flag', description: The message comes from the other side of a healed partition. }
+        ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
@@ -604,7 +647,8 @@ components:
     Subscription:
       type: object
       required: [subscription]
-      anyOf: [{ required: [channels] }, { required: [patterns] }]
+      if: { not: { required: [channels] } }
+      then: { required: [patterns] }
       properties:
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channels: { $ref: '#/components/schemas/Channels' }
@@ -614,43 +658,44 @@ components:
         info: { $ref: '#/components/schemas/Info' }
         from: { $ref: '#/components/schemas/From' }
         tokens: { $ref: '#/components/schemas/Tokens' }
+    SubscriptionList: { type: array, items: { $ref: '#/components/schemas/Subscription' }, minItems: 1, maxItems: 1000 }
     Subscriptions:
       type: object
       required: [subscriptions]
       properties:
-        subscriptions: { type: array, items: { $ref: '#/components/schemas/Subscription' }, minItems: 1, maxItems: 1000 }
+        subscriptions: { $ref: '#/components/schemas/SubscriptionList' }
     Poll:
       type: object
-      oneOf: [{ anyOf: [{ required: [channels] }, { required: [patterns] }] }, { required: [subscriptions] }]
+      description: Has either `channels` or `patterns` or both, or else `subscriptions`.
+      if: { oneOf: [{ anyOf: [{ required: [channels] }, { required: [patterns] }] }, { required: [subscriptions] }] }
+      else: false
       properties:
-        subscriptions: { $ref: '#/components/schemas/Subscriptions/properties/subscriptions' }
+        subscriptions: { $ref: '#/components/schemas/SubscriptionList' }
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
         member: { $ref: '#/components/schemas/Member' }
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         info: { $ref: '#/components/schemas/Info' }
-        cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
+        cursor: { type: [string, 'null'], description: 'Where to start, as in the schema `From`. Default: `now`.' }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
         timeout: { type: number, minimum: 0, default: 30, description: How long to wait for messages in seconds. The node waits at most 300 seconds. }
         compact: { type: integer, minimum: 0, maximum: 1, default: 0, description: Allows compact frames. Only the HTTP API reference describes them. }
-    Page:
+    Polled:
+      description: A poll with `subscriptions` gets `frames`. Any other poll gets `messages` and `cursor`.
       type: object
       additionalProperties: false
-      required: [messages, cursor]
+      if: { required: [frames] }
+      then: { propertyNames: { enum: [frames, moved] } }
+      else: { required: [messages, cursor] }
       properties:
         messages: { type: array, items: { $ref: '#/components/schemas/Delivery' } }
         cursor: { $ref: '#/components/schemas/Cursor' }
-        more: { const: true, description: The subscriber has not caught up yet and should poll again. }
-        gap: { const: true, description: The subscriber may have missed messages before this page. }
+        more: { $ref: '#/components/schemas/Flag', description: The subscriber has not caught up yet and should poll again. }
+        gap: { $ref: '#/components/schemas/Flag', description: The subscriber may have missed messages before this page. }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
-    Frames:
-      type: object
-      additionalProperties: false
-      required: [frames]
-      properties:
         frames: { type: array, items: { $ref: '#/components/schemas/Frame' } }
-        moved: { const: true, description: 'The node has too many clients, so the next poll should go to another node.' }
+        moved: { $ref: '#/components/schemas/Flag', description: 'The node has too many clients, so the next poll should go to another node.' }
     Frame:
       anyOf:
         - $ref: '#/components/schemas/SubscribedFrame'
@@ -661,8 +706,6 @@ components:
         - $ref: '#/components/schemas/NodesFrame'
         - $ref: '#/components/schemas/PingFrame'
         - $ref: '#/components/schemas/ErrorFrame'
-    Polled:
-      anyOf: [{ $ref: '#/components/schemas/Page' }, { $ref: '#/components/schemas/Frames' }]
 
     # The data of server-sent events
     PositionEvent:
@@ -677,7 +720,7 @@ components:
       additionalProperties: false
       required: [gap, reason]
       properties:
-        gap: { const: true }
+        gap: { $ref: '#/components/schemas/Flag' }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
     HeartbeatEvent: { $ref: '#/components/schemas/PositionEvent' }
@@ -692,7 +735,7 @@ components:
       type: object
       required: [type, subscription]
       properties:
-        type: { const: subscribe }
+        type: { type: string, enum: [subscribe] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
@@ -705,22 +748,23 @@ components:
       type: object
       required: [type, subscription]
       properties:
-        type: { const: unsubscribe }
+        type: { type: string, enum: [unsubscribe] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
     AuthenticateFrame:
       type: object
       required: [type, id, token]
       properties:
-        type: { const: authenticate }
+        type: { type: string, enum: [authenticate] }
         id: { $ref: '#/components/schemas/RequestId' }
         token: { type: string }
     PublishFrame:
-      $ref: '#/components/schemas/Publish'
-      type: object
-      required: [type, id]
-      properties:
-        type: { const: publish }
-        id: { $ref: '#/components/schemas/RequestId' }
+      allOf:
+        - $ref: '#/components/schemas/Publish'
+        - type: object
+          required: [type, id]
+          properties:
+            type: { type: string, enum: [publish] }
+            id: { $ref: '#/components/schemas/RequestId' }
 
     # WebSocket frames that a node sends
     SubscribedFrame:
@@ -728,7 +772,7 @@ components:
       additionalProperties: false
       required: [type, cursor]
       properties:
-        type: { const: subscribed }
+        type: { type: string, enum: [subscribed] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
         patterns: { $ref: '#/components/schemas/Patterns' }
@@ -738,41 +782,41 @@ components:
       additionalProperties: false
       required: [type, subscription]
       properties:
-        type: { const: unsubscribed }
+        type: { type: string, enum: [unsubscribed] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
     AuthenticatedFrame:
       type: object
       additionalProperties: false
       required: [type, id]
       properties:
-        type: { const: authenticated }
+        type: { type: string, enum: [authenticated] }
         id: { $ref: '#/components/schemas/RequestId' }
     PublishedFrame:
       type: object
       additionalProperties: false
       required: [type, id, replicas]
       properties:
-        type: { const: published }
+        type: { type: string, enum: [published] }
         id: { $ref: '#/components/schemas/RequestId' }
         message_id: { $ref: '#/components/schemas/Cursor' }
         version: { $ref: '#/components/schemas/StateVersion' }
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         message_ids: { type: array, items: { $ref: '#/components/schemas/Cursor' } }
         replicas: { $ref: '#/components/schemas/Replicas' }
-        duplicate: { const: true }
+        duplicate: { $ref: '#/components/schemas/Flag' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
     MessageFrame:
       type: object
       additionalProperties: false
       required: [type, channel, message]
       properties:
-        type: { const: message }
+        type: { type: string, enum: [message] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
-        late: { const: true }
-        ephemeral: { const: true, description: 'The message is not stored, and moves no cursor.' }
+        late: { $ref: '#/components/schemas/Flag' }
+        ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
@@ -782,7 +826,7 @@ components:
       additionalProperties: false
       required: [type, reason, cursor]
       properties:
-        type: { const: gap }
+        type: { type: string, enum: [gap] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         reason: { $ref: '#/components/schemas/GapReason' }
         oldest: { $ref: '#/components/schemas/Cursor' }
@@ -792,17 +836,17 @@ components:
       additionalProperties: false
       required: [type, cursor]
       properties:
-        type: { const: heartbeat }
+        type: { type: string, enum: [heartbeat] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
-        more: { const: true, description: 'In a poll: this subscription has not caught up yet.' }
+        more: { $ref: '#/components/schemas/Flag', description: 'In a poll: this subscription has not caught up yet.' }
     CaughtUpFrame:
       description: Sent once, when a subscription that did not start at `now` has caught up.
       type: object
       additionalProperties: false
       required: [type, cursor]
       properties:
-        type: { const: caught_up }
+        type: { type: string, enum: [caught_up] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         cursor: { $ref: '#/components/schemas/Cursor' }
     NodesFrame:
@@ -810,23 +854,23 @@ components:
       type: object
       required: [type]
       properties:
-        type: { const: nodes }
+        type: { type: string, enum: [nodes] }
     PingFrame:
       type: object
       additionalProperties: false
       required: [type]
       properties:
-        type: { const: ping }
+        type: { type: string, enum: [ping] }
     ErrorFrame:
       type: object
       additionalProperties: false
       required: [type, error]
       properties:
-        type: { const: error }
+        type: { type: string, enum: [error] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
-        error: { $ref: '#/components/schemas/Error/properties/error' }
-        outcome: { const: unknown }
+        error: { $ref: '#/components/schemas/ErrorDetails' }
+        outcome: { type: string, enum: [unknown] }
         retry_after: { type: number }
 
     # Tryton
@@ -843,7 +887,7 @@ components:
       properties:
         channel: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: 'null' }] }
         message: { anyOf: [{ $ref: '#/components/schemas/Message' }, { type: 'null' }] }
-        gap: { const: true }
+        gap: { $ref: '#/components/schemas/Flag' }
     Notify:
       description: Name a user or a client. If both are named, only the client is notified.
       type: object
@@ -862,30 +906,9 @@ components:
       additionalProperties: false
       required: [error]
       properties:
-        error:
-          type: object
-          additionalProperties: false
-          required: [code, message]
-          properties:
-            code: { type: string }
-            message: { type: string }
-            limit: { type: string, description: The limit that was reached. }
-            banned: { const: true, description: 'The user is banned, so a new token is refused too.' }
-            channels: { type: array, items: { type: string }, description: All channels and patterns of a subscription that are `forbidden`. }
-            errors:
-              description: The errors of the individual messages of a batch that were refused.
-              type: array
-              items:
-                type: object
-                additionalProperties: false
-                required: [index, code, message, status]
-                properties:
-                  index: { type: integer, description: 'The position in `messages`, from 0.' }
-                  code: { type: string }
-                  message: { type: string }
-                  status: { type: integer }
-                  retry_after: { $ref: '#/components/schemas/Error/properties/retry_after' }
+        error: { $ref: '#/components/schemas/ErrorDetails' }
         outcome:
+          type: string
           enum: [unknown, partial]
           description: >-
             If this field is absent, nothing was stored. With `unknown`, the message may still be delivered, so retry with the same key.
@@ -894,8 +917,35 @@ components:
         versions: { type: array, items: { $ref: '#/components/schemas/StateVersion' } }
         replicas: { $ref: '#/components/schemas/Replicas' }
         duplicates: { $ref: '#/components/schemas/Duplicates' }
-        retry_after: { type: number, description: 'Seconds, as in the header `Retry-After`. With `unauthorized` or `forbidden`, a revocation covers the token, but not one that is issued this much later.' }
-    Ticket:
+        retry_after: { $ref: '#/components/schemas/RetryAfter' }
+    ErrorDetails:
+      type: object
+      additionalProperties: false
+      required: [code, message]
+      properties:
+        code: { type: string }
+        message: { type: string }
+        limit: { type: string, description: The limit that was reached. }
+        max_bytes: { $ref: '#/components/schemas/MaxBytes' }
+        banned: { $ref: '#/components/schemas/Flag', description: 'The user is banned, so a new token is refused too.' }
+        channels: { type: array, items: { type: string }, description: All channels and patterns of a subscription that are `forbidden`. }
+        errors:
+          description: The errors of the individual messages of a batch that were refused.
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [index, code, message, status]
+            properties:
+              index: { type: integer, description: 'The position in `messages`, from 0.' }
+              code: { type: string }
+              message: { type: string }
+              status: { type: integer }
+              retry_after: { $ref: '#/components/schemas/RetryAfter' }
+              max_bytes: { $ref: '#/components/schemas/MaxBytes' }
+    RetryAfter: { type: number, description: 'Seconds, as in the header `Retry-After`. With `unauthorized` or `forbidden`, a revocation covers the token, but not one that is issued this much later.' }
+    MaxBytes: { type: integer, description: 'With `too_large`, the limit that was exceeded, if it is a number of bytes.' }
+    IssuedTicket:
       type: object
       additionalProperties: false
       required: [ticket, expires_in]
@@ -927,7 +977,7 @@ components:
         user: { type: string }
         address: { type: string }
         tenant: { type: string }
-        transport: { enum: [ws, sse, poll, centrifugo, embedded] }
+        transport: { type: string, enum: [ws, sse, poll, centrifugo, embedded] }
         channels: { type: array, items: { type: string }, maxItems: 20 }
         channel_count: { type: integer }
         since: { type: string, description: An ISO 8601 timestamp. }
@@ -944,7 +994,7 @@ components:
         user: { type: string }
         address: { type: string }
         tenant: { type: string }
-        type: { enum: [refusal, gap, disconnect] }
+        type: { type: string, enum: [refusal, gap, disconnect] }
         reason: { type: string }
         count: { type: integer }
     Top:
@@ -991,19 +1041,19 @@ components:
       description: At most 1,000 names in total.
       properties:
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
-        users: { type: array, items: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] } }
+        users: { type: array, items: { $ref: '#/components/schemas/UserId' } }
     Occupancy:
       type: object
       additionalProperties: false
       required: [channels, users]
       properties:
-        channels: { type: object, additionalProperties: { anyOf: [{ type: integer }, { enum: [unknown] }] } }
-        users: { type: object, additionalProperties: { enum: [online, offline, unknown] } }
+        channels: { type: object, additionalProperties: { anyOf: [{ type: integer }, { type: string, enum: [unknown] }] } }
+        users: { type: object, additionalProperties: { type: string, enum: [online, offline, unknown] } }
     OccupancyWatch:
       type: object
       required: [kind]
       properties:
-        kind: { enum: [channels, users] }
+        kind: { type: string, enum: [channels, users] }
         pattern: { $ref: '#/components/schemas/Name' }
         cursor: { type: string, description: The cursor of the previous response. Omit it in the first request. }
         timeout: { type: number, minimum: 0, description: 'How long to wait for a change, in seconds.' }
@@ -1038,8 +1088,8 @@ components:
         Name either `user` or `users`. Without `channels` and `patterns`, all channels are revoked.
         A request takes at most 1,000 users, counting a user once for each channel and pattern.
       properties:
-        user: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] }
-        users: { type: array, minItems: 1, items: { $ref: '#/components/schemas/Revoke/properties/user' } }
+        user: { $ref: '#/components/schemas/UserId' }
+        users: { type: array, minItems: 1, items: { $ref: '#/components/schemas/UserId' } }
         channels:
           description: 'A name such as `doc:7` also stands for `doc:7:*`, `presence:doc:7` and `presence:doc:7:*`.'
           type: array
@@ -1073,7 +1123,7 @@ components:
             additionalProperties: false
             required: [kind, user, tenant, time]
             properties:
-              kind: { enum: [tokens, ban] }
+              kind: { type: string, enum: [tokens, ban] }
               user: { type: string }
               tenant: { type: string }
               channel: { type: string, description: 'The channel that the user is removed from. Without this field and `pattern`, all channels are revoked.' }

@@ -77,6 +77,8 @@ export interface MessageError {
   readonly message: string
   /** If a revocation has caused the refusal, the number of seconds after which a new token is not covered by it. */
   readonly retry_after?: number | undefined
+  /** If the message is `too_large`, the limit in bytes. */
+  readonly max_bytes?: number | undefined
 }
 
 /** Optional details of an error, which are passed on to the client. */
@@ -87,6 +89,8 @@ export interface ErrorDetails {
   readonly errors?: readonly MessageError[] | undefined
   /** The channels and patterns of a subscription that the client may not read or join. */
   readonly channels?: readonly string[] | undefined
+  /** The limit that a message or a body has exceeded, if it is a number of bytes. */
+  readonly maxBytes?: number | undefined
 }
 
 /** An error code with which the core refuses a request. */
@@ -178,6 +182,7 @@ export class NodeError extends Error {
   retryAfterSeconds: number | undefined
   declare errors?: readonly MessageError[]
   declare channels?: readonly string[]
+  declare maxBytes?: number
   constructor(
     readonly code: Code,
     message: string,
@@ -192,6 +197,13 @@ export class NodeError extends Error {
     this.limit = options.limit
     this.retryAfterSeconds = options.retryAfterSeconds
   }
+}
+
+/** Returns the error for a message or a body that has more than `maxBytes`. Clients read that limit from a field. */
+export const createSizeError = (message: string, maxBytes: number): NodeError => {
+  const error = new NodeError('too_large', message)
+  error.maxBytes = maxBytes
+  return error
 }
 
 /** Throws NodeError `bad_option`, for an option, or a file that it names, with which a node must not run. */

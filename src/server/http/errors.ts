@@ -86,11 +86,11 @@ interface ResponseDetails extends ErrorDetails {
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
 export const createErrorResponse = (code: Code, message: string, details: ResponseDetails = {}): ErrorResponse => {
-  const { unknown = false, limit, banned, channels, retryAfterSeconds } = details
+  const { unknown = false, limit, banned, channels, maxBytes, retryAfterSeconds } = details
   const { status } = errorTable[code]
   const errors = details.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
   const body = {
-    error: { code, message, limit, banned, channels, errors },
+    error: { code, message, limit, max_bytes: maxBytes, banned, channels, errors },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(details.stored && { outcome: 'partial', ...JSON.parse(details.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),

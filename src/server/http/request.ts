@@ -7,7 +7,7 @@ import { performance } from 'node:perf_hooks'
 import { detachString } from '../../core/log/block.js'
 import type { Delivery } from '../../core/step.js'
 import type { ByteString } from '../../shared/byte-string.js'
-import { type Limit, NodeError } from '../../shared/errors.js'
+import { createSizeError, type Limit, NodeError } from '../../shared/errors.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, toWritable } from '../runtime/rope.js'
 import type { Sheddable } from '../runtime/work-queue.js'
@@ -597,7 +597,7 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
     throw new NodeError('unsupported_encoding', 'the body must not be compressed')
   if (!isJson(type)) throw new NodeError('unsupported_media_type', 'the body must be application/json, in UTF-8')
   if (Number.isFinite(length) && length > maxBytes)
-    throw new NodeError('too_large', `the body is larger than ${maxBytes} bytes`)
+    throw createSizeError(`the body is larger than ${maxBytes} bytes`, maxBytes)
 }
 
 const tooManyConnections = (limit: Limit): NodeError => new NodeError('overloaded', 'too many connections', { limit })

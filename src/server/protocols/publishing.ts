@@ -9,7 +9,7 @@ import { isPresenceName, joinNames, kindOf } from '../../core/channels/names.js'
 import { detachString } from '../../core/log/block.js'
 import type { DedupKey, Mutable, NewMessage } from '../../core/log/record.js'
 import type { ByteString } from '../../shared/byte-string.js'
-import { NodeError } from '../../shared/errors.js'
+import { createSizeError, NodeError } from '../../shared/errors.js'
 import type { BaseRequest, PublishFormat } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, checkKey, isValidName } from '../http/names.js'
@@ -74,7 +74,7 @@ export const readMessage = (reader: JsonReader, maxBytes: number): MessagePayloa
   }
 
   const end = reader.at
-  if (end - start > maxBytes) throw new NodeError('too_large', `a message is at most ${maxBytes} bytes`)
+  if (end - start > maxBytes) throw createSizeError(`a message is at most ${maxBytes} bytes`, maxBytes)
 
   // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
   // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.

@@ -15,12 +15,12 @@ const program = (baseUrl: string, token: string): string => `
   import * as api from './api'
   const anonymous = { baseUrl: '${baseUrl}', path: { tenant: 'main' }, throwOnError: true } as const
   const user = { ...anonymous, auth: '${token}' }
-  await api.postByTenantBusPublish({ ...user, body: { channel: 'a', message: { text: 'hello' } } })
-  const { data: page } = await api.postByTenantBusPoll({ ...user, body: { channels: ['a'], cursor: 'earliest' } })
-  if ('messages' in page) console.log(page.messages[0].message.text)
-  const { ticket } = (await api.postByTenantBusTicket(user)).data
+  await api.publish({ ...user, body: { channel: 'a', message: { text: 'hello' } } })
+  const { data: page } = await api.poll({ ...user, body: { channels: ['a'], cursor: 'earliest' } })
+  console.log(page.messages?.[0].message.text)
+  const { ticket } = (await api.createTicket(user)).data
   const controller = new AbortController()
-  const { stream } = await api.getByTenantBusEvents({
+  const { stream } = await api.subscribeToEvents({
     ...anonymous, signal: controller.signal, query: { channel: ['a'], from: 'earliest', ticket },
   })
   for await (const event of stream) {

@@ -19,6 +19,8 @@ export interface Failure {
   readonly banned?: true | undefined
   /** The channels and patterns for which a node has refused a subscription. */
   readonly channels?: readonly string[] | undefined
+  /** The limit in bytes that a `too_large` request has exceeded. Undefined for other limits, such as of JSON values. */
+  readonly maxBytes?: number | undefined
   /** True if the attempt timed out because nothing arrived from the server. */
   readonly isTimeout?: boolean
   readonly code?: string
@@ -66,7 +68,14 @@ export const rateLimitCode = 'too_many_requests'
 const maxRetryAfterMs = 3_600_000
 
 interface ErrorBody {
-  readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown; channels?: string[] }>
+  readonly error?: {
+    readonly code?: unknown
+    readonly message?: string
+    readonly banned?: true
+    readonly errors?: unknown
+    readonly channels?: string[]
+    readonly max_bytes?: number
+  }
   readonly outcome?: string
   /**
    * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
@@ -129,7 +138,7 @@ export const parseErrorReply = (
   { status, text, retryAfter, upgrade, redirectedTo: url }: HttpReply,
 ): Failure => {
   const body: ErrorBody = parseJson(text) ?? {}
-  const { code, banned } = body.error ?? {}
+  const { code, banned, max_bytes: maxBytes } = body.error ?? {}
   const retryAfterMs = readRetryAfterMs(body, retryAfter)
   const redirectAdvice = url && describeRedirect(url, path)
 
@@ -149,6 +158,7 @@ export const parseErrorReply = (
       reason,
       code,
       banned,
+      maxBytes,
       status,
       retryAfterMs,
       inDoubt,

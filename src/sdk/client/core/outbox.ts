@@ -717,7 +717,10 @@ export class Outbox {
    * Handles a refused batch by rejecting the messages that the node has listed as errors. If the node has listed no
    * messages, halves the batch size until the invalid message is sent alone.
    */
-  #onRefused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
+  #onRefused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [], maxBytes }: Failure): void {
+    if (maxBytes !== undefined && batch.some(({ publish }) => measureLargeMessage(publish) > maxBytes))
+      this.#tooLarge = { maxBytes, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
+
     // Select the per-message errors that are final. A `forbidden` error is final only if it is also the error of the
     // whole batch, because only in that case has the client already retried with a newer token.
     const isFinal = (code: string): boolean => code !== 'forbidden' || code === refusal.code
@@ -758,10 +761,6 @@ export class Outbox {
   /** Rejects a refused message, unless a retry under a new producer id can help. */
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
-    const maxBytes = readByteLimit(refusal)
-    if (measureLargeMessage(item.publish) > maxBytes) {
-      this.#tooLarge = { maxBytes, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
-    }
 
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
     // the error `key_conflict` means that another process has published a different message with this client's producer
@@ -887,15 +886,6 @@ export const encodeProperties = ({ channel, options, presence }: PublishCall): s
 const measureLargeMessage = ({ json }: PublishCall): number => {
   if (json.length <= outboxLimits.batchSize) return 0
   return new TextEncoder().encode(json).length
-}
-
-/**
- * Returns the limit in bytes that a refusal states, or Infinity. `too_large` can also mean too many JSON values, which
- * says nothing about other messages of the same size.
- */
-const readByteLimit = ({ code, message }: RefusedError): number => {
-  const stated = code === 'too_large' ? /(\d+) bytes/.exec(message) : null
-  return stated ? Number(stated[1]) : Number.POSITIVE_INFINITY
 }
 
 const createNotJsonError = (what: string): RefusedError =>

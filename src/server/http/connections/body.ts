@@ -1,6 +1,6 @@
 // Buffers request bodies that arrive in several parts, within a limit that all clients share.
 
-import { displaced, NodeError, shareHint } from '../../../shared/errors.js'
+import { createSizeError, displaced, NodeError, shareHint } from '../../../shared/errors.js'
 import { Quota } from '../../../shared/quota.js'
 import type { Identity } from '../access/authenticator.js'
 import type { HttpOptions } from '../limits.js'
@@ -95,7 +95,7 @@ export class RequestBody {
    */
   add(chunk: Buffer): void {
     const size = this.#size + chunk.length
-    if (size > this.maxBytes) throw new NodeError('too_large', `the body is larger than ${this.maxBytes} bytes`)
+    if (size > this.maxBytes) throw createSizeError(`the body is larger than ${this.maxBytes} bytes`, this.maxBytes)
     if (size > this.#bytes.length) {
       const capacity = Math.min(this.maxBytes, 2 * size)
       this.charge?.(capacity)

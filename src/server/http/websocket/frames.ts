@@ -10,7 +10,7 @@ import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import type { WebSocket, WebSocketServer } from 'ws'
 import type { ByteString } from '../../../shared/byte-string.js'
-import { NodeError } from '../../../shared/errors.js'
+import { createSizeError, NodeError } from '../../../shared/errors.js'
 import { missing } from '../../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import type { PushConnection } from '../push/connection.js'
@@ -309,7 +309,7 @@ export class FrameReader implements ConnectionHandler {
     }
     const { maxBytes = Number.POSITIVE_INFINITY, previewBytes = Number.POSITIVE_INFINITY } = this.listener
     if (this.#payloadBytes > maxBytes) {
-      this.#stop(new NodeError('too_large', `a message is at most ${maxBytes} bytes`))
+      this.#stop(createSizeError(`a message is at most ${maxBytes} bytes`, maxBytes))
       return size
     }
 

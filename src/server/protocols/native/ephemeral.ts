@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import { kindOf } from '../../../core/channels/names.js'
 import { ephemeralLimits } from '../../../core/ephemeral/limits.js'
 import type { DedupKey, NewMessage } from '../../../core/log/record.js'
-import { NodeError } from '../../../shared/errors.js'
+import { createSizeError } from '../../../shared/errors.js'
 import type { BaseRequest } from '../../http/base-request.js'
 import { refuse } from '../../json/fields.js'
 
@@ -32,7 +32,10 @@ export const toEphemeral = (message: NewMessage, { connection, memoryPrincipal =
   if (kindOf(tenant) === 'leases') refuse('state and leave cannot be ephemeral')
   if (dedupKey?.digest !== undefined) refuse('no node remembers the key of an ephemeral message: leave out the key')
   if (channel.length + tail.length > maxMessageBytes)
-    throw new NodeError('too_large', `an ephemeral message is at most ${maxMessageBytes} bytes, with its channels`)
+    throw createSizeError(
+      `an ephemeral message is at most ${maxMessageBytes} bytes, with its channels`,
+      maxMessageBytes,
+    )
 
   const sender = `${memoryPrincipal}\0${dedupKey?.user ?? ''}\0${dedupKey?.key ?? ''}`
   return { ...message, dedupKey: nameSender(connection, sender) }

@@ -48,6 +48,14 @@ const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: Pu
   return isMemberUpdate ? toMemberUpdate(item, publishContext, defaults) : toNewMessage(item, publishContext, defaults)
 }
 
+const toMessageError = ({ code, message, retryAfterSeconds, maxBytes }: NodeError, index: number): MessageError => ({
+  index,
+  code,
+  message,
+  retry_after: retryAfterSeconds,
+  max_bytes: maxBytes,
+})
+
 /**
  * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
  * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
@@ -65,7 +73,7 @@ const readItems = (reader: JsonReader, publishContext: PublishContext): readonly
   }
   const skip = (error: unknown): BatchItem => {
     if (!(error instanceof NodeError) || error instanceof TooManyValuesError) throw error
-    errors.push({ index, code: error.code, message: error.message })
+    errors.push(toMessageError(error, index))
     const from = reader.at
     reader.skipAnyDepth()
     reader.checkUtf8(from, reader.at)
@@ -96,7 +104,7 @@ const findErrors = (items: readonly BatchItem[], publishContext: PublishContext,
       return []
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
-      return { index, code: error.code, message: error.message, retry_after: error.retryAfterSeconds }
+      return toMessageError(error, index)
     }
   })
 

@@ -448,15 +448,15 @@ test('after a node has refused a large message for its bytes, the client applies
     else t.equal(result.error?.code, 'too_large')
     return call !== undefined
   }
-  const refuse = (call: Partial<PublishCall>, message: string, code = 'too_large'): Script => {
+  const refuse = (call: Partial<PublishCall>, max_bytes?: number): Script => {
     const script = new Script()
     script.publish('a', {}, call)
-    script.last.reply(errorReply(413, code, { error: { code, message } }))
+    script.last.reply(errorReply(413, 'too_large', { error: { code: 'too_large', message: '1 bytes', max_bytes } }))
     return script
   }
 
   const json = sized(400)
-  const limit = 'a message is at most 300 bytes'
+  const limit = 300
   const script = refuse({ json }, limit)
   t.notOk(isSent(script, sized(301)))
   t.notOk(isSent(script, sized(302, 'é')), 'the limit counts bytes')
@@ -465,10 +465,9 @@ test('after a node has refused a large message for its bytes, the client applies
   t.ok(isSent(script, json), 'the limit may have been raised')
 
   const presence = { field: 'state', member: 'ann', presence_session: 's' } as const
-  t.ok(isSent(refuse({ json }, 'the body has more than 9 values and escapes'), json))
+  t.ok(isSent(refuse({ json }), json), 'the text of the error does not count')
   t.ok(isSent(refuse({ json: sized(300) }, limit), json), 'the message has not caused the refusal')
-  t.ok(isSent(refuse({ json }, limit, 'bad_key'), json))
-  t.ok(isSent(refuse({ json }, 'a message is at most 50 bytes'), sized(100)), 'a small message is always sent')
+  t.ok(isSent(refuse({ json }, 50), sized(100)), 'a small message is always sent')
   t.ok(isSent(refuse({ json, presence }, limit), json))
   t.end()
 })

@@ -1,5 +1,6 @@
 // The routes, requests, responses and events of a real node match the OpenAPI document.
 import { test } from 'tap'
+import { ephemeralLimits } from '../../../../../src/core/ephemeral/limits.js'
 import { connect } from '../../../../../src/sdk/client/index.js'
 import { httpDefaults } from '../../../../../src/server/http/limits.js'
 import { advanceClocks } from '../../../../support/clock.js'
@@ -121,6 +122,22 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }
   t.equal((await ask(server.node.url, 'GET', '/openapi.yaml')).text, text)
+})
+
+test('an error names the limit in bytes that a message or a body has exceeded', async (t) => {
+  const { url } = await startNode(t, { maxMessageBytes: 100_000 })
+  const sized = (bytes: number) => ({ channel: 'a', message: { text: 'x'.repeat(bytes) } })
+  const refuse = async (body: object) => {
+    const reply = await expectStatus(ask(url, 'POST', '/main/bus/publish', body), 413)
+    t.equal(responseErrors('/{tenant}/bus/publish', 'post', 413, reply.text), null)
+    return JSON.parse(reply.text).error
+  }
+  t.has(await refuse(sized(100_000)), { max_bytes: 100_000 })
+  t.has(await refuse({ messages: [sized(1), sized(100_000)] }), {
+    max_bytes: 100_000,
+    errors: [{ index: 1, max_bytes: 100_000 }],
+  })
+  t.has(await refuse({ ...sized(90_000), ephemeral: true }), { max_bytes: ephemeralLimits.maxMessageBytes })
 })
 
 test('events and frames match the OpenAPI document', async (t) => {

@@ -17,6 +17,15 @@ test('every reference is valid, and every schema compiles', (t) => {
   t.end()
 })
 
+test('every operation has its own operationId', (t) => {
+  const ids = keysAt('paths').flatMap((path) =>
+    keysAt('paths', path).map((method) => at('paths', path, method, 'operationId')),
+  )
+  t.notOk(ids.includes(undefined))
+  t.equal(new Set(ids).size, ids.length)
+  t.end()
+})
+
 test('every error code is listed with its status', (t) => {
   for (const [code, { status }] of Object.entries(errorTable))
     if (status !== 500) t.match(text, new RegExp(`- ${status}: .*\\b${code}\\b`), code)
@@ -25,8 +34,8 @@ test('every error code is listed with its status', (t) => {
 
 test('every field of a request is described, and nothing else', (t) => {
   const cases: readonly (readonly [schemas: readonly string[], fields: readonly string[]])[] = [
-    [['NewMessage'], nativeItemFields.names],
-    [['NewMessage', 'Batch', 'Publish'], publishFields.names],
+    [['OutgoingMessage'], nativeItemFields.names],
+    [['Publish'], publishFields.names],
     [['Poll'], pollFields.names],
     [['TrytonPoll'], trytonFields.names],
     [['Notify'], notifyFields.names],
