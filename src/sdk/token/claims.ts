@@ -58,9 +58,12 @@ export const parseFirstSecret = (text: string, pemHint: string): string => {
   return secret.trim()
 }
 
-/** Adds the claims `iat` and `exp`. Throws TypeError if a time is invalid. */
+/** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if a time is invalid. */
 export const completeClaims = (claims: TokenClaims, { expiresIn = 3600 }: SignOptions): TokenClaims => {
-  if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
+  const isObject = typeof claims === 'object' && claims !== null && !Array.isArray(claims)
+  if (!isObject) throw new TypeError("the claims must be an object, such as { sub: 'alice' }")
+  if (!Number.isFinite(expiresIn) || expiresIn <= 0)
+    throw new TypeError('expiresIn must be a number of seconds above 0')
   const iat = Math.floor(Date.now() / 1000)
   const all: TokenClaims = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
   for (const name of ['exp', 'nbf']) {
