@@ -1,4 +1,4 @@
-import { generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto'
+import { createHash, generateKeyPairSync, type KeyObject, randomBytes, sign } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
@@ -25,8 +25,25 @@ const commonName = (name: string): Buffer =>
 const utcTime = (ms: number): Buffer =>
   der(0x17, Buffer.from(new Date(ms).toISOString().replace(/^\d\d|[-T:]|\.\d+/g, '')))
 
-/** The extension `basicConstraints` with `CA:TRUE`. */
-const isAuthority = sequence(objectId('551d13'), der(0x04, sequence(der(0x01, Buffer.of(0xff)))))
+const isTrue = der(0x01, Buffer.of(0xff))
+
+/** The extensions of a CA: a critical `basicConstraints` with `CA:TRUE`, and `keyUsage` with `keyCertSign`. */
+const isAuthority = Buffer.concat([
+  sequence(objectId('551d13'), isTrue, der(0x04, sequence(isTrue))),
+  sequence(objectId('551d0f'), der(0x04, der(0x03, Buffer.of(2, 0x04)))),
+])
+
+const toKeyId = (key: KeyObject): Buffer =>
+  createHash('sha1')
+    .update(key.export({ type: 'spki', format: 'der' }))
+    .digest()
+
+/** The extensions `subjectKeyIdentifier` and `authorityKeyIdentifier`, which strict verification requires. */
+const identifyKeys = (subject: KeyObject, authority: KeyObject): Buffer =>
+  Buffer.concat([
+    sequence(objectId('551d0e'), der(0x04, der(0x04, toKeyId(subject)))),
+    sequence(objectId('551d23'), der(0x04, sequence(der(0x80, toKeyId(authority))))),
+  ])
 
 const altName = (host: string): Buffer =>
   isIPv4(host) ? der(0x87, Buffer.from(host.split('.').map(Number))) : der(0x82, Buffer.from(host))
@@ -79,7 +96,7 @@ export class Authority {
       validity,
       commonName(name),
       publicKey.export({ type: 'spki', format: 'der' }),
-      der(0xa3, sequence(extension)),
+      der(0xa3, sequence(extension, identifyKeys(publicKey, this.#keys.publicKey))),
     )
     const signature = der(0x03, Buffer.of(0), sign('sha256', content, this.#keys.privateKey))
     const lines = sequence(content, ecdsaWithSha256, signature)
