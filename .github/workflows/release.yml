@@ -23,12 +23,12 @@ jobs:
           node-version: 24
       - uses: actions/setup-python@v5
         with:
-          python-version: '3.13'
+          python-version: '3.14'
       - name: Check that the tag names the version
         run: |
           version=${GITHUB_REF_NAME#v}
           test "$(node -p 'require("./package.json").version')" = "$version"
-          grep -Fx "version = \"${version/-rc./rc}\"" src/sdk/python/pyproject.toml
+          grep -Fx "__version__ = '${version/-rc./rc}'" src/sdk/python/carillon/__init__.py
       - name: Build the npm packages
         run: |
           mkdir artifacts
@@ -44,10 +44,20 @@ jobs:
           npm pkg delete devDependencies
           npm install --ignore-scripts
           npm sbom --sbom-format cyclonedx > "$GITHUB_WORKSPACE/artifacts/sbom.json"
-      - name: Build the wheel
+      - run: python -m pip install --constraint test/interop/python/current.txt build hatchling twine
+      - name: Build the wheel and the sdist
         run: |
           cp LICENSE src/sdk/python/
-          python -m pip wheel --no-deps --wheel-dir artifacts ./src/sdk/python
+          repository=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY
+          cat >> src/sdk/python/pyproject.toml <<END
+
+          [project.urls]
+          Source = "$repository"
+          Documentation = "$repository/blob/$GITHUB_REF_NAME/docs/guides/python.md"
+          Changelog = "$repository/blob/$GITHUB_REF_NAME/CHANGELOG.md"
+          END
+          python -m build --no-isolation --outdir artifacts/python src/sdk/python
+          python -m twine check --strict artifacts/python/*
       - name: Build the image
         run: |
           version=${GITHUB_REF_NAME#v}

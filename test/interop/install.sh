@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the interop, soak and measure suites need: the Debian packages in the file `packages`, the programs
-# in `conda-packages`, NATS, and the npm packages of other people's clients. It needs root if a Debian package is
-# missing, and micromamba if one of those programs is missing. It fails if it can't install one.
+# in `conda-packages`, NATS, two Python environments, and the npm packages of other people's clients. It needs root if
+# a Debian package is missing, and micromamba if one of those programs is missing. It fails if it can't install one.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
@@ -51,6 +51,10 @@ install_conda() {
   cp conda-packages conda/installed
 }
 install_conda
+
+# The Python client is tested with the oldest releases that it supports, and with current ones.
+python/create-venv.sh /usr/bin/python3 python/oldest.txt python/installed/oldest
+python/create-venv.sh conda/bin/python python/current.txt python/installed/current
 
 # Debian 12 has NATS 2.9, whose clusters can lose data. This unpacks the server of Debian 13 from the same mirror. It
 # uses package lists of its own, so the system's packages and sources stay as they are.

@@ -26,7 +26,8 @@ import os
 import threading
 import time
 import uuid
-from typing import Any, Iterable, NamedTuple
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 
 from trytond import config as config_module
 from trytond.protocols.jsonrpc import JSONEncoder

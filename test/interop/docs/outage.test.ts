@@ -13,7 +13,7 @@ import { ProcessCluster } from '../../support/node-processes.js'
 import { connectUser } from '../../support/occupancy.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { source } from '../python/python.js'
+import { requireVenv, source } from '../python/python.js'
 import { blockWith } from './markdown.js'
 import { projectWith, toJavaScript } from './project.js'
 
@@ -25,7 +25,7 @@ const importBus = "import { bus } from './bus.js'\n"
 const tokenServer = `${printed('recipes', 'express.Router').replace("'jwt-secret'", "new URL('jwt-secret', import.meta.url)")}
   const login = (_request, response, next) => next(void (response.locals.user = { id: 'ann' }))
   const server = express().use(login, tokens).listen(0, '127.0.0.1', async () => {
-    const { status } = await fetch('http://127.0.0.1:' + server.address().port + '/api/token')
+    const { status } = await fetch('http://127.0.0.1:' + server.address().port + '/api/token', { method: 'POST' })
     console.log(status)
     process.exit()
   })`
@@ -51,7 +51,7 @@ test('while all nodes are down', async (t) => {
     'bus.py': `import carillon\nSERVERS = ${servers}\nbus = carillon.Client(SERVERS, token='${apiKey}')`,
     'erase.py': `${printed('deleting-data', 'def erase_user')}erase_user('42')`,
     'myapp.py': myapp,
-    'main.py': printed('python', 'FastAPI()'),
+    'main.py': printed('python', 'FastAPI(lifespan'),
   })
   const pythonEnv = { PYTHONPATH: source, PYTHONDONTWRITEBYTECODE: '1', CARILLON_API_KEY: apiKey }
   const node = (file: string) => run([join(folder, file)], '', {}, process.execPath)
@@ -72,12 +72,11 @@ test('while all nodes are down', async (t) => {
   const quotesBefore = quotes
 
   const checkFastApi = async (): Promise<void> => {
-    requirePackage('python3-fastapi')
     const server = new Cli(
       ['--app-dir', folder, '--port', '0', 'main:app'],
       pythonEnv,
       undefined,
-      requirePackage('uvicorn'),
+      requireVenv('current', 'uvicorn'),
     )
     t.teardown(() => server.kill())
     const [, url] = await server.shows(/running on (\S+) /, 'stderr')

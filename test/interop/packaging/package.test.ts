@@ -27,7 +27,7 @@ const allowed = [
   // ARCHITECTURE.md and the READMEs of the core link to these sources.
   /^src\/core\/(channels\/ring-buffer|log\/floors|log\/lamport-ordered-log|mesh\/gossip)\.ts$/,
   /^src\/sdk\/tryton\/carillon_bus\.py$/,
-  /^src\/sdk\/python\/pyproject\.toml$/,
+  /^src\/sdk\/python\/(pyproject\.toml|PYPI\.md|_carillon_guard\.py|carillon_client\.pth)$/,
   /^src\/sdk\/python\/carillon\/\w+\.py$/,
   /^src\/sdk\/python\/carillon\/py\.typed$/,
   /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml)$/,
@@ -47,8 +47,8 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-/** The size of the installed package, without its dependencies. It is about 7.9 MB. */
-const maxUnpackedBytes = 8_000_000
+/** The size of the installed package, without its dependencies. It is about 8.1 MB. */
+const maxUnpackedBytes = 8_200_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {

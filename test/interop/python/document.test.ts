@@ -1,12 +1,12 @@
 import { copyFileSync, cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { test } from 'tap'
 import { run as runCommand } from '../../support/cli.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
-import { requireConda, requirePackage } from '../debian.js'
+import { requirePackage } from '../debian.js'
 import { codeBlocks, read } from '../docs/markdown.js'
-import { run, source, startSite } from './python.js'
+import { pythons, requireVenv, run, source, startSite } from './python.js'
 
 /** File names for the code blocks of the document, in their order. */
 const files = [
@@ -24,7 +24,21 @@ const files = [
   'with_asyncio.py',
   'write_and_read.py',
   'with_fastapi.py',
+  'with_openai.py',
+  'with_anthropic.py',
+  'with_threads.py',
 ]
+
+const closing = `from contextlib import aclosing, closing
+from carillon import Client
+from carillon.aio import AsyncClient
+
+async def read(bus: AsyncClient) -> None:
+    async with aclosing(bus.read_stream("a")) as chunks:
+        await anext(chunks)
+
+with Client("http://a") as bus, closing(bus.read_stream("a")) as chunks:
+    next(chunks)`
 
 const djangoOutage = `import django
 from django.conf import settings
@@ -37,7 +51,7 @@ with transaction.atomic():
 print('committed')`
 
 test('the code in docs/guides/python.md runs with the installed module', async (t) => {
-  for (const name of ['python3-pip', 'python3-setuptools', 'python3-wheel', 'python3-django']) requirePackage(name)
+  requirePackage('python3-django')
   const { cluster, folder } = await startSite(t)
   const blocks = codeBlocks(read('docs/guides/python.md'))
   t.equal(blocks.length, files.length, 'every block has a file')
@@ -50,19 +64,18 @@ test('the code in docs/guides/python.md runs with the installed module', async (
   const installed = join(folder, 'installed')
   const options = {
     cwd: folder,
-    env: { PATH: '/usr/bin', HOME: folder, PYTHONPATH: installed, CARILLON_API_KEY: token },
+    env: { PATH: dirname(pythons.current()), HOME: folder, PYTHONPATH: installed, CARILLON_API_KEY: token },
   }
   const python = (file: string) => run(requirePackage('python3'), [file], options)
 
   await t.test('pip installs it without PyPI', async (t) => {
-    // pip writes into the folder that it builds.
     cpSync(source, join(folder, 'src/sdk/python'), { recursive: true })
     const command = readFileSync(join(folder, 'install.sh'), 'utf8').trim()
     await run('/bin/sh', ['-c', `${command} --no-build-isolation --no-index --no-deps --target installed`], options)
     const version = JSON.parse(readText('package.json')).version.replace('-rc.', 'rc')
     t.strictSame(
       readdirSync(installed).sort(),
-      ['carillon', `carillon_client-${version}.dist-info`],
+      ['__pycache__', '_carillon_guard.py', 'carillon', `carillon_client-${version}.dist-info`, 'carillon_client.pth'],
       'with the version of the nodes',
     )
     t.ok(readdirSync(join(installed, 'carillon')).includes('py.typed'))
@@ -75,8 +88,9 @@ test('the code in docs/guides/python.md runs with the installed module', async (
   await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
     const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
     programs.push('occupancy.py', 'keep_alive.py', 'with_asyncio.py', 'write_and_read.py')
-    const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
-    t.match(await run(requireConda('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
+    const args = ['--strict', '--python-version', '3.11', join(source, 'carillon'), ...programs, 'closing.py']
+    writeFileSync(join(folder, 'closing.py'), closing)
+    t.match(await run(requireVenv('current', 'mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
 
   await t.test('a subscriber continues after Ctrl-C and after a crash', async (t) => {

@@ -2,6 +2,7 @@
 import asyncio
 import contextlib
 import inspect
+import logging
 import os
 import queue
 import threading
@@ -11,6 +12,9 @@ import carillon
 from carillon.aio import AsyncClient, AsyncPresence, AsyncPublishQueue, AsyncSubscription, AsyncWatcher
 
 IS_ASYNC = os.environ['CLIENT'] == 'asyncio'
+
+# unittest starts each loop in debug mode, whose warnings about slow steps would break up the lines of the results.
+logging.getLogger('asyncio').setLevel(logging.ERROR)
 
 # The scripts do not close their clients, and aiohttp would complain about each one that is collected.
 clients = []

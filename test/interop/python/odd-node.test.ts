@@ -15,6 +15,6 @@ test('clients avoid a node with another JWT secret, both directly and behind ngi
   for (const proxy of ['nginx', 'haproxy'] as const) routes.push(await startProxy(Site.bare(t), proxy, cluster.urls))
   for (const CLIENT of clients)
     await t.test(CLIENT, (t) =>
-      runCases(t, pythons.Debian(), 'odd_node.py', { ROUTES: routes.join(' '), SECRET, CLIENT }),
+      runCases(t, pythons.oldest(), 'odd_node.py', { ROUTES: routes.join(' '), SECRET, CLIENT }),
     )
 })

@@ -1,4 +1,4 @@
-import { execFile } from 'node:child_process'
+import { execFile, execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,8 +6,9 @@ import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { ProcessCluster } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
 import { scriptLimitMs } from '../../support/until.js'
-import { requireConda, requirePackage } from '../debian.js'
+import { requireFile } from '../debian.js'
 import { PythonScript } from '../tryton/python-script.js'
 
 export const run = promisify(execFile)
@@ -43,17 +44,36 @@ export const startScript = (t: Test, name: string, args: readonly string[], env:
   return script
 }
 
-/** Debian has Python 3.11, urllib3 1.26 and aiohttp 3.8. The other one is Python 3.8, urllib3 2 and aiohttp 3.10. */
-export const pythons = { Debian: () => requirePackage('python3'), 'conda-forge': () => requireConda('python') }
+/** Returns a program of an environment that install.sh creates from `oldest.txt` or `current.txt`. */
+export const requireVenv = (environment: 'oldest' | 'current', program: string): string =>
+  requireFile(fromRoot('test/interop/python/installed', environment, 'bin', program), program)
+
+/** The oldest Python and libraries that the client supports, and the current ones. */
+export const pythons = {
+  oldest: () => requireVenv('oldest', 'python'),
+  current: () => requireVenv('current', 'python'),
+}
+
+let wheelFolder: string | undefined
+
+/** Builds the wheel and installs it, once for each process. Returns the folder, for PYTHONPATH. */
+export const installWheel = (): string => {
+  if (wheelFolder) return wheelFolder
+  const folder = scratchFolder()
+  const install = ['install', '--no-build-isolation', '--no-index', '--no-deps', '--target', 'installed', source]
+  execFileSync(pythons.current(), ['-m', 'pip', ...install], { cwd: folder, stdio: 'pipe' })
+  wheelFolder = join(folder, 'installed')
+  return wheelFolder
+}
 
 /** The values of the variable `CLIENT`, by which `either.py` chooses what the scripts test. */
 export const clients = ['blocking', 'asyncio'] as const
 
-/** Runs a file of `unittest` cases, and reports each case. */
+/** Runs a file of `unittest` cases with the installed wheel, and reports each case. */
 export const runCases = async (t: Test, python: string, name: string, env: NodeJS.ProcessEnv): Promise<void> => {
   const args = ['-B', '-Wignore', fromRoot('test/interop/python', name), '--verbose']
   const { stderr } = await run(python, args, {
-    env: { ...process.env, ...env, PYTHONPATH: source },
+    env: { ...process.env, ...env, PYTHONPATH: installWheel() },
     timeout: scriptLimitMs,
   })
   for (const [, title = '', result] of stderr.matchAll(/^test_(\w+) .* \.\.\. (.*)$/gm))

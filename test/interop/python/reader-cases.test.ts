@@ -6,7 +6,7 @@ import { pythons, run, source } from './python.js'
 
 test("Python's stream reader yields the text and the outcome of every shared case", async (t) => {
   const args = ['-B', fromRoot('test/interop/python/reader_cases.py'), fromRoot(readerCasesFile)]
-  const { stdout } = await run(pythons['conda-forge'](), args, { env: { ...process.env, PYTHONPATH: source } })
+  const { stdout } = await run(pythons.current(), args, { env: { ...process.env, PYTHONPATH: source } })
   const lines = stdout.trim().split('\n')
   t.equal(lines.length, readerCases.length, 'each case has a result')
   for (const [index, { title, text, outcome, cause = '' }] of readerCases.entries()) {

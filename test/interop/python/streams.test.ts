@@ -9,16 +9,15 @@ import { type Chunk, cancelStream, readStream, writeStream } from '../../../src/
 import { run as runCommand } from '../../support/cli.js'
 import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { requirePackage } from '../debian.js'
 import { blockWith } from '../docs/markdown.js'
-import { clients, pythons, runCases, source, startScript, startSite } from './python.js'
+import { clients, pythons, requireVenv, runCases, source, startScript, startSite } from './python.js'
 
 const toText = (chunks: readonly unknown[]): string =>
   chunks.map((chunk) => (typeof chunk === 'string' ? chunk : JSON.stringify(chunk))).join('')
 
 /** The application that the FastAPI example imports. Its model falls silent after the first chunk if it is told to. */
 const myapp = `
-import asyncio, sys
+import asyncio, sys, uuid
 from fastapi import Header
 
 def current_user_id(user: int = Header()):
@@ -32,6 +31,7 @@ async def generate(prompt):
         print("the model was stopped", file=sys.stderr, flush=True)
         raise
     yield prompt
+    yield {"id": uuid.UUID(int=0)}
 `
 
 test('resumable streams in Python', async (t) => {
@@ -50,11 +50,11 @@ test('resumable streams in Python', async (t) => {
 
   // The asyncio client writes through the blocking one, and only it depends on the version of Python.
   for (const [CLIENT, origin] of [
-    ['blocking', 'Debian'],
-    ['asyncio', 'Debian'],
-    ['asyncio', 'conda-forge'],
+    ['blocking', 'current'],
+    ['asyncio', 'oldest'],
+    ['asyncio', 'current'],
   ] as const)
-    await t.test(`the ${CLIENT} client keeps the rules of the format, on the Python of ${origin}`, (t) =>
+    await t.test(`the ${CLIENT} client keeps the rules of the format, with the ${origin} releases`, (t) =>
       runCases(t, pythons[origin](), 'with_streams.py', { ...env, CLIENT }),
     )
 
@@ -82,11 +82,10 @@ test('resumable streams in Python', async (t) => {
   }
 
   await t.test('the FastAPI example streams after its response, and stops only for the owner', async (t) => {
-    requirePackage('python3-fastapi')
-    writeFileSync(join(folder, 'main.py'), blockWith('docs/guides/python.md', 'FastAPI()'))
+    writeFileSync(join(folder, 'main.py'), blockWith('docs/guides/python.md', 'FastAPI(lifespan'))
     writeFileSync(join(folder, 'bus.py'), `SERVERS = ${JSON.stringify(cluster.urls)}`)
     writeFileSync(join(folder, 'myapp.py'), myapp)
-    const server = spawn(requirePackage('uvicorn'), ['--no-access-log', '--port', '0', 'main:app'], {
+    const server = spawn(requireVenv('current', 'uvicorn'), ['--no-access-log', '--port', '0', 'main:app'], {
       cwd: folder,
       env: { PYTHONPATH: source, PYTHONDONTWRITEBYTECODE: '1', CARILLON_API_KEY: TOKEN },
     })
@@ -102,7 +101,10 @@ test('resumable streams in Python', async (t) => {
       const request = fetch(`${url}${path}`, { method: 'POST', headers, body: JSON.stringify({ prompt }) })
       return (await (await expectStatus(request, 200)).json()) as { id: string; channel: string }
     }
-    t.equal(await readInto([], (await post('/responses', '1', 'hi')).channel), 'You said: hi')
+    t.equal(
+      await readInto([], (await post('/responses', '1', 'hi')).channel),
+      'You said: hi{"id":"00000000-0000-0000-0000-000000000000"}',
+    )
 
     const { id, channel } = await post('/responses', '1', 'think')
     t.equal(channel, `response:1:${id}`)

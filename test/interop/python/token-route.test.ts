@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
 import { blockWith } from '../docs/markdown.js'
-import { pythons, runCases, startSite } from './python.js'
+import { runCases, startSite } from './python.js'
 
 const printed = (text: string): string => blockWith('docs/guides/channels-and-permissions.md', text)
 
@@ -23,7 +23,7 @@ test('the token route for Python', async (t) => {
       "def find_memberships(user, ids):\n    return [('1', 'editor')] if user == '7' and '1' in ids else []",
     'permissions.py': permissions,
   })
-  await runCases(t, pythons.Debian(), 'token_route.py', {
+  await runCases(t, requirePackage('python3'), 'token_route.py', {
     ...env,
     CARILLON_JWT_SECRET: env['SECRET'],
     CASES: fromRoot('test/unit/sdk/token/route-cases.json'),

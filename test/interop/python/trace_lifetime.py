@@ -5,12 +5,14 @@ import logging
 import os
 import threading
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import carillon.opentelemetry
 from carillon.aio import AsyncClient
 from opentelemetry import trace
+from opentelemetry.context import Context
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -96,6 +98,29 @@ class Lifetime(unittest.TestCase):
         with mock.patch.object(carillon._failover.Call, 'start', lambda call: seen.append(active()) or start(call)):
             asyncio.run(main())
         self.assertEqual(set(seen), {None})
+
+    def test_concurrent_publishes_keep_their_own_traces_and_their_request_has_none(self):
+        async def publish(client, name):
+            with span(name) as request:
+                await client.publish(channel, {})
+                return f'{request.context.trace_id:032x}'
+
+        async def main():
+            async with AsyncClient(SERVERS) as client:
+                return await asyncio.gather(publish(client, 'ann'), publish(client, 'bob'), client.publish(channel, {}))
+
+        channel, seen, start = uuid.uuid4().hex, [], carillon._failover.Call.start
+        with mock.patch.object(carillon._failover.Call, 'start', lambda call: seen.append(active()) or start(call)):
+            ann, bob, _ = asyncio.run(main())
+        traces = [each.traceparent and each.traceparent[3:35] for each in bus.history(channel).messages]
+        self.assertEqual((traces, seen), ([ann, bob, None], [None]))
+
+    def test_a_stream_does_not_join_the_trace_of_another(self):
+        first, second = uuid.uuid4().hex, uuid.uuid4().hex
+        with span('ann'), bus.write_stream(first), span('bob', context=Context()), bus.write_stream(second) as stream:
+            stream.write('a')
+        self.assertEqual({each.traceparent for each in bus.history([first, second]).messages}, {None})
+        self.assertEqual(ended(), ['bob', 'ann'])
 
     def assert_parents_of_batches(self):
         names = {each.context.span_id: each.name for each in exporter.get_finished_spans()}

@@ -7,8 +7,7 @@ import '../../../src/sdk/client/opentelemetry.js'
 import { fromRoot } from '../../support/paths.js'
 import { embed, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { requireConda } from '../debian.js'
-import { clients, run, runCases, source } from './python.js'
+import { clients, pythons, run, runCases, source } from './python.js'
 
 const exporter = new InMemorySpanExporter()
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register()
@@ -114,7 +113,10 @@ test('an embedded node does not inherit the span in which it was created', async
 test('no span of Python stays active after its work', async (t) => {
   const [bus] = await connectToTwoNodes(t)
   for (const _ of [1, 2, 3]) await inRequest(() => bus.publish('orders', {}))
-  await runCases(t, requireConda('python'), 'trace_lifetime.py', { SERVERS: bus.servers.join() })
+  // From Python 3.14 on, this variable makes a thread inherit its creator's context, as in a free-threaded build.
+  const env = { SERVERS: bus.servers.join(), PYTHON_THREAD_INHERIT_CONTEXT: '1' }
+  for (const [origin, findPython] of Object.entries(pythons))
+    await t.test(origin, (t) => runCases(t, findPython(), 'trace_lifetime.py', env))
 })
 
 for (const client of clients)
@@ -125,7 +127,7 @@ for (const client of clients)
     await inRequest(() => bus.publish('orders', { last: true }))
     const { traceId, spanId } = (await findSpan('send orders')).spanContext()
     const env = { PYTHONPATH: source, SERVERS: other.servers.join(), CLIENT: client }
-    const { stdout, stderr } = await run(requireConda('python'), ['-B', fromRoot('test/interop/python/traced.py')], {
+    const { stdout, stderr } = await run(pythons.current(), ['-B', fromRoot('test/interop/python/traced.py')], {
       env,
     })
     t.equal(stderr, '')

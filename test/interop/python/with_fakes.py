@@ -2,110 +2,24 @@
 import asyncio
 import base64
 import contextlib
-import http.server
+import datetime
 import json
-import logging
+import math
 import os
-import select
 import signal
 import socket
-import ssl
+import subprocess
+import sys
 import threading
 import time
 import unittest
+import uuid
+from collections import UserString
 from unittest import mock
 
 import carillon
 from either import IS_ASYNC, Client, only
-
-logging.getLogger('carillon').addHandler(logging.NullHandler())
-
-STORED = 200, '{"message_ids":["1"],"replicas":1}'
-EMPTY = 200, '{"messages":[],"cursor":"c"}'
-
-
-def error(status, code, *headers):
-    return (status, json.dumps({'error': {'code': code, 'message': 'the text'}}), *headers)
-
-
-def hang(handler):
-    handler.rfile.read()
-
-
-def cut(handler):
-    pass
-
-
-def drip(handler):
-    with contextlib.suppress(OSError):
-        handler.wfile.write(b'HTTP/1.1 200 OK\r\nX-Slow: ')
-        while True:
-            handler.wfile.write(b'x')
-            time.sleep(0.02)
-
-
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
-        server = self.server
-        body, size = b'', int(self.headers['Content-Length'])
-        while len(body) < size and (chunk := self.rfile.read(min(size - len(body), 4000))):
-            body += chunk
-            time.sleep(server.read_pause)
-        self.body = json.loads(body)
-        server.requests.append(self.body)
-        server.handlers.append(self)
-        response = server.responses[min(len(server.requests), len(server.responses)) - 1]
-        if callable(response):
-            return response(self)
-        status, body, *headers = response
-        self.send_response_only(status)
-        for header in headers:
-            self.send_header(*header)
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def do_CONNECT(self):
-        self.server.handlers.append(self)
-        host, port = self.path.split(':')
-        with socket.create_connection((host, port)) as target, contextlib.suppress(OSError):
-            self.wfile.write(b'HTTP/1.1 200 OK\r\n\r\n')
-            ends = {self.connection: target, target: self.connection}
-            while data := (source := select.select(ends, [], [])[0][0]).recv(65536):
-                ends[source].sendall(data)
-
-
-class Server(http.server.ThreadingHTTPServer):
-    """Gives these responses one after the other, and then repeats the last."""
-
-    request_queue_size = 64
-
-    def __init__(self, *responses, tls=None, read_pause=0):
-        super().__init__(('127.0.0.1', 0), Handler)
-        self.responses, self.requests, self.handlers, self.read_pause = responses, [], [], read_pause
-        self.url = f'{"https" if tls else "http"}://127.0.0.1:{self.server_port}'
-        if tls:
-            self.socket = tls.wrap_socket(self.socket, server_side=True)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-
-    def handle_error(self, request, address):
-        """A client that has gone away is no error here."""
-
-
-def create_tls():
-    """Returns the context of a server, and that of a client which trusts it."""
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(os.environ['CERT'], os.environ['KEY'])
-    return tls, ssl.create_default_context(cafile=os.environ['CA'])
-
-
-def connect(*servers, **options):
-    """The first publish tries the servers in the given order."""
-    with mock.patch('random.shuffle', lambda urls: urls.insert(0, urls.pop())):
-        return Client([server.url for server in servers], **options)
-
-
-def attempts(*servers):
-    return [len(server.requests) for server in servers]
+from fakes import EMPTY, STORED, Server, attempts, connect, create_tls, cut, drip, error, hang
 
 
 class Failover(unittest.TestCase):
@@ -286,7 +200,7 @@ class Overload(unittest.TestCase):
         self.assertEqual(attempts(*servers), [1, 1, 1])
 
     @only('asyncio')
-    def test_a_publish_that_gets_its_turn_just_before_its_deadline_is_not_sent(self):
+    def test_a_batch_that_gets_its_turn_just_before_its_deadline_is_not_sent(self):
         self.prepare()
 
         def slowly(handler):
@@ -298,12 +212,12 @@ class Overload(unittest.TestCase):
 
         async def main():
             async with connect(node, attempt_timeout=3000).inner as bus:
-                calls = [bus.publish('a', {}, timeout=3600) for _ in range(1000)]
-                return await asyncio.gather(*calls, bus.publish('a', {}, timeout=7200), return_exceptions=True)
+                calls = [bus.publish_batch([('a', {})], timeout) for timeout in [3600] * 1000 + [7200]]
+                return await asyncio.gather(*calls, return_exceptions=True)
 
         all_sent, node = threading.Barrier(16, pass_time), Server(*[slowly] * 16, STORED)
         kinds = [type(each) for each in asyncio.run(main())]
-        self.assertEqual(kinds, [carillon.Published] * 16 + [carillon.UnreachableError] * 984 + [carillon.Published])
+        self.assertEqual(kinds, [list] * 16 + [carillon.UnreachableError] * 984 + [list])
         self.assertEqual(attempts(node), [17])
 
 
@@ -326,7 +240,7 @@ class Denials(unittest.TestCase):
             self.assertEqual(attempts(*servers), expected)
 
     def test_a_client_that_was_served_insists_once_unless_its_token_has_expired(self):
-        for token, denials in ('key', 12), (carillon.sign_token({}, 'secret', -5), 4):
+        for token, denials in ('key', 12), (carillon.sign_token({'exp': 1}, 'secret'), 4):
             proxy = Server(STORED, self.invalid)
             client = connect(proxy, token=token)
             client.publish('a', {})
@@ -518,10 +432,10 @@ class Queues(unittest.TestCase):
         def sized(size):
             return {'a': 'x' * (size - len('{"a":""}'))}
 
-        def refusal(text, code='too_large'):
-            return 413, json.dumps({'error': {'code': code, 'message': text}})
+        def refusal(max_bytes):
+            return 413, json.dumps({'error': {'code': 'too_large', 'message': '1 bytes', 'max_bytes': max_bytes}})
 
-        limit = 'a message is at most 300000 bytes'
+        limit = 300_000
         server = Server(refusal(limit), STORED, STORED)
         queue = connect(server, attempt_timeout=60).publish_queue()
         for channel, size in ('a', 400_000), ('b', 300_001), ('c', 300_000):
@@ -534,12 +448,7 @@ class Queues(unittest.TestCase):
             queue.flush()
         self.assertEqual([each['messages'][0]['channel'] for each in server.requests], ['a', 'c', 'e'])
 
-        for size, other in (
-            (400_000, refusal('the body has more than 9 values and escapes')),
-            (400_000, refusal(limit, 'bad_key')),
-            (300_000, refusal(limit)),
-            (100, refusal('a message is at most 50 bytes')),
-        ):
+        for size, other in (400_000, refusal(None)), (300_000, refusal(limit)), (100, refusal(50)):
             server = Server(other, STORED)
             queue = connect(server, attempt_timeout=60).publish_queue()
             queue.publish('a', sized(size))
@@ -565,6 +474,49 @@ class Queues(unittest.TestCase):
             self.assertRaises(carillon.RefusedError, queue.publish, 'a', {})
             self.assertRaises(carillon.RefusedError, queue.flush)
         self.assertEqual(attempts(self.server), [1])
+
+    def test_forbidden_messages_delay_the_others_only_now_and_then(self):
+        def respond(handler):
+            channels = [each['channel'] for each in handler.body['messages']]
+            errors = [{'index': i, 'code': 'forbidden', 'message': 'no', 'status': 403} for i, each in enumerate(channels) if each == 'bad']
+            status, body = (403, {'error': {**errors[0], 'errors': errors}}) if errors else (200, {'message_ids': channels, 'replicas': 1})
+            handler.wfile.write(f'HTTP/1.0 {status} X\r\n\r\n{json.dumps(body)}'.encode())
+
+        def token():
+            clock.now += 1
+            return 'key'
+
+        def count_tokens_for(*channels):
+            before = clock.now
+            queue.publish('good', {})  # Makes the following messages linger, and so share a batch.
+            queue.flush()
+            for channel in channels:
+                queue.publish(channel, {})
+            self.assertRaises(carillon.RefusedError, queue.flush)
+            return clock.now - before
+
+        clock = mock.Mock(now=0, monotonic=lambda: clock.now, time=time.time, process_time=time.process_time)
+        queue = connect(Server(respond), token=token, attempt_timeout=60).publish_queue(linger=60)
+        with mock.patch('carillon._publishing.time', clock), mock.patch('time.time', return_value=600.0):
+            self.assertEqual([count_tokens_for('bad'), count_tokens_for('bad')], [2, 1], 'nobody has waited')
+            self.assertEqual([count_tokens_for('bad', 'good') for _ in range(3)], [1, 0, 0])
+            clock.now += carillon._publishing.NO_RETRY_FACTOR
+            self.assertEqual(count_tokens_for('bad', 'good'), 1)
+
+    @only('blocking')
+    def test_a_program_that_exits_sends_its_lingering_batch_immediately(self):
+        node = Server(STORED)
+        # With this clock, the batch would linger forever.
+        program = f'''
+import carillon, time, unittest.mock
+carillon._queue.time = unittest.mock.Mock(time=lambda: 0, monotonic=lambda: 0)
+carillon._queue._MAX_LINGER_SECONDS = 3600
+queue = carillon.Client('{node.url}', attempt_timeout=60).publish_queue(linger=3600)
+queue.publish('a', {{}})
+queue.flush()
+queue.publish('b', {{}})'''
+        subprocess.run([sys.executable, '-B', '-c', program], check=True, timeout=120)
+        self.assertEqual(attempts(node), [2])
 
     @only('blocking')
     def test_an_interrupt_does_not_wait_for_the_queue(self):
@@ -634,6 +586,79 @@ class Arguments(unittest.TestCase):
         self.assertEqual(connect(node).publish_batch([]), [])
         self.assertEqual(node.requests, [])
 
+    def test_an_option_of_the_wrong_type_raises_in_the_constructor(self):
+        for name, values in {
+            'servers': [None, b'http://a', [7400], UserString('http://a')],
+            'tenant': [None, 7, b'main'],
+            'token': [UserString('hunter2'), b'hunter2', 7],
+            'attempt_timeout': [None, '5', True],
+            'poll_timeout': [None, datetime.timedelta(seconds=5)],
+            'ssl_context': ['ca.pem', False],
+            'dumps': [None, json],
+        }.items():
+            for value in values:
+                self.assertRaisesRegex(TypeError, f'^(?!.*hunter2).*{name} must be', Client, **{'servers': 'http://a', name: value})
+        for options in {'token': 'Bearer key'}, {'attempt_timeout': 0}, {'poll_timeout': math.nan}:
+            self.assertRaises(ValueError, Client, 'http://a', **options)
+
+    def test_an_argument_of_the_wrong_type_raises_and_sends_nothing(self):
+        def enter(block):
+            with block:
+                pass
+
+        node = Server(error(400, 'bad_request'))
+        bus = connect(node)
+        queue = bus.publish_queue()
+        # Like a lazy string of Django, a UserString is no str, and yields its characters.
+        lazy = UserString('user:42')
+        names = [lazy, b'user:42', None, 42, {'a': 1}, ['a', lazy], [['a']], uuid.uuid4()]
+        texts = [lazy, b'a', 42, ['a']]
+        timeouts = [None, '5', True, datetime.timedelta(seconds=5)]
+        for values, calls in [
+            (names, [
+                lambda x: bus.publish(x, {}), lambda x: bus.publish_batch([(x, {})]), lambda x: queue.publish(x, {}),
+                bus.subscribe, bus.history, bus.purge, bus.occupancy, bus.cancel_stream, bus.presence, bus.watch_channels,
+                lambda x: bus.subscribe(patterns=x), lambda x: bus.purge(patterns=x), lambda x: list(bus.read_stream(x)),
+                lambda x: enter(bus.write_stream(x)),
+            ]),
+            (texts, [
+                lambda x: bus.publish('a', {}, x), lambda x: queue.publish('a', {}, x), bus.cancel_stream,
+                lambda x: bus.publish('a', {}, traceparent=x), lambda x: bus.subscribe('a', x), lambda x: bus.history('a', x),
+                lambda x: bus.presence('a', x), lambda x: bus.revoke('ann', ban=x), lambda x: bus.subscribe('a', on_caught_up=x),
+            ]),
+            (timeouts, [
+                lambda x: bus.publish('a', {}, timeout=x), lambda x: bus.publish_batch([], x), bus.publish_queue,
+                lambda x: bus.subscribe('a', timeout=x), lambda x: bus.history('a', timeout=x), bus.watch_users,
+                lambda x: bus.revoke('ann', x), lambda x: bus.publish('a', {}, min_replicas=x),
+                lambda x: list(bus.read_stream('a', x)), lambda x: enter(bus.write_stream('a', merge=x)),
+            ]),
+            (timeouts[1:], [lambda x: bus.publish('a', {}, ttl=x), lambda x: bus.publish_queue(ttl=x)]),
+            ([lazy, b'ann', None, True, 1.5, [None]], [bus.revoke, bus.lift_ban, lambda x: bus.occupancy(users=x)]),
+            ([lazy, b'a', {'a': 1}], [lambda x: bus.revoke('ann', channels=x), lambda x: bus.revoke('ann', patterns=x)]),
+            (['false', None], [lambda x: bus.publish('a', {}, ephemeral=x), lambda x: enter(bus.write_stream('a', cancellable=x))]),
+            (['ab', ('a',), ('a', {}, 'key', 5), {'channel': 'a', 'message': {}}], [lambda x: bus.publish_batch([x])]),
+        ]:
+            for index, call in enumerate(calls):
+                for value in values:
+                    with self.assertRaisesRegex(TypeError, 'must be', msg=f'call {index} of {values} with {value!r}'):
+                        call(value)
+        self.assertRaisesRegex(TypeError, 'dumps must', connect(node, dumps=dict).publish, 'a', {})
+        self.assertRaises(ValueError, bus.publish, 'a', {}, timeout=-1)
+        queue.flush()
+        self.assertEqual(node.requests, [])
+
+    def test_any_collection_names_channels_and_a_timeout_may_be_infinite(self):
+        node = Server(STORED)
+        with connect(node) as bus:
+            for channels in ('a',), {'a'}, {'a': 1}.keys(), iter(['a']):
+                bus.publish(channels, {}, timeout=math.inf)
+        self.assertEqual([each['messages'][0]['channels'] for each in node.requests], [['a']] * 4)
+
+    @only('blocking')
+    def test_a_package_in_the_place_of_urllib3_is_named(self):
+        with mock.patch('urllib3.connection.HTTPConnection', object):
+            self.assertRaisesRegex(RuntimeError, 'urllib3-future', Client, 'http://a')
+
     def test_the_encoder_also_writes_the_info_of_a_member(self):
         node = Server(EMPTY, hang)
         connect(node, dumps=lambda value: json.dumps(value, default=list)).presence('a', 'ann', {'tags': {1}}).close()
@@ -659,10 +684,29 @@ class Tokens(unittest.TestCase):
 
     def test_a_failing_function_is_retried_within_the_time_limit(self):
         node = Server(STORED)
-        connect(node, token=mock.Mock(side_effect=[OSError(), None, 'a\r\nHeader: 1', 'key'])).publish('a', {})
+        connect(node, token=mock.Mock(side_effect=[OSError(), '', 'a\r\nHeader: 1', 'key'])).publish('a', {})
         client = connect(node, token=mock.Mock(side_effect=OSError('no backend')))
-        self.assertRaisesRegex(carillon.UnreachableError, 'no backend', client.publish, 'a', {}, timeout=0.5)
+        with self.assertRaisesRegex(carillon.UnreachableError, 'no backend') as caught:
+            client.publish('a', {}, timeout=0.5)
+        self.assertIsInstance(caught.exception.__cause__, OSError)
         self.assertEqual(attempts(node), [1])
+
+    def test_a_function_that_returns_the_wrong_type_is_not_retried(self):
+        for token in None, b'key', UserString('key'):
+            function = mock.Mock(return_value=token)
+            client = connect(Server(STORED), token=function)
+            self.assertRaisesRegex(TypeError, 'must return a str', client.publish, 'a', {})
+            self.assertRaisesRegex(TypeError, 'must return a str', client.subscribe, 'a')
+            self.assertEqual(function.call_count, 2)
+
+    def test_the_wrong_type_does_not_hide_that_a_publish_may_be_stored(self):
+        client = connect(Server(cut, error(401, 'unauthorized')), token=mock.Mock(side_effect=['key', None]))
+        self.assertRaises(carillon.UnknownOutcomeError, client.publish, 'a', {})
+
+    @only('blocking')
+    def test_an_async_function_needs_the_asyncio_client(self):
+        client = connect(Server(STORED), token=lambda: asyncio.sleep(0, 'key'))
+        self.assertRaisesRegex(TypeError, 'AsyncClient', client.publish, 'a', {})
 
 
 class Subscriptions(unittest.TestCase):
@@ -705,7 +749,7 @@ class Subscriptions(unittest.TestCase):
 
         async def main():
             bus = connect(Server(respond), attempt_timeout=3600).inner
-            calls = [bus.publish('a', {}, timeout=3600) for _ in range(20)] + [bus.subscribe('a').get(30)]
+            calls = [bus.publish_batch([('a', {})], 3600) for _ in range(20)] + [bus.subscribe('a').get(30)]
             tasks = [asyncio.ensure_future(each) for each in calls]
             await asyncio.sleep(0)
             tasks += [asyncio.ensure_future(bus.history('a', timeout=3600)) for _ in range(20)]

@@ -118,7 +118,7 @@ class Revoke(unittest.TestCase):
 
     def test_a_ban_is_reported_although_the_token_has_expired_and_the_application_issues_no_other(self):
         Client(SERVERS, token=sign(revoke=True)).revoke('offline', ban='forever')
-        user = Client(SERVERS, token=[sign(sub='offline', expires_in=-3600)].pop)
+        user = Client(SERVERS, token=[sign(sub='offline', iat=int(time.time()) - 3600, exp=int(time.time()) - 3000)].pop)
         for _ in range(2):
             self.assertRaisesRegex(carillon.RefusedError, 'banned', user.publish, 'revoke', {})
 
@@ -547,9 +547,9 @@ class Tokens(unittest.TestCase):
         narrow.publish('allowed', {})
 
     def test_a_refused_token_is_fetched_once_again(self):
-        tokens = [sign(expires_in=-5), sign()]
+        tokens = [sign(exp=int(time.time()) - 5), sign()]
         Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
-        tokens = [sign(expires_in=-5)] * 3
+        tokens = [sign(exp=int(time.time()) - 5)] * 3
         with self.assertRaisesRegex(carillon.RefusedError, 'expired'):
             Client(SERVERS, token=lambda: tokens.pop(0)).publish('tokens', {})
         self.assertEqual(len(tokens), 1)
@@ -575,6 +575,15 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         self.assertEqual([event.message['n'] for event in await waiting], [*range(1100)])
         self.assertLessEqual(len(os.listdir('/proc/self/fd')), before[0] + 3 * (16 + 2))
         self.assertLessEqual(threading.active_count(), before[1])
+
+    @only('asyncio' if hasattr(asyncio, 'eager_task_factory') else 'none')
+    async def test_subscriptions_share_a_poll_with_eager_tasks_too(self):
+        loop = asyncio.get_running_loop()
+        loop.set_task_factory(asyncio.eager_task_factory)
+        subscriptions = [await self.bus.subscribe('eager') for _ in range(20)]
+        await self.bus.publish('eager', {})
+        await asyncio.gather(*(each.get() for each in subscriptions))
+        self.assertEqual([len(each.sizes) for each in self.bus._resources[loop].multiplexers], [20])
 
     async def test_cancelled_waits_lose_and_repeat_nothing(self):
         async with self.bus.subscribe('cancelled') as subscription:
@@ -653,6 +662,7 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
 
     async def test_close_fails_unfinished_publishes_and_tells_which_may_be_stored(self):
         calls = [asyncio.ensure_future(self.bus.publish(f'closed.{n}', {})) for n in range(200)]
+        calls += [asyncio.ensure_future(self.bus.publish(f'closed.{n}', {}, min_replicas=n % 2 + 1)) for n in range(200, 400)]
         await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
         await self.bus.close()
         results = await asyncio.gather(*calls, return_exceptions=True)

@@ -239,7 +239,7 @@ class Writing(unittest.TestCase):
             os.waitpid(child, 0)
         self.assertEqual(read(channel), ('child', 'done'))
 
-    @only('asyncio' if sys.version_info >= (3, 11) else 'none')  # It takes seconds, so one Python is enough.
+    @only('asyncio' if sys.version_info < (3, 12) else 'none')  # It takes seconds, so one Python is enough.
     def test_one_client_writes_5000_streams_at_once(self):
         async def main():
             async def write(i):
@@ -337,6 +337,25 @@ class Cancelling(unittest.TestCase):
         cancelled, aborted = name(), name()
         self.assertRaises(asyncio.CancelledError, asyncio.run, main())
         self.assertEqual(read(aborted), ('', 'stream_aborted'))
+
+    @only('asyncio')
+    def test_a_stop_inside_a_task_group_raises_the_error_of_the_stream(self):
+        async def write(stream):
+            other.cancel_stream(channel)
+            # Keep the loop blocked, so that this write fails before the block is interrupted.
+            while not stream._writer._error:
+                time.sleep(0.01)
+            await stream.write('a')
+
+        async def main():
+            async with AsyncClient(SERVERS, token=sign()) as client:
+                with self.assertRaises(carillon.StreamError):
+                    async with client.write_stream(channel) as stream, asyncio.TaskGroup() as group:
+                        group.create_task(write(stream))
+                await client.history(channel)
+
+        channel = name()
+        asyncio.run(main())
 
 
 class Reading(unittest.TestCase):

@@ -27,6 +27,8 @@ from ._types import (
     UnreachableError,
 )
 
+__version__ = '1.0.0rc4'
+
 __all__ = [
     'CarillonError',
     'Change',

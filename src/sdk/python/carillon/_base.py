@@ -5,20 +5,30 @@ from __future__ import annotations
 import os
 import ssl
 import uuid
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import datetime
-from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, TypeVar
 from urllib.parse import quote
 
+from ._arguments import (
+    Names,
+    Users,
+    check_duration,
+    check_optional_text,
+    check_publish_options,
+    check_text,
+    list_names,
+    list_users,
+    refuse_type,
+)
 from ._failover import Call, Servers
 from ._json import Dumps, JsonObject, append_field, decode, default_dumps, encode, omit_none
-from ._publishing import Producer, PublishCall, PublishItem
+from ._publishing import ForbiddenRetries, Producer, PublishCall, PublishItem
 from ._tokens import Tokens
 from ._types import Occupancy, Revoked
 
-Names = Union[str, Iterable[str]]
-Users = Union[str, int, Iterable[Union[str, int]]]
-Ban = Union[datetime, str, None]
-BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
+Ban = datetime | str | None
+BatchItem = tuple[Names, Any] | tuple[Names, Any, str | None]
 
 _Confirmation = TypeVar('_Confirmation', bound=Revoked)
 
@@ -49,8 +59,17 @@ class BaseClient:
         `servers` are the URLs of nodes or proxies. `token` is an access token, an API key, or a function that returns
         either. The client fails over to another server if a server does not respond within `attempt_timeout` seconds. A
         long poll waits up to `poll_timeout` seconds for a message. `dumps` serializes a message to JSON, as str or
-        bytes. Raises ValueError for an invalid URL.
+        bytes. Raises TypeError or ValueError for an invalid argument, as all methods do.
         """
+        check_text('tenant', tenant)
+        check_duration('poll_timeout', poll_timeout)
+        # After gevent's monkey-patching, an earlier context is no instance of ssl.SSLContext.
+        if ssl_context is not None and not hasattr(ssl_context, 'wrap_socket'):
+            refuse_type('ssl_context', ssl_context, 'an ssl.SSLContext')
+        if not callable(dumps):
+            refuse_type('dumps', dumps, 'a function')
+        self._check_libraries()
+
         self._servers = Servers(servers, attempt_timeout)
         self._tokens = Tokens(token)
         self._path = f'/{quote(tenant, safe="")}/bus'
@@ -63,6 +82,9 @@ class BaseClient:
         # The connection pools and locks, which the blocking client and the asyncio client create on first use.
         self._resources: dict[Any, Any] = {}
 
+    def _check_libraries(self) -> None:
+        """Raise RuntimeError if the installed HTTP library cannot serve this client."""
+
     def _prepare_call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, wait: float = 0) -> Call:
         """Return a call that posts `body` to a path of the client's tenant. See `Call` for the other arguments."""
         return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, wait)
@@ -72,26 +94,37 @@ class BaseClient:
         messages: Iterable[BatchItem],
         timeout: float,
         min_replicas: int,
-        ttl: float | None,
-        traceparent: str | None,
+        ttl: float | None = None,
+        traceparent: str | None = None,
         *,
         ephemeral: bool = False,
+        forbidden_retries: ForbiddenRetries | None = None,
     ) -> PublishCall | None:
         """Return the call that publishes `messages`, or None if there are no messages."""
-        items = []
-        for channels, message, key in _add_missing_keys(messages):
-            # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
-            if isinstance(channels, str):
-                envelope = encode(omit_none(channel=channels, key=key, ttl=ttl))
-            else:
-                envelope = encode(omit_none(channels=list(channels), key=key, ttl=ttl))
-            item_json = append_field(envelope, b'message', encode(message, self._dumps))
-            items.append(PublishItem(item_json, key))
+        check_publish_options(timeout, min_replicas, ttl, traceparent, ephemeral)
+        items = [self._encode_item(*_unpack_item(item), ttl) for item in messages]
         if not items:
             return None
 
         fields = omit_none(min_replicas=min_replicas, traceparent=traceparent, ephemeral=ephemeral or None)
-        return self._prepare_batch(items, fields, timeout, is_presence=False)
+        call = self._prepare_batch(items, fields, timeout, is_presence=False)
+        call.forbidden_retries = forbidden_retries
+        return call
+
+    def _encode_item(
+        self, channels: Names, message: object, key: str | None, ttl: float | None, traceparent: str | None = None
+    ) -> PublishItem:
+        """Serialize one message of a request. Raises TypeError or ValueError if it is invalid."""
+        check_optional_text('key', key)
+        fields = omit_none(key=key, ttl=ttl, traceparent=traceparent)
+        names = list_names('channel', channels)
+        if isinstance(channels, str):
+            fields['channel'] = channels
+        else:
+            fields['channels'] = names
+        # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
+        item_json = append_field(encode(fields), b'message', encode(message, self._dumps))
+        return PublishItem(item_json, key, len(names))
 
     def _prepare_state(
         self, room: JsonObject, state: object, timeout: float, version: int | None = None
@@ -134,6 +167,7 @@ class BaseClient:
 
         `target` holds the JSON fields that say what to read: channels and patterns, a presence room, or occupancy.
         """
+        check_text('start', cursor)
         is_occupancy_watch = 'kind' in target
         if is_occupancy_watch:
             body = encode({**target, 'cursor': cursor, 'timeout': WATCH_SECONDS})
@@ -152,10 +186,12 @@ class BaseClient:
         """Return the call that removes users from channels or revokes their tokens, and sets or lifts a ban."""
         if isinstance(ban, datetime):
             ban = ban.astimezone().isoformat()
+        elif ban is not None and not isinstance(ban, str):
+            refuse_type('ban', ban, 'a datetime or "forever"')
         fields = omit_none(
-            users=_list_users(users),
-            channels=None if channels is None else _list_names(channels),
-            patterns=None if patterns is None else _list_names(patterns),
+            users=list_users(users),
+            channels=None if channels is None else list_names('channels', channels),
+            patterns=None if patterns is None else list_names('patterns', patterns),
             ban=ban,
         )
         # With an idempotency key, a retry cannot undo a later call.
@@ -171,8 +207,8 @@ class BaseClient:
         self, channels: Names, users: Users, timeout: float
     ) -> tuple[Call, Callable[[JsonObject], Occupancy]]:
         """Return the call that queries occupancy, and the function that reads its response."""
-        user_ids = _list_users(users)
-        body = encode({'channels': _list_names(channels), 'users': user_ids})
+        user_ids = list_users(users)
+        body = encode({'channels': list_names('channels', channels), 'users': user_ids})
 
         def read_response(response: JsonObject) -> Occupancy:
             # The keys of a JSON object are strings, but the application looks users up by the ids that it has passed.
@@ -187,15 +223,17 @@ class BaseClient:
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
         """Return the JSON fields of a poll that watches a presence room and, if `member` is given, joins the room."""
+        check_text('room', room)
+        check_optional_text('member', member)
         plain_info = None if info is None else self._to_plain(info)
         session_id = uuid.uuid4().hex if member else member
-        return omit_none(channels=[f'presence:{room}'], member=member, presence_session=session_id, info=plain_info)
+        return omit_none(channels=['presence:' + room], member=member, presence_session=session_id, info=plain_info)
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:
     """Return the JSON fields of a poll that select channels and patterns. Other modules call this a `target`."""
-    target = {'channels': _list_names(channels)}
-    if pattern_list := _list_names(patterns):
+    target = {'channels': list_names('channels', channels)}
+    if pattern_list := list_names('patterns', patterns):
         target['patterns'] = pattern_list
     return target
 
@@ -210,23 +248,12 @@ def read_confirmation(result_class: type[_Confirmation], response: JsonObject) -
     )
 
 
-def _list_names(names: Names) -> list[str]:
-    """Return a list for an argument that is either one name or an iterable of names."""
-    if isinstance(names, str):
-        return [names]
-    return list(names)
-
-
-def _list_users(users: Users) -> list[str | int]:
-    """Return a list for an argument that is either one user id or an iterable of them."""
-    if isinstance(users, (str, int)):
-        return [users]
-    return list(users)
-
-
-def _add_missing_keys(messages: Iterable[BatchItem]) -> list[tuple[Any, ...]]:
-    """Return each item of a batch as `(channels, message, key)`, with the key None if the item has only two parts."""
-    return [(*item, None)[:3] for item in messages]
+def _unpack_item(item: BatchItem) -> tuple[Names, object, str | None]:
+    """Return an item of a batch as `(channels, message, key)`, with the key None if the item has only two parts."""
+    if not isinstance(item, tuple | list) or len(item) not in (2, 3):
+        raise TypeError('each item of a batch must be (channel, message) or (channel, message, key)')
+    channels, message, *rest = item
+    return channels, message, rest[0] if rest else None
 
 
 def _encode_member(room: JsonObject, state_version: int | None) -> bytes:

@@ -7,23 +7,35 @@ import math
 import socket
 import threading
 import time
-from typing import Any, Callable, Iterable, Iterator, Sequence, TypeVar
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import Any, Self
 
-from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process, read_confirmation
+from ._arguments import (
+    Names,
+    Users,
+    check_duration,
+    check_flag,
+    check_optional_function,
+    check_publish_options,
+    check_text,
+)
+from ._base import Ban, BaseClient, BatchItem, describe_channels, identify_process, read_confirmation
 from ._failover import Call
 from ._json import JsonObject, encode
-from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
+from ._pools import STEP_SECONDS, Pools, check_urllib3, raise_if_from_signal
+from ._publishing import ForbiddenRetries
 from ._queue import PublishQueue
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._stream_reader import StreamReader
 from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter, WriterGroup
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
 
-_Self = TypeVar('_Self', bound='_Iterator[Any]')
-
 
 class Client(BaseClient):
     """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
+
+    def _check_libraries(self) -> None:
+        check_urllib3()
 
     def publish(
         self,
@@ -68,7 +80,13 @@ class Client(BaseClient):
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
         PartialBatchError if a concurrent request uses one of the idempotency keys for a different message.
         """
-        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent, ephemeral=ephemeral)
+        return self._publish_batch(
+            messages, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
+        )
+
+    def _publish_batch(self, messages: Iterable[BatchItem], *args: Any, **options: Any) -> list[Published]:
+        """Publish a batch for the application or for a queue. The arguments are those of _prepare_publish()."""
+        call = self._prepare_publish(messages, *args, **options)
         if not call:
             return []
         response = self._run(call)
@@ -83,9 +101,10 @@ class Client(BaseClient):
         and `timeout` applies to each batch. A message may wait up to `linger` seconds for others to fill its batch. An
         isolated message is sent immediately.
         """
+        check_publish_options(timeout, min_replicas, ttl)
 
-        def publish_batch(batch: list[BatchItem]) -> None:
-            self.publish_batch(batch, timeout, min_replicas, ttl=ttl)
+        def publish_batch(batch: list[BatchItem], retries: ForbiddenRetries) -> None:
+            self._publish_batch(batch, timeout, min_replicas, ttl=ttl, forbidden_retries=retries)
 
         return PublishQueue(publish_batch, self._dumps, linger)
 
@@ -127,20 +146,26 @@ class Client(BaseClient):
         self, channel: str, merge: float, cancellable: bool, on_stop: Callable[[], object] | None
     ) -> StreamWriter:
         """Add a stream to the group of streams with the same options. Start that group if it is not running."""
+        check_text('channel', channel)
+        check_duration('merge', merge)
+        check_flag('cancellable', cancellable)
+        check_optional_function('on_stop', on_stop)
+        # The asyncio client needs urllib3 only from here on.
+        self._check_libraries()
+
         # As in _get_connections(), a forked or monkey-patched process needs its own lock and threads.
         owner = ('streams', identify_process(), socket.socket)
-        groups: dict[tuple[float, bool], WriterGroup]
         lock, groups = self._resources.setdefault(owner, (threading.RLock(), {}))
 
         options = (merge, cancellable)
         with lock:
-            group = groups.get(options)
+            group: WriterGroup | None = groups.get(options)
             if not group or group.is_closed:
                 group = WriterGroup(self, lock, merge, cancellable)
                 groups[options] = group
             return group.open(channel, on_stop)
 
-    def read_stream(self, channel: str, start_timeout: float = 30) -> Iterator[Any]:
+    def read_stream(self, channel: str, start_timeout: float = 30) -> Generator[Any, None, None]:
         """Yield the strings and dicts of the stream on `channel`, from its start to its end, each exactly once.
 
         Adjacent strings may have been joined or split. Waits up to `start_timeout` seconds for the stream to begin, and
@@ -175,6 +200,7 @@ class Client(BaseClient):
         A stream that has ended is not affected. Raises the same errors as publish(), and is safe to retry. Requires the
         permission to publish to `channel` and to `cancel:<channel>`.
         """
+        check_text('channel', channel)
         # Tell the readers first. Otherwise the writer's abort could overtake the cancellation, and the readers would
         # report `stream_aborted`.
         self.publish(channel, {'cancel': True}, timeout=timeout)
@@ -292,6 +318,14 @@ class Client(BaseClient):
         """Close the idle connections. The client remains usable: a later call opens new connections."""
         self._resources.clear()
 
+    def __enter__(self) -> Self:
+        """Return the client, which is closed at the end of the `with` block."""
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        """Close the client."""
+        self.close()
+
     def _get_connections(self) -> tuple[Pools, threading.Lock]:
         """Return the connection pools, and the lock around the token function. Both are created on first use."""
         # Keep separate connections and locks for each process and socket class. A forked child must not share its
@@ -349,7 +383,7 @@ def _sleep_before_attempt(call: Call, seconds: float) -> None:
 class _Iterator(Reader[Item]):
     """Base class of the blocking iterators. It polls whenever the application asks for an item and none is buffered."""
 
-    def _open(self: _Self, client: Client, timeout: float) -> _Self:
+    def _open(self, client: Client, timeout: float) -> Self:
         """Attach this iterator to a client, and wait for the response to the first poll."""
         self._client = client
         self._in_use = threading.Lock()
@@ -424,10 +458,10 @@ class _Iterator(Reader[Item]):
             raise StopIteration
         return item
 
-    def __iter__(self: _Self) -> _Self:
+    def __iter__(self) -> Self:
         return self
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:

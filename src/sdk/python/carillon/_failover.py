@@ -13,34 +13,25 @@ import random
 import re
 import time
 import urllib.request
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Callable, Iterable, Mapping, Sequence
 from urllib.parse import SplitResult, urlsplit
 
+from ._arguments import Names, check_duration, check_timeout, list_names
 from ._json import JsonObject, decode, expand_frames
-from ._tokens import Tokens, read_expiry
+from ._tokens import Tokens, TokenTypeError, read_expiry
 from ._types import CarillonError, RefusedError, UnknownOutcomeError, UnreachableError
 
 logger = logging.getLogger('carillon')
 
-# Error codes that are final, because every other node would refuse the request in the same way.
-_REFUSALS = (
-    'bad_request',
-    'bad_json',
-    'bad_channel',
-    'bad_cursor',
-    'bad_key',
-    'not_found',
-    'key_conflict',
-    'too_large',
-    'headers_too_large',
-    'quota_exceeded',
-)
-# Error codes that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each
-# code maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
+# The 4xx statuses that describe a temporary condition. A node's other 4xx statuses are final, because every other node
+# would refuse the request in the same way.
+_TEMPORARY_STATUSES = (408, 425, 429)
+# The statuses that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each
+# maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
 # retrying.
-_DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
+_DENIALS = {401: 4, 403: 2, 421: 2}
 # If a node refuses a token as invalid although nodes have been serving this client, that node is probably
 # misconfigured. The call therefore tolerates more denials, and pauses before it retries a server, which gives a proxy's
 # health check time to take the node out of rotation.
@@ -48,16 +39,14 @@ _SERVED_DENIALS = 12
 _DENIAL_PAUSE_SECONDS = 0.1
 # Error codes of a node that is starting or stopping.
 _RESTARTING = ('not_ready', 'draining')
-# Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
-_UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_replicas', 'auth_unavailable')
 # HTTP statuses with which a proxy rejects or permanently redirects a request. The call fails if every server returns
-# such a status.
-_REJECTIONS = (301, 308, 400, 413, 431)
+# such a status. A proxy may return 403 or 404 while the node behind it is briefly unavailable.
+_REJECTIONS = (301, 308, 400, 401, 409, 411, 413, 414, 415, 417, 422, 431)
 # A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
 _AVOID_SECONDS = 60
 # No retry starts this close to a call's deadline. If the deadline interrupted the retry, the client would not know
 # whether the request was executed.
-_LAST_RETRY_SECONDS = 0.25
+LAST_RETRY_SECONDS = 0.25
 # The exponential backoff between the attempts of one call.
 _FIRST_BACKOFF_SECONDS = 0.1
 _BACKOFF_FACTOR = 1.5
@@ -102,6 +91,7 @@ class Call:
         `expect` names the JSON fields that a successful response must have. `wait` is how long a node may delay its
         response, as in a long poll.
         """
+        check_timeout(timeout)
         self._servers = servers
         self._tokens = tokens
         self.path = path
@@ -110,12 +100,14 @@ class Call:
         self._expect = expect
         # The owner of the call may replace this function. The call ends as soon as the function returns true.
         self.is_closed: Callable[[], bool] = lambda: False
+        # The asyncio client calls this function just before each attempt, and skips the attempt if it returns false.
+        self.prepare_attempt: Callable[[], bool] = lambda: True
         # The idempotency keys, which only a publish has.
-        self._keys: list[str] = []
+        self.keys: list[str] = []
 
         self._deadline = time.monotonic() + (timeout or math.inf)
         self._attempt_deadline = self._deadline
-        self._last_retry_at = self._deadline - _LAST_RETRY_SECONDS if timeout else -math.inf
+        self._last_retry_at = self._deadline - LAST_RETRY_SECONDS if timeout else -math.inf
         # Under overload, responses are slow, so no attempt should start after this time. An attempt then needs a full
         # `attempt_timeout`, or half of the call's timeout if that is shorter.
         self._late_at = self._deadline - min(servers.attempt_timeout, timeout / 2)
@@ -127,15 +119,22 @@ class Call:
         self._backoff = _FIRST_BACKOFF_SECONDS
 
         # The latest failure at each server.
-        self._failures: dict[str, _Failure] = {}
+        self._failures: dict[str, Failure] = {}
         # The server's URL for each denial of access.
         self._denied_by: list[str] = []
-        # The latest refusal of any kind, with the URL of the server that sent it.
-        self._refusal: tuple[str, _Failure] | None = None
+        # The latest refusal of any kind, and the URL of the server that sent it.
+        self._refusal: Failure | None = None
+        self.refused_by = ''
         # True if a node may have executed the request, although no attempt has succeeded.
-        self._in_doubt = False
+        self.in_doubt = False
         self._has_renewed_token = False
         self._is_failure_final = False
+        # The error of the token function, if the latest attempt has failed for lack of a token.
+        self._token_error: Exception | None = None
+
+        # The server of the current attempt, once it is chosen, and whether that server may have received the request.
+        self.url = ''
+        self.is_sent = False
 
     def time_left(self) -> float:
         """Return the seconds until the current attempt times out or, between attempts, until the whole call does."""
@@ -161,7 +160,7 @@ class Call:
         """Fail the call if it was queued for so long that it may time out in flight. Return whether it has failed."""
         # Under overload, the oldest calls are always about to time out, so sending them would only produce unknown
         # outcomes. A call that may already be stored is sent anyway, because its outcome is already unknown.
-        self._is_failure_final = not self._in_doubt and time.monotonic() > self._late_at
+        self._is_failure_final = not self.in_doubt and time.monotonic() > self._late_at
         return self._is_failure_final
 
     def start(self) -> dict[str, str]:
@@ -169,6 +168,7 @@ class Call:
         # Take the server whose backoff ends first. Among equals, such as untried servers, the ranking decides.
         self.url = min(self._servers.rank(), key=lambda url: self._retry_at[url])
         self._token = self._tokens.current
+        self._token_error = None
         self._started_at = time.time()
 
         # Allow at most half of the remaining time for connecting, so that a host name's second address can still be
@@ -194,6 +194,11 @@ class Call:
         self.is_sent = True
         self._attempt_deadline = time.monotonic() + self._servers.attempt_timeout + self.wait + upload_seconds
 
+    def abort_attempt(self) -> None:
+        """Make the current attempt time out. If it is still connecting, it will send nothing."""
+        if self.url:
+            self._attempt_deadline = -math.inf
+
     def on_received(self, size: int) -> None:
         """Extend the attempt's timeout, because `size` more bytes of the response have arrived."""
         extended = self._attempt_deadline + size / _SLOWEST_DOWNLOAD
@@ -211,13 +216,16 @@ class Call:
                 status = HTTPStatus.SERVICE_UNAVAILABLE.value
                 body = frame
 
-        is_success = status == HTTPStatus.OK and all(name in body for name in self._expect)
-        if not is_success:
+        if status != HTTPStatus.OK or not self._is_complete(body):
             self._record_error_response(status, headers, body)
             return None
         self._record_success()
         expand_frames(body.get('frames') or body.get('messages') or [])
         return body
+
+    def _is_complete(self, body: JsonObject) -> bool:
+        """Return whether a body is a node's response to this request. A proxy may send status 200 with its own page."""
+        return all(name in body for name in self._expect)
 
     def _record_success(self) -> None:
         """Update what all calls of the client share: the health of the servers, the retry budget and the token."""
@@ -232,9 +240,11 @@ class Call:
     def _record_error_response(self, status: int, headers: Mapping[str, str], body: JsonObject) -> None:
         """Record an attempt that got an error from a node, or any response from something else, such as a proxy."""
         failure = _read_failure(status, headers, body)
-        was_not_executed = 300 <= status < 500 or failure.code in _UNAVAILABLE
-        if body.get('outcome') == 'unknown' or not was_not_executed:
-            self._in_doubt = True
+        # A proxy may send even a 503 after the node has received the request.
+        is_node_unavailable = failure.is_from_node and status == HTTPStatus.SERVICE_UNAVAILABLE
+        was_not_executed = 300 <= status < 500 or is_node_unavailable
+        if body.get('outcome') == 'unknown' or failure.code == 'outcome_unknown' or not was_not_executed:
+            self.in_doubt = True
         self._record_failure(failure, _read_retry_after(headers))
         if failure.code == 'overloaded':
             self._reserve_retry()
@@ -242,7 +252,7 @@ class Call:
     def fail(self, error: Exception) -> None:
         """Record an attempt that got no response, or that did not start because no token was available."""
         if self.is_sent:
-            self._in_doubt = True
+            self.in_doubt = True
         if self.is_closed():
             return
         has_started = bool(self.url)
@@ -257,14 +267,16 @@ class Call:
         self.url = self._servers.urls[0]
         if self.time_left():
             reason = f'there is no token: {error!r}'
+            self._token_error = error
+            self._is_failure_final = isinstance(error, TokenTypeError)
         else:
             reason = 'the timeout expired while waiting for other calls or for the token'
-        self._record_failure(_Failure(reason, code='no_token'))
+        self._record_failure(Failure(reason, code='no_token'))
 
     def _record_no_response(self, error: Exception) -> None:
         """Record an attempt whose connection has failed or timed out."""
         reason = _describe_without_credentials(error) if self.time_left() else 'no response in time'
-        self._record_failure(_Failure(reason))
+        self._record_failure(Failure(reason))
         # Use the retry budget only if all servers have failed recently. Failing over from a hung server to a healthy
         # server is free, however many calls the hung server has blocked.
         has_timed_out = not self.time_left()
@@ -275,10 +287,10 @@ class Call:
         """Delay the next attempt until the retry budget allows it. Fail a publish that cannot wait that long."""
         now = time.monotonic()
         available_at = self._servers.budget_at
-        is_publish = bool(self._keys)
+        is_publish = bool(self.keys)
         if is_publish:
             # A late retry could time out in flight, and so turn a certain failure into an unknown outcome.
-            if not self._in_doubt:
+            if not self.in_doubt:
                 self._last_retry_at = min(self._last_retry_at, self._late_at)
             self._is_failure_final = available_at > now + _BUDGET_WAIT_SECONDS
         self._budget_at = available_at if available_at > now else -math.inf
@@ -287,40 +299,45 @@ class Call:
         if will_retry:
             self._servers.spend_retry(now)
 
-    def _record_failure(self, failure: _Failure, retry_after: int = 0) -> None:
+    def _record_failure(self, failure: Failure, retry_after: int = 0) -> None:
         """Record a failed attempt, and decide what follows: renew the token, give up, or back off."""
         self._failures[self.url] = failure
         if self._servers.proxies[self.url] and not failure.code:
             failure.reason += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
 
         may_renew_token = self._tokens.can_renew and not self._has_renewed_token
+        is_about_token = failure.status == HTTPStatus.UNAUTHORIZED or failure.code == 'forbidden'
         if failure.banned:
             # A ban is final, because the application may never issue another token to this user. The next call fetches
             # a new token, and falls back to this token if that fails.
             self._tokens.renew(self._token, is_invalid=False)
-            self._is_failure_final = True
-            self._refusal = (self.url, failure)
-        elif failure.code in ('unauthorized', 'forbidden') and may_renew_token:
+            self._record_refusal(failure)
+        elif is_about_token and may_renew_token:
             self._renew_token(failure)
         elif failure.revoked_seconds and self._tokens.can_renew:
             self._outwait_revocation(failure)
-        elif failure.code in _DENIALS:
+        elif failure.is_from_node and failure.status in _DENIALS:
             self._record_denial(failure)
-        elif failure.code in _REFUSALS or self._is_rejected_everywhere():
-            self._is_failure_final = True
-            self._refusal = (self.url, failure)
+        elif failure.is_refusal and (failure.is_from_node or self._is_rejected_everywhere()):
+            self._record_refusal(failure)
         else:
             logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
             self._back_off(failure, retry_after)
 
-    def _renew_token(self, failure: _Failure) -> None:
+    def _record_refusal(self, failure: Failure) -> None:
+        """End the call with a refusal."""
+        self._is_failure_final = True
+        self._refusal = failure
+        self.refused_by = self.url
+
+    def _renew_token(self, failure: Failure) -> None:
         """Make the next attempt use a new token, because a node has refused the current token."""
         # Retry with a new token only once. A token that expired during the request does not use up that one retry.
         expired_in_flight = self._started_at < read_expiry(self._token) <= time.time()
         self._has_renewed_token = not expired_in_flight
-        self._tokens.renew(self._token, is_invalid=failure.code == 'unauthorized')
+        self._tokens.renew(self._token, is_invalid=failure.status == HTTPStatus.UNAUTHORIZED)
 
-    def _outwait_revocation(self, failure: _Failure) -> None:
+    def _outwait_revocation(self, failure: Failure) -> None:
         """Wait for another token, because the new one is still within the second that a revocation covers."""
         self._renew_token(failure)
         resume_at = time.monotonic() + failure.revoked_seconds
@@ -328,11 +345,11 @@ class Call:
             self._retry_at[url] = max(retry_at, resume_at)
 
     def _is_rejected_everywhere(self) -> bool:
-        """Return whether the latest response of every server had one of the statuses in `_REJECTIONS`."""
-        rejections = [failure for failure in self._failures.values() if failure.status in _REJECTIONS]
+        """Return whether the latest response of every server was a refusal that does not come from a node."""
+        rejections = [each for each in self._failures.values() if each.is_refusal and not each.is_from_node]
         return len(rejections) == len(self._retry_at)
 
-    def _back_off(self, failure: _Failure, retry_after: int) -> None:
+    def _back_off(self, failure: Failure, retry_after: int) -> None:
         """Delay the next attempt at the server that has failed, or at all servers if another would not help."""
         # Add jitter to spread out the retries of a busy node's clients. Add no jitter if the node is starting or
         # stopping, so that clients recover quickly from a restart.
@@ -351,7 +368,7 @@ class Call:
             self._retry_at[self.url] = resume_at
             self._servers.avoid(self.url)
 
-    def _record_denial(self, failure: _Failure) -> None:
+    def _record_denial(self, failure: Failure) -> None:
         """Record a denial of access, and decide whether to retry at another node.
 
         The denial is final if the limit on denials is reached, or if two servers have denied access and no healthy
@@ -359,16 +376,17 @@ class Call:
         """
         now = time.monotonic()
         self._denied_by.append(self.url)
-        self._refusal = (self.url, failure)
+        self._refusal = failure
+        self.refused_by = self.url
 
-        is_invalid = failure.code == 'unauthorized'
+        is_invalid = failure.status == HTTPStatus.UNAUTHORIZED
         token_should_work = self._tokens.was_accepted and time.time() < read_expiry(self._token)
         is_node_suspect = is_invalid and token_should_work
         if is_node_suspect:
             max_denials = _SERVED_DENIALS
             self._retry_at[self.url] = now + _DENIAL_PAUSE_SECONDS
         else:
-            max_denials = _DENIALS[failure.code]
+            max_denials = _DENIALS[failure.status]
             self._retry_at[self.url] = now
 
         denying_servers = set(self._denied_by)
@@ -378,70 +396,107 @@ class Call:
         if self._is_failure_final and is_invalid:
             self._tokens.was_accepted = False
 
-    def error(self) -> CarillonError:
+    def error(self) -> Exception:
         """Return the error of a call that has failed. Its class tells whether the request may have been executed."""
-        reason = self._describe_failures()
+        may_be_stored = self.in_doubt and bool(self.keys)
+        if isinstance(self._token_error, TokenTypeError) and not may_be_stored:
+            return self._token_error
 
-        if self._in_doubt and self._keys:
-            text = f'the outcome is unknown: {reason}'
-            if not self._refusal:
-                return UnknownOutcomeError(text, 'outcome_unknown', keys=self._keys)
-            _, refusal = self._refusal
-            return UnknownOutcomeError(text, 'outcome_unknown', refusal.status, self._keys, refusal.errors)
-
-        if self._refusal:
-            url, refusal = self._refusal
-            text = f'{url} refused: {refusal.reason}'
+        error: CarillonError
+        refusal = self._refusal
+        if may_be_stored:
+            text = f'the outcome is unknown: {self.describe_failures()}'
+            status, errors = (refusal.status, refusal.errors) if refusal else (0, ())
+            error = UnknownOutcomeError(text, 'outcome_unknown', status, self.keys, errors)
+        elif refusal:
+            text = f'{self.refused_by} refused: {refusal.reason}'
             code = refusal.code or 'refused'
-            return RefusedError(text, code, refusal.status, self._keys, refusal.errors, banned=refusal.banned)
+            details: JsonObject = {'banned': refusal.banned, 'max_bytes': refusal.max_bytes}
+            error = RefusedError(text, code, refusal.status, self.keys, refusal.errors, **details)
+        else:
+            text = f'no node accepted the request: {self.describe_failures()}'
+            error = UnreachableError(text, self.read_unreachable_code(), keys=self.keys)
+        # A network error does not become the cause, because its text may hold the password of a proxy.
+        if self._token_error:
+            error.__cause__ = self._token_error
+        return error
 
+    def read_unreachable_code(self) -> str:
+        """Return the `code` of this call's UnreachableError."""
         lacks_replicas = any(failure.code == 'too_few_replicas' for failure in self._failures.values())
-        code = 'too_few_replicas' if lacks_replicas else 'unreachable'
-        return UnreachableError(f'no node accepted the request: {reason}', code, keys=self._keys)
+        return 'too_few_replicas' if lacks_replicas else 'unreachable'
 
-    def _describe_failures(self) -> str:
+    def describe_failures(self) -> str:
         """Return why no attempt has succeeded, for the text of an error."""
         if self.is_closed():
             return 'the client was closed'
+        if not self._failures and self.is_sent:
+            return 'no response in time'
         if not self._failures:
             return 'too little time was left after waiting for other calls or for the token'
         return '; '.join(f'{url}: {failure.reason}' for url, failure in self._failures.items())
 
 
 @dataclass
-class _Failure:
+class Failure:
     """Why one attempt failed. `status` is the HTTP status, or 0 if there was no response."""
 
     reason: str
     status: int = 0
     code: str = ''
+    is_from_node: bool = False
+    # True if the server calls the request invalid or forbidden, so that sending it there again cannot help.
+    is_refusal: bool = False
     errors: Sequence[JsonObject] = ()
     banned: bool = False
+    max_bytes: int | None = None
     # If a revocation covers the token, how much later a token must be issued to be accepted.
     revoked_seconds: float = 0
 
 
-def _read_failure(status: int, headers: Mapping[str, str], body: JsonObject) -> _Failure:
-    """Describe an unsuccessful response. If it comes from a node, its body has the details in the field `error`."""
+def _read_failure(status: int, headers: Mapping[str, str], body: JsonObject) -> Failure:
+    """Describe an unsuccessful response. `parseErrorReply` of the JavaScript client follows the same rules."""
     details = body.get('error')
-    if not isinstance(details, dict):
-        details = {}
+    if status < HTTPStatus.BAD_REQUEST or not isinstance(details, dict) or not _has_node_code(details):
+        return _read_proxy_failure(status, headers)
 
-    if 300 <= status < 400:
+    code = details['code']
+    listed = details.get('errors')
+    errors = [each for each in listed if _has_node_code(each)] if isinstance(listed, list) else []
+    # A revocation may concern any message of a batch, whatever the first error is.
+    delays = [each['retry_after'] for each in (body, *errors) if isinstance(each.get('retry_after'), int | float)]
+    is_invalid = status < HTTPStatus.INTERNAL_SERVER_ERROR and status not in _TEMPORARY_STATUSES
+    return Failure(
+        reason=f'{details.get("message", code)} (status {status})',
+        status=status,
+        code=code,
+        is_from_node=True,
+        is_refusal=is_invalid or code == 'quota_exceeded',
+        errors=errors,
+        banned=details.get('banned') is True,
+        max_bytes=details.get('max_bytes'),
+        revoked_seconds=max(delays, default=0) if code in ('unauthorized', 'forbidden') else 0,
+    )
+
+
+def _has_node_code(error: object) -> bool:
+    """Return whether an error is a node's. Cloud gateways use the same shape, with numeric or capitalized codes."""
+    code = error.get('code') if isinstance(error, dict) else None
+    return isinstance(code, str) and bool(re.fullmatch(r'[a-z_]+', code))
+
+
+def _read_proxy_failure(status: int, headers: Mapping[str, str]) -> Failure:
+    """Describe a response that does not come from a node's client port."""
+    is_peer_port = status == HTTPStatus.UPGRADE_REQUIRED and headers.get('Upgrade') == 'websocket'
+    if is_peer_port:
+        reason = 'this is the port for other nodes; use the client port, by default 7400'
+    elif 300 <= status < 400:
         # Report a redirect instead of following it, which could leak the token to another host.
         reason = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
     else:
-        reason = details.get('message', 'the response is not from a node')
-    retry_after = body.get('retry_after')
-    is_revoked = details.get('code') in ('unauthorized', 'forbidden') and isinstance(retry_after, (int, float))
-    return _Failure(
-        reason=f'{reason} (status {status})',
-        status=status,
-        code=str(details.get('code', '')),
-        errors=details.get('errors', ()),
-        banned=details.get('banned') is True,
-        revoked_seconds=body['retry_after'] if is_revoked else 0,
-    )
+        reason = 'the response is not from a node'
+    code = 'too_many_requests' if status == HTTPStatus.TOO_MANY_REQUESTS else ''
+    return Failure(f'{reason} (status {status})', status, code, is_refusal=is_peer_port or status in _REJECTIONS)
 
 
 def _read_retry_after(headers: Mapping[str, str]) -> int:
@@ -461,11 +516,11 @@ def _describe_without_credentials(error: Exception) -> str:
 class Servers:
     """The URLs of a client, in the order in which its calls try them, and the proxy through which each is reached."""
 
-    def __init__(self, urls: str | Iterable[str], attempt_timeout: float) -> None:
+    def __init__(self, urls: Names, attempt_timeout: float) -> None:
         """Take an iterable of URLs, or one string of URLs with commas. Raises ValueError for an invalid URL."""
-        if isinstance(urls, str):
-            urls = urls.split(',')
-        self.urls = [url.strip().rstrip('/') for url in urls]
+        check_duration('attempt_timeout', attempt_timeout)
+        listed = urls.split(',') if isinstance(urls, str) else list_names('servers', urls)
+        self.urls = [url.strip().rstrip('/') for url in listed]
         _check_urls(self.urls)
         self.proxies = {url: _find_proxy(urlsplit(url)) for url in self.urls}
         self.attempt_timeout = attempt_timeout

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import functools
 import json
-from typing import Any, Callable, Dict, Union
+from collections.abc import Callable
+from typing import Any
 
-JsonObject = Dict[str, Any]
-Dumps = Callable[[Any], Union[str, bytes]]
+JsonObject = dict[str, Any]
+Dumps = Callable[[Any], str | bytes]
 
-default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
+default_dumps: Dumps = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(',', ':')).encode
 
 # int() raises ValueError for a number with more digits than this.
 _MAX_INTEGER_DIGITS = 4300
@@ -24,6 +24,8 @@ def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
     data = value if isinstance(value, Encoded) else dumps(value)
     if isinstance(data, str):
         data = to_utf8(data)
+    elif not isinstance(data, bytes):
+        raise TypeError(f'dumps must return JSON as str or bytes, not {type(data).__name__}')
     if not data.lstrip().startswith(b'{'):
         raise TypeError(f'expected a dict (a JSON object), not {type(value).__name__}')
     return data
@@ -95,7 +97,7 @@ def expand_frames(frames: list[JsonObject]) -> None:
 def _expand_id(abbreviated_id: str, previous_id: str) -> str:
     """Return a full message id. For each dot-separated part, `abbreviated_id` has only the ending that has changed."""
     parts = []
-    for previous_part, ending in zip(previous_id.split('.'), abbreviated_id.split('.')):
+    for previous_part, ending in zip(previous_id.split('.'), abbreviated_id.split('.'), strict=False):
         unchanged_length = len(previous_part) - len(ending)
         parts.append(previous_part[:unchanged_length] + ending)
     return '.'.join(parts)

@@ -9,13 +9,15 @@ from __future__ import annotations
 import contextvars
 import http.client
 import io
+import itertools
 import socket
 import ssl
 import sys
 import traceback
+from collections.abc import Callable
 from http import HTTPStatus
 from types import FrameType
-from typing import Any, Callable
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import urllib3
@@ -31,6 +33,17 @@ _MAX_IDLE_CONNECTIONS = 64
 
 # The call that the current thread or greenlet is attempting. urllib3 offers no way to pass it to a connection.
 _current_call: contextvars.ContextVar[Call] = contextvars.ContextVar('carillon_call')
+
+
+def check_urllib3() -> None:
+    """Raise RuntimeError if `urllib3` is not built on http.client, whose classes this module extends."""
+    if not issubclass(urllib3.connection.HTTPConnection, http.client.HTTPConnection):
+        raise RuntimeError(
+            'carillon needs urllib3, but another package has taken its place, '
+            'probably urllib3-future, which niquests installs. To keep both, run: '
+            'pip uninstall -y urllib3 urllib3-future && '
+            'URLLIB3_NO_OVERRIDE=1 pip install --no-binary urllib3-future urllib3-future urllib3'
+        )
 
 
 class Pools:
@@ -221,9 +234,9 @@ def _transfer(sock: socket.socket, operation: Callable[[Any], int], buffer: Any)
         sock.settimeout(min(seconds, STEP_SECONDS))
         try:
             return operation(buffer)
-        except socket.timeout as error:
+        except TimeoutError as error:
             raise_if_from_signal(error)
-    raise socket.timeout
+    raise TimeoutError
 
 
 def raise_if_from_signal(error: BaseException) -> None:
@@ -234,7 +247,7 @@ def raise_if_from_signal(error: BaseException) -> None:
     its arguments, by name or in `*args`.
     """
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    for caller, callee in zip(frames, frames[1:]):
+    for caller, callee in itertools.pairwise(frames):
         if _has_argument(callee, caller):
             raise error from None
 

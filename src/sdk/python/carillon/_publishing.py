@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import math
 import time
 import uuid
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
-from typing import Mapping, NamedTuple, Sequence
+from typing import NamedTuple
 
-from ._failover import Call, Servers
+from ._failover import Call, Failure, Servers
 from ._json import JsonObject, append_field, decode, encode
 from ._tokens import Tokens
-from ._types import PartialBatchError, Published
+from ._types import CarillonError, PartialBatchError, Published
 
 # A producer id that has been idle for this long is not used again.
 _PAUSE_SECONDS = 1
+# After a forbidden message was retried in vain, such messages fail without a retry for this many times as long. So the
+# messages behind them wait at most a fifth of the time.
+NO_RETRY_FACTOR = 4
+# The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
+_SINGLE_MESSAGE_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 
 
 class PublishItem(NamedTuple):
@@ -21,6 +28,23 @@ class PublishItem(NamedTuple):
 
     json: bytes
     key: str | None
+    channel_count: int = 1
+
+    def with_key(self, key: str) -> PublishItem:
+        """Return this item, which has no idempotency key, with one of the keys that a PublishCall reports."""
+        return self._replace(json=append_field(self.json, b'key', b'"%s"' % key.encode()), key=key)
+
+
+class ForbiddenRetries:
+    """Limits how long an ordered sequence of calls waits for the retries of forbidden messages.
+
+    Such a message is normally retried with a newer token and at a second node, while all later messages wait.
+    """
+
+    def __init__(self, has_waiting_messages: Callable[[], bool]) -> None:
+        self.has_waiting_messages = has_waiting_messages
+        # Until this time, a forbidden message fails without a retry.
+        self.paused_until = -math.inf
 
 
 class PublishCall(Call):
@@ -47,6 +71,10 @@ class PublishCall(Call):
         self._items = items
         self._fields = fields
         self._idle_producers = idle_producers
+        self._is_producer_retired = False
+        # The owner of the call sets this if other messages may wait for the call.
+        self.forbidden_retries: ForbiddenRetries | None = None
+        self._first_forbidden_at = math.inf
 
         try:
             producer = idle_producers.pop()
@@ -65,23 +93,38 @@ class PublishCall(Call):
         self.body = append_field(envelope, b'messages', b'[%s]' % messages)
 
         # An error reports these keys, so that the application can publish the messages again without duplicates.
-        self._keys = []
+        self.keys = []
         for item in self._items:
             if item.key is None:
-                self._keys.append(f'carillon:{producer.id}:{producer.sequence}')
+                self.keys.append(f'carillon:{producer.id}:{producer.sequence}')
                 producer.sequence += 1
             else:
-                self._keys.append(item.key)
+                self.keys.append(item.key)
+
+    def may_be_stored(self) -> bool:
+        """Return whether an earlier attempt or the current one may have stored the messages."""
+        return self.in_doubt or self.is_sent
+
+    def replace_items(self, items: list[PublishItem]) -> None:
+        """Send other messages from the next attempt on. No attempt may have stored the present ones."""
+        self._items = items
+        self._is_producer_reused = False
+        self._number_messages(Producer())
+
+    def retire_producer(self) -> None:
+        """Keep later calls from using the producer id, so that the cluster remembers this call's `keys`."""
+        self._is_producer_retired = True
 
     def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
         """Like Call.finish(), but also handle conflicting keys, and release the producer after a success."""
         if status == HTTPStatus.CONFLICT and decode(data).get('outcome') == 'partial':
             # Another attempt would change nothing, so end the call. `read_results` raises the error.
             status = HTTPStatus.OK.value
+            self.refused_by = self.url
 
         # A conflict may mean that an undetected copy of this process has used the same sequence numbers, so retry once
         # with a new producer id.
-        if status == HTTPStatus.CONFLICT and self._is_producer_reused and not self._in_doubt:
+        if status == HTTPStatus.CONFLICT and self._is_producer_reused and not self.in_doubt:
             self._is_producer_reused = False
             self._number_messages(Producer())
             return None
@@ -89,16 +132,43 @@ class PublishCall(Call):
         response = super().finish(status, headers, data)
         # Release the producer id for reuse only after a success. The id of a failed call is never reused, so the
         # cluster keeps its sequence numbers and can deduplicate a later retry.
-        if response and 'error' not in response:
+        if response and 'error' not in response and not self._is_producer_retired:
             self._producer.record_success()
             self._idle_producers.append(self._producer)
         return response
+
+    def _is_complete(self, body: JsonObject) -> bool:
+        """Also require a result for each message."""
+        results = body.get(self._expect[0])
+        return super()._is_complete(body) and isinstance(results, list) and len(results) == len(self._items)
+
+    def _record_failure(self, failure: Failure, retry_after: int = 0) -> None:
+        """Like Call._record_failure(), but within the limit of `forbidden_retries`."""
+        retries = self.forbidden_retries
+        # After a removal, only a new token can tell whether the user has lost access or was granted it again.
+        if not retries or failure.code != 'forbidden' or failure.revoked_seconds:
+            super()._record_failure(failure, retry_after)
+            return
+
+        now = time.monotonic()
+        if now < retries.paused_until:
+            self._failures[self.url] = failure
+            self._record_refusal(failure)
+            return
+        self._first_forbidden_at = min(self._first_forbidden_at, now)
+        super()._record_failure(failure, retry_after)
+        have_others_waited = len(self._items) > 1 or retries.has_waiting_messages()
+        if self._is_failure_final and have_others_waited:
+            retries.paused_until = now + NO_RETRY_FACTOR * (now - self._first_forbidden_at)
 
     def read_results(self, response: JsonObject) -> list[Published]:
         """Return the result of each message. Raises PartialBatchError if the node has refused some of the messages."""
         if error := response.get('error'):
             raise self._create_partial_error(error, response['message_ids'])
+        return self.list_results(response)
 
+    def list_results(self, response: JsonObject) -> list[Published]:
+        """Return a result for each message. Those of the messages in the response's `errors` are meaningless."""
         duplicate_indexes = set(response.get('duplicates', ()))
         results = []
         for index, message_id in enumerate(response['message_ids']):
@@ -115,7 +185,19 @@ class PublishCall(Call):
         for index, message_id in enumerate(message_ids):
             stored_ids.append(None if index in refused_indexes else message_id)
         status = HTTPStatus.CONFLICT.value
-        return PartialBatchError(error['message'], error['code'], status, self._keys, error['errors'], stored_ids)
+        return PartialBatchError(error['message'], error['code'], status, self.keys, error['errors'], stored_ids)
+
+
+def find_refusals(error: CarillonError) -> list[JsonObject]:
+    """Return those elements of a refused batch's `errors` that are final for their messages."""
+    # A `forbidden` is final only as the error of the whole batch, because only then was a newer token tried.
+    is_batch_forbidden = error.status == HTTPStatus.FORBIDDEN
+    return [each for each in error.errors if each['code'] != 'forbidden' or is_batch_forbidden]
+
+
+def may_blame_one_message(error: CarillonError) -> bool:
+    """Return whether one message of a batch may have caused an error that names no message."""
+    return error.status in _SINGLE_MESSAGE_STATUSES or error.code == 'quota_exceeded'
 
 
 class Producer:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import contextvars
 import logging
 import math
-import re
 import threading
 import time
-from http import HTTPStatus
-from typing import Callable, List, Optional, Tuple, Union
+from collections.abc import Callable
 
-from ._base import BatchItem, Names
+from ._arguments import Names, check_optional_text, list_names
+from ._base import BatchItem
 from ._json import Dumps, Encoded, encode
+from ._publishing import ForbiddenRetries, find_refusals, may_blame_one_message
 from ._types import CarillonError, PartialBatchError, RefusedError
 
 logger = logging.getLogger('carillon')
@@ -22,18 +22,19 @@ logger = logging.getLogger('carillon')
 _MAX_QUEUED_MESSAGES = 100
 _MAX_QUEUED_BYTES = 256 * 1024
 _MAX_LINGER_SECONDS = 60
-# The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
-_SINGLE_MESSAGE_STATUSES = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+# How often a lingering queue checks whether the program is exiting.
+_EXIT_CHECK_SECONDS = 0.1
 # How long a queue remembers a node's size limit after a `too_large`. Meanwhile, it refuses a message that exceeds both
 # that limit and `_MAX_QUEUED_BYTES` itself. Sending it would delay later messages by a round trip.
 _TOO_LARGE_SECONDS = 10
 
-Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
+Queued = tuple[str | list[str], Encoded, str | None]
 
 
 def copy_item(channel: Names, message: object, key: str | None, dumps: Dumps) -> Queued:
     """Return a message as it is queued, so that the application may change its objects afterwards."""
-    channels: str | list[str] = channel if isinstance(channel, str) else list(channel)
+    check_optional_text('key', key)
+    channels = channel if isinstance(channel, str) else list_names('channel', channel)
     serialized = Encoded(encode(message, dumps))
     return channels, serialized, key
 
@@ -53,6 +54,10 @@ class Batch:
         self._size = 0
         self._linger = linger
         self._linger_end = 0.0
+
+    def has_messages(self) -> bool:
+        """Return whether any message waits."""
+        return bool(self._items)
 
     def linger_left(self) -> float:
         """Return the seconds for which the batch may still wait for more messages."""
@@ -100,15 +105,6 @@ def _measure_large_message(items: list[BatchItem]) -> int:
     return size if size > _MAX_QUEUED_BYTES else 0
 
 
-def _read_byte_limit(error: CarillonError) -> float:
-    """Return the limit in bytes that a refusal states, or infinity.
-
-    `too_large` can also mean too many JSON values, which says nothing about other messages of the same size.
-    """
-    stated = re.search(r'(\d+) bytes', str(error)) if error.code == 'too_large' else None
-    return int(stated[1]) if stated else math.inf
-
-
 class Refusals:
     """Decides how a queue continues after a refused batch, so that a bad message fails alone."""
 
@@ -134,23 +130,16 @@ class Refusals:
 
     def split_refused(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
         """Return the batches to send in place of the refused `items`. Raises `error` if no message has caused it."""
-        # A `forbidden` is final only as the error of the whole batch, because only then was a newer token tried.
-        reasons = {
-            each['index']: each['message']
-            for each in error.errors
-            if each['code'] != 'forbidden' or error.code == 'forbidden'
-        }
+        reasons = {each['index']: each['message'] for each in find_refusals(error)}
         if not reasons:
-            # A node lists no errors if a batch has only one message, and that message exceeds a quota.
-            is_over_quota = len(items) == 1 and error.code == 'quota_exceeded'
-            if error.status not in _SINGLE_MESSAGE_STATUSES and not is_over_quota:
+            if not may_blame_one_message(error):
                 raise error
             if len(items) > 1:
                 middle = len(items) // 2
                 return [items[:middle], items[middle:]]
             reasons = {0: str(error)}
 
-        max_size = _read_byte_limit(error)
+        max_size = error.max_bytes or math.inf
         if _measure_large_message(items) > max_size:
             self._too_large = max_size, error, time.monotonic() + _TOO_LARGE_SECONDS
         for index, reason in reasons.items():
@@ -175,11 +164,14 @@ class PublishQueue:
     request, the queue sends nothing more, and every call raises that request's error.
     """
 
-    def __init__(self, publish_batch: Callable[[list[BatchItem]], object], dumps: Dumps, linger: float) -> None:
+    def __init__(
+        self, publish_batch: Callable[[list[BatchItem], ForbiddenRetries], object], dumps: Dumps, linger: float
+    ) -> None:
         self._publish_batch = publish_batch
         self._dumps = dumps
         self._batch = Batch(linger)
         self._refusals = Refusals()
+        self._forbidden_retries = ForbiddenRetries(self._batch.has_messages)
         self._changed = threading.Condition()
         # True while the background thread runs. The thread ends whenever the queue is empty.
         self._is_sending = False
@@ -223,7 +215,7 @@ class PublishQueue:
         """Publish one batch after another, until the queue is empty or has failed. Runs in the background thread."""
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._waiting > 0, timeout=self._batch.linger_left())
+                self._linger()
                 items = self._batch.drain()
                 context = self._batch.context
                 self._is_sending = bool(items) and not self._error
@@ -235,6 +227,12 @@ class PublishQueue:
             except BaseException as error:
                 self._error = error
 
+    def _linger(self) -> None:
+        """Wait for more messages, unless a call or the program's exit is waiting. The caller holds the lock."""
+        # Python waits for this thread before it runs the functions of `atexit`, so only polling can notice the exit.
+        while not self._waiting and threading.main_thread().is_alive() and (seconds := self._batch.linger_left()):
+            self._changed.wait(min(seconds, _EXIT_CHECK_SECONDS))
+
     def _publish_valid(self, items: list[BatchItem]) -> None:
         """Publish messages in order, except those that are refused."""
         batches = [items]
@@ -243,7 +241,7 @@ class PublishQueue:
             if self._refusals.refuse_known(batch):
                 continue
             try:
-                self._publish_batch(batch)
+                self._publish_batch(batch, self._forbidden_retries)
             except (RefusedError, PartialBatchError) as error:
                 batches = self._refusals.split_refused(batch, error) + batches
 

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import collections
 import time
-from typing import Any, Callable, Generic, TypeVar, Union
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
 
+from ._arguments import check_optional_function, check_text
 from ._json import JsonObject
 from ._types import Change, Gap, History, Message, OccupancyEvent
 
-Event = Union[Message, Gap]
+Event = Message | Gap
 Item = TypeVar('Item')
 
 # The interval at which a room's newest member list is fetched without a cursor. Polling only from a cursor could keep
@@ -58,6 +60,8 @@ class EventReader(Reader[Event]):
     """
 
     def __init__(self, target: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
+        check_text('start', start)
+        check_optional_function('on_caught_up', on_caught_up)
         super().__init__(target, start)
         self.cursor = start
         self._on_caught_up = on_caught_up
@@ -142,6 +146,7 @@ class OccupancyReader(Reader[OccupancyEvent]):
 
     def __init__(self, kind: str, pattern: str = '*') -> None:
         """`kind` is `users` or `channels`."""
+        check_text('pattern', pattern)
         super().__init__({'kind': kind, 'pattern': pattern}, '')
         self._arrival_type = 'online' if kind == 'users' else 'occupied'
         self._departure_type = 'offline' if kind == 'users' else 'vacated'

@@ -7,6 +7,7 @@ import math
 import time
 from typing import Any
 
+from ._arguments import check_text, check_timeout
 from ._json import JsonObject, parse_object
 from ._readers import Event
 from ._types import Gap, History, StreamError, UnreachableError
@@ -49,8 +50,10 @@ class StreamReader:
     """
 
     def __init__(self, channel: str, start_timeout: float) -> None:
-        if not isinstance(channel, str) or not start_timeout > 0:
-            raise ValueError('channel must be a name, and start_timeout must be above 0')
+        check_text('channel', channel)
+        check_timeout(start_timeout, 'start_timeout')
+        if not start_timeout:
+            raise ValueError('start_timeout must be above 0')
         self._channel = channel
         self._writer_id = ''
         self._next_seq = 0

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import contextvars
 import json
 import math
 import threading
 import time
 import uuid
+from collections.abc import Callable
 from concurrent.futures import Future
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Callable, List, NamedTuple, Tuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ._base import describe_channels
 from ._json import Encoded, JsonObject, encode, to_utf8
@@ -53,7 +55,7 @@ MAX_MERGE_SECONDS = 1
 HEARTBEAT_SECONDS = 4
 
 # The messages of one request, each with its writer.
-_Batch = List[Tuple['StreamWriter', Encoded]]
+_Batch = list[tuple['StreamWriter', Encoded]]
 
 
 class _Unsent(NamedTuple):
@@ -306,14 +308,12 @@ class WriterGroup:
         # The writers whose lookup has not ended, oldest first. A thread serves them while there are any.
         self._lookups: list[StreamWriter] = []
 
-        threading.Thread(target=self._send, name='carillon-streams', daemon=True).start()
+        _start_shared_thread(self._send)
         if cancellable:
-            threading.Thread(target=self._watch_cancellations, name='carillon-streams', daemon=True).start()
+            _start_shared_thread(self._watch_cancellations)
 
     def open(self, channel: str, on_stop: Callable[[], object] | None) -> StreamWriter:
         """Add a stream, which fails immediately if its cancellation has already arrived. The caller holds the lock."""
-        if not isinstance(channel, str):
-            raise TypeError('channel must be a name')
         writer = StreamWriter(self, channel, on_stop)
         self.writers.add(writer)
         if channel in self._cancelled_channels:
@@ -401,7 +401,7 @@ class WriterGroup:
         """Start to find out whether a writer's channel was used before. The caller holds the lock."""
         self._lookups.append(writer)
         if len(self._lookups) == 1:
-            threading.Thread(target=self._run_lookups, args=([writer],), name='carillon-streams', daemon=True).start()
+            _start_shared_thread(lambda: self._run_lookups([writer]))
 
     def _run_lookups(self, writers: list[StreamWriter]) -> None:
         """Look up the channels of `writers`, and then those of the waiting writers, until none is left."""
@@ -469,6 +469,13 @@ class WriterGroup:
             self.is_closed = True
             for writer in self.writers:
                 writer._fail(error)
+
+
+def _start_shared_thread(work: Callable[[], None]) -> None:
+    """Start a thread that serves many streams, and so must not inherit the trace of the caller's stream."""
+    thread = threading.Thread(target=work, name='carillon-streams', daemon=True)
+    # Free-threaded Python and OpenTelemetry's instrumentation both copy the context in which start() is called.
+    contextvars.Context().run(thread.start)
 
 
 def _is_invalid_or_too_large(error: Exception) -> bool:

@@ -8,10 +8,12 @@ import json
 import math
 import re
 import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Awaitable, Callable, Iterable, Mapping, Sequence, Union
+from typing import Any
 
-from ._tokens import sign_token
+from ._arguments import check_duration, check_optional_function
+from ._tokens import read_signing_key, sign_token
 
 # The limits of one request. A node allows as many channels on one connection.
 MAX_CHANNELS = 10_000
@@ -36,7 +38,7 @@ class Grant:
     info: Mapping[str, Any] | None = None
 
 
-_Permitted = Iterable[Union[str, Grant]]
+_Permitted = Iterable[str | Grant]
 
 
 class TokenRoute:
@@ -53,9 +55,9 @@ class TokenRoute:
         authorize: Callable[[str, list[str]], _Permitted | Awaitable[_Permitted]] | None = None,
         expires_in: float = 600,
     ) -> None:
-        if not expires_in > 0:
-            raise ValueError('expires_in must be a number of seconds above 0')
-        self._secret = secret
+        check_optional_function('authorize', authorize)
+        check_duration('expires_in', expires_in)
+        self._secret = read_signing_key(secret)
         self._authorize = authorize
         self._expires_in = expires_in
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import base64
 import hmac
+import inspect
 import logging
 import math
 import re
 import time
-from typing import Any, Callable, Mapping
+from collections.abc import Callable, Mapping
+from typing import Any
 
+from ._arguments import check_duration, refuse_type
 from ._json import decode, encode
 
 logger = logging.getLogger('carillon')
@@ -21,28 +24,54 @@ _SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + _TYPOGRA
 _RENEWAL_LEAD_SECONDS = 30
 
 
-def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
-    """Sign `claims` as a JSON Web Token (HS256) that expires after `expires_in` seconds.
+class TokenTypeError(TypeError):
+    """The token function has returned something other than a str. That is a bug, so the call is not retried."""
 
-    The claims `publish`, `subscribe`, `tenants`, `patterns`, `revoke`, `purge` and `admin` say what the token permits.
-    The claims `iat` and `exp` are added if missing. `secret` is the content of the nodes' secret file.
+
+def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
+    """Sign `claims` as a JSON Web Token (HS256) that expires after `expires_in` seconds, rounded up.
+
+    The claims `publish`, `subscribe`, `tenants`, `patterns`, `occupancy`, `revoke`, `purge` and `admin` say what the
+    token permits. With `grant`, it works only as a subscription token. The claims `iat` and `exp` are added if missing.
+    `exp` and `nbf` are whole seconds since 1970. `secret` is the content of the nodes' secret file.
+
+    Raises TypeError or ValueError for an invalid argument, in the same cases as `signToken` of the JavaScript package.
     """
-    key = _read_signing_key(secret)
-    now = int(time.time())
+    key = read_signing_key(secret)
     header = _to_base64url(encode({'alg': 'HS256', 'typ': 'JWT'}))
-    payload = _to_base64url(encode({'iat': now, 'exp': now + expires_in, **claims}))
+    payload = _to_base64url(encode(_complete_claims(claims, expires_in)))
     signed_part = f'{header}.{payload}'
     signature = _to_base64url(hmac.digest(key.encode(), signed_part.encode(), 'sha256'))
     return f'{signed_part}.{signature}'
 
 
-def _read_signing_key(secret: str | bytes) -> str:
+def _complete_claims(claims: Mapping[str, Any], expires_in: float) -> dict[str, Any]:
+    """Add the claims `iat` and `exp`. Raises TypeError or ValueError if a time is invalid."""
+    if not isinstance(claims, Mapping):
+        refuse_type('claims', claims, 'a dict')
+    check_duration('expires_in', expires_in)
+    now = int(time.time())
+    completed = {'iat': now, 'exp': now + math.ceil(expires_in), **claims}
+    for name in ('exp', 'nbf'):
+        seconds = completed.get(name, 0)
+        if isinstance(seconds, float) and seconds.is_integer():
+            completed[name] = int(seconds)
+        elif isinstance(seconds, bool) or not isinstance(seconds, int):
+            refuse_type(f'the {name} claim', seconds, 'an integer number of seconds')
+    return completed
+
+
+def read_signing_key(secret: str | bytes) -> str:
     """Return the first line of a secret file. During a rotation, further lines hold secrets that no longer sign."""
+    if not isinstance(secret, str | bytes):
+        refuse_type('the secret', secret, 'a str or bytes')
     text = secret if isinstance(secret, str) else secret.decode(errors='replace')
     lines = text.strip(_SPACES).split('\n')
     key = lines[0].strip(_SPACES)
     if not key:
-        raise ValueError('the secret is empty')
+        raise ValueError('the secret is empty: pass the text of the file of --jwt-secret-file')
+    if key.startswith('-----BEGIN'):
+        raise ValueError('the secret is a PEM key: sign with a JWT library, such as PyJWT, for RS256 or ES256')
     return key
 
 
@@ -59,29 +88,36 @@ class Tokens:
     """
 
     def __init__(self, source: str | Callable[[], object] | None) -> None:
+        """Take a fixed token, a function or None. Raises TypeError or ValueError for anything else."""
+        if source is not None and not isinstance(source, str) and not callable(source):
+            refuse_type('token', source, 'a str, a function that returns one, or None')
         self._source = source
         self.can_renew = callable(source)
         self.current = ''
-        self._renew_at = 0 if source else math.inf
+        self._renew_at = 0.0
         # True if there is a current token, and no node has refused it as invalid.
         self._is_usable = False
         # True once a node has accepted this client's token. Reset when the nodes refuse the token as invalid and no
         # retry is left.
         self.was_accepted = False
+        if source and not self.can_renew:
+            self.store(source)
 
     def is_due(self) -> bool:
-        """Return whether the client must fetch a token before its next request."""
-        return time.time() >= self._renew_at
+        """Return whether the client must fetch a token before its next request. A fixed token is never due."""
+        return self.can_renew and time.time() >= self._renew_at
 
     def fetch(self) -> object:
-        """Return the result of the application's token function, which may be awaitable, or else the fixed token."""
-        if callable(self._source):
-            return self._source()
-        return self._source
+        """Return the result of the application's token function, which may be awaitable."""
+        assert callable(self._source)
+        return self._source()
 
     def store(self, token: object) -> None:
         """Make `token` the current token, and schedule its renewal shortly before it expires."""
-        if not isinstance(token, str) or not re.fullmatch(r'[!-~]+', token.strip(_SPACES)):
+        if not isinstance(token, str):
+            advice = ': only AsyncClient takes an async function' if inspect.isawaitable(token) else ''
+            raise TokenTypeError(f'the token function must return a str, not {type(token).__name__}{advice}')
+        if not re.fullmatch(r'[!-~]+', token.strip(_SPACES)):
             raise ValueError('a token must be a str of ASCII characters without spaces')
         valid_until = read_expiry(token)
         self._is_usable = True

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, Sequence
+from typing import Any, Literal
 
 
 @dataclass(frozen=True)
@@ -122,7 +123,8 @@ class CarillonError(Exception):
 
     `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
     `errors` lists the refused messages of a batch, each as a dict with `index` (from 0), `code`, `message` and
-    `status`. `banned` is true if the request was refused because the user is banned.
+    `status`. `banned` is true if the request was refused because the user is banned. `max_bytes` is the limit that a
+    request with the code `too_large` has exceeded, if that limit is a number of bytes.
     """
 
     def __init__(
@@ -134,10 +136,11 @@ class CarillonError(Exception):
         errors: Sequence[dict[str, Any]] = (),
         ids: Sequence[str | None] = (),
         banned: bool = False,
+        max_bytes: int | None = None,
     ) -> None:
         # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from
         # `args` alone.
-        super().__init__(text, code, status, keys, errors, ids, banned)
+        super().__init__(text, code, status, keys, errors, ids, banned, max_bytes)
         self.code = code
         self.status = status
         self.keys = keys
@@ -145,6 +148,7 @@ class CarillonError(Exception):
         self.errors = errors
         self.ids = ids
         self.banned = banned
+        self.max_bytes = max_bytes
 
     def __str__(self) -> str:
         return str(self.args[0])

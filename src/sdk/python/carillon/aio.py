@@ -4,17 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import inspect
 import math
 import uuid
-from typing import Any, AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, TypeVar
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from typing import (
+    Any,
+    Self,
+    TypeVar,
+)
 
 import aiohttp
 
-from ._base import MAX_PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, read_confirmation
+from ._arguments import Names, Users, check_publish_options, check_text, check_timeout
+from ._base import MAX_PAGE_MESSAGES, Ban, BaseClient, BatchItem, describe_channels, read_confirmation
+from ._batching import Batcher
 from ._blocking import Client
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
+from ._publishing import ForbiddenRetries
 from ._queue import Batch, Refusals, copy_item
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._stream_reader import StreamReader
@@ -42,11 +51,10 @@ __all__ = [
     'AsyncWatcher',
 ]
 
-_Self = TypeVar('_Self', bound='_Iterator[Any]')
 _Result = TypeVar('_Result')
 
-# The maximum number of concurrent publishes, so that a burst of tasks does not open one connection per task. Reads and
-# presence requests have a separate limit of the same size, so that they never wait behind publishes.
+# The maximum number of concurrent calls of publish_batch(), so that a burst of tasks does not open one connection per
+# task. Reads and presence requests have a separate limit of the same size, so that they never wait behind publishes.
 _MAX_CONCURRENT_REQUESTS = 16
 # Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further
 # subscriptions start another poll.
@@ -75,12 +83,16 @@ class AsyncClient(BaseClient):
         traceparent: str | None = None,
         ephemeral: bool = False,
     ) -> Published:
-        """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
-        batch = [(channel, message, key)]
-        results = await self.publish_batch(
-            batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
-        )
-        return results[0]
+        """Publish a message, like Client.publish().
+
+        Concurrent calls share requests, and are stored in the order of the calls. Each keeps its own result, error and
+        timeout. If the task is cancelled, the message may or may not be stored.
+        """
+        check_publish_options(timeout, min_replicas, ttl, traceparent, ephemeral)
+        item = self._encode_item(channel, message, key, ttl, traceparent)
+        loop_state = await self._get_loop_state()
+        batcher = loop_state.ephemeral_batcher if ephemeral else loop_state.batcher
+        return await batcher.publish(item, timeout, min_replicas)
 
     async def publish_batch(
         self,
@@ -92,8 +104,14 @@ class AsyncClient(BaseClient):
         traceparent: str | None = None,
         ephemeral: bool = False,
     ) -> list[Published]:
-        """Publish up to 1,000 messages in one request, like Client.publish_batch()."""
-        call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent, ephemeral=ephemeral)
+        """Publish up to 1,000 messages, like Client.publish_batch(). The request does not wait for other publishes."""
+        return await self._publish_batch(
+            messages, timeout, min_replicas, ttl=ttl, traceparent=traceparent, ephemeral=ephemeral
+        )
+
+    async def _publish_batch(self, messages: Iterable[BatchItem], *args: Any, **options: Any) -> list[Published]:
+        """Publish a batch for the application or for a queue. The arguments are those of _prepare_publish()."""
+        call = self._prepare_publish(messages, *args, **options)
         loop_state = await self._get_loop_state()
         if not call:
             return []
@@ -104,9 +122,10 @@ class AsyncClient(BaseClient):
         self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None, linger: float = 0
     ) -> AsyncPublishQueue:
         """Return a queue for the running event loop, like Client.publish_queue(). Use it with `async with`."""
+        check_publish_options(timeout, min_replicas, ttl)
 
-        def publish_batch(batch: list[BatchItem]) -> Awaitable[object]:
-            return self.publish_batch(batch, timeout, min_replicas, ttl=ttl)
+        def publish_batch(batch: list[BatchItem], retries: ForbiddenRetries) -> Awaitable[object]:
+            return self._publish_batch(batch, timeout, min_replicas, ttl=ttl, forbidden_retries=retries)
 
         return AsyncPublishQueue(publish_batch, self._dumps, linger)
 
@@ -132,6 +151,12 @@ class AsyncClient(BaseClient):
             # If only the stream has cancelled the task, the stream's error is raised below instead.
             if not interrupter.is_only_canceller():
                 raise
+        except Exception:
+            # Prefer the stream's error. The block's error may be a mere consequence, such as the ExceptionGroup of a
+            # TaskGroup whose task has called write().
+            if writer._error:
+                raise writer._error  # noqa: B904 - The block's error is the context of this error, but not its cause.
+            raise
         finally:
             interrupter.leave_block()
             finished = writer._close(is_complete)
@@ -139,7 +164,7 @@ class AsyncClient(BaseClient):
         if writer._error:
             raise writer._error
 
-    async def read_stream(self, channel: str, start_timeout: float = 30) -> AsyncIterator[Any]:
+    async def read_stream(self, channel: str, start_timeout: float = 30) -> AsyncGenerator[Any, None]:
         """Read a resumable stream with `async for`, like Client.read_stream()."""
         reader = StreamReader(channel, start_timeout)
         async with self.subscribe(channel, 'earliest', on_caught_up=reader.record_caught_up) as subscription:
@@ -165,6 +190,7 @@ class AsyncClient(BaseClient):
 
     async def cancel_stream(self, channel: str, timeout: float = 30) -> None:
         """Cancel the stream on `channel`, like Client.cancel_stream()."""
+        check_text('channel', channel)
         await self.publish(channel, {'cancel': True}, timeout=timeout)
         await self.publish(CANCEL_PREFIX + channel, {'cancel': True}, timeout=timeout, ttl=CANCELLATION_SECONDS)
 
@@ -254,7 +280,7 @@ class AsyncClient(BaseClient):
                 reader.close()
             await loop_state.lifetime.aclose()
 
-    async def __aenter__(self) -> AsyncClient:
+    async def __aenter__(self) -> Self:
         """Return the client, which is closed at the end of the `async with` block."""
         return self
 
@@ -291,13 +317,17 @@ class AsyncPublishQueue:
     """Publishes messages in order, from a background task. It has the methods and errors of `carillon.PublishQueue`."""
 
     def __init__(
-        self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps, linger: float
+        self,
+        publish_batch: Callable[[list[BatchItem], ForbiddenRetries], Awaitable[object]],
+        dumps: Dumps,
+        linger: float,
     ) -> None:
         """Create a queue in the running event loop. Applications call AsyncClient.publish_queue() instead."""
         self._publish_batch = publish_batch
         self._dumps = dumps
         self._batch = Batch(linger)
         self._refusals = Refusals()
+        self._forbidden_retries = ForbiddenRetries(self._batch.has_messages)
         # Set while a call waits for the queue. The batch is then sent without lingering.
         self._is_awaited = asyncio.Event()
         # The lock is fair, so calls that wait for a full queue keep their order.
@@ -339,12 +369,7 @@ class AsyncPublishQueue:
             items = self._batch.drain()
             if not items:
                 return
-            # A task inherits the context variables of the code that creates it, so create it in the batch's context.
-            await self._batch.context.run(self._start_publish, items)
-
-    def _start_publish(self, items: list[BatchItem]) -> asyncio.Future[None]:
-        """Publish a batch in a new task."""
-        return asyncio.ensure_future(self._publish_valid(items))
+            await asyncio.create_task(self._publish_valid(items), context=self._batch.context)
 
     async def _publish_valid(self, items: list[BatchItem]) -> None:
         """Publish messages in order, except those that are refused."""
@@ -354,7 +379,7 @@ class AsyncPublishQueue:
             if self._refusals.refuse_known(batch):
                 continue
             try:
-                await self._publish_batch(batch)
+                await self._publish_batch(batch, self._forbidden_retries)
             except (RefusedError, PartialBatchError) as error:
                 batches = self._refusals.split_refused(batch, error) + batches
 
@@ -386,8 +411,10 @@ class _Interrupter:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        # The type is Any because the methods of a task depend on the version of Python.
-        self._task: Any = asyncio.current_task()
+        task = asyncio.current_task()
+        if not task:
+            raise RuntimeError('write_stream() must be used in a task')
+        self._task = task
         self._is_inside_block = True
         self._has_cancelled = False
 
@@ -403,16 +430,12 @@ class _Interrupter:
 
     def is_only_canceller(self) -> bool:
         """Return whether this object has cancelled the task, and the application has not cancelled the task too."""
-        if not self._has_cancelled:
-            return False
-        # Only from Python 3.11 on does a task count its cancellations.
-        cancellations: int = self._task.cancelling() if hasattr(self._task, 'cancelling') else 1
-        return cancellations <= 1
+        return self._has_cancelled and self._task.cancelling() <= 1
 
     def leave_block(self) -> None:
         """Prevent a later cancellation, and remove an earlier one from the task's count of cancellations."""
         self._is_inside_block = False
-        if self._has_cancelled and hasattr(self._task, 'uncancel'):
+        if self._has_cancelled:
             self._task.uncancel()
 
 
@@ -442,8 +465,9 @@ class _Iterator(Reader[Item]):
     ends, the iterator is detached but keeps its cursor, and the next get() opens it again in the loop of that call.
     """
 
-    def _bind(self: _Self, client: AsyncClient, timeout: float) -> _Self:
+    def _bind(self, client: AsyncClient, timeout: float) -> Self:
         """Attach this iterator to a client. `timeout` limits the first poll, which opens the iterator."""
+        check_timeout(timeout)
         self._client = client
         self._timeout = timeout
         self._loop_state: _LoopState | None = None
@@ -578,13 +602,13 @@ class _Iterator(Reader[Item]):
             raise StopAsyncIteration
         return item
 
-    def __aiter__(self: _Self) -> _Self:
+    def __aiter__(self) -> Self:
         return self
 
-    def __await__(self: _Self) -> Generator[Any, None, _Self]:
+    def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()
 
-    async def __aenter__(self: _Self) -> _Self:
+    async def __aenter__(self) -> Self:
         await self._open()
         return self
 
@@ -667,7 +691,10 @@ class _LoopState:
         self.publish_slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
         self._other_slots = asyncio.Semaphore(_MAX_CONCURRENT_REQUESTS)
         self.lifetime = self._release_on_close()
-        self._is_closed = False
+        self.is_closed = False
+        # Ephemeral messages have their own order, so that ordinary messages never wait for them.
+        self.batcher = Batcher(client, self, ephemeral=False)
+        self.ephemeral_batcher = Batcher(client, self, ephemeral=True)
 
         # The presence rooms that this client still has to leave, by presence session id.
         self.leaving: dict[str, JsonObject] = {}
@@ -706,7 +733,7 @@ class _LoopState:
 
     async def _close(self) -> None:
         """Detach all readers, cancel all tasks, leave all presence rooms, and finally close the connections."""
-        self._is_closed = True
+        self.is_closed = True
         self.client._resources.pop(self.loop, None)
         async with self.http:
             for reader in list(self.readers):
@@ -728,7 +755,7 @@ class _LoopState:
 
     async def run(self, call: Call, slots: asyncio.Semaphore | None = None) -> JsonObject:
         """Return the response to a call, or raise if the client closes. `slots` limits the concurrent requests."""
-        call.is_closed = lambda: self._is_closed
+        call.is_closed = lambda: self.is_closed
         if slots is None:
             # Give a long poll its own semaphore, because it would hold a slot of the shared semaphore for too long.
             slots = asyncio.Semaphore() if call.wait else self._other_slots
@@ -766,6 +793,8 @@ class _LoopState:
         async with slots:
             await self._renew_token()
             if must_queue and not call.wait and call.drop_if_late():
+                return None
+            if not call.prepare_attempt():
                 return None
             response, body = await self._post(call)
         return call.finish(response.status, response.headers, body)
@@ -819,9 +848,12 @@ class _LoopState:
                 return multiplexer
         return _Multiplexer(self)
 
-    def spawn(self, work: Coroutine[Any, Any, _Result]) -> asyncio.Task[_Result]:
+    def spawn(
+        self, work: Coroutine[Any, Any, _Result], context: contextvars.Context | None = None
+    ) -> asyncio.Task[_Result]:
         """Start a task that is cancelled when the client or its loop closes. An unretrieved exception is not logged."""
-        task = self.loop.create_task(work)
+        # Bypass the loop's task factory. An eager task would run before its creator has recorded what it needs.
+        task = asyncio.Task(work, loop=self.loop, context=context)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
         task.add_done_callback(_retrieve_exception)
@@ -898,8 +930,20 @@ class _Multiplexer:
             # With a semaphore of its own, the shared poll waits for no other request.
             self._poll = self._loop_state.spawn(self._loop_state.run(call, asyncio.Semaphore()))
             await asyncio.wait([self._poll])
-            if not self._poll.cancelled():
+            if self._poll.cancelled():
+                continue
+            error = self._poll.exception()
+            if isinstance(error, RefusedError) and len(readers) == 1:
+                self._refuse(readers[0], error)
+            else:
                 self._distribute(readers, self._poll.result())
+
+    def _refuse(self, reader: _Iterator[Any], error: RefusedError) -> None:
+        """Pass a refusal to the only reader of the refused poll."""
+        if reader._source is self:
+            del self.sizes[reader]
+            reader._error = error
+            reader._on_poll_ended(self)
 
     def _prepare_poll(self, readers: list[_Iterator[Any]]) -> Call:
         """Return the call that polls for all `readers`. The response identifies each reader by its index."""

@@ -1,6 +1,6 @@
 """Makes both clients create spans when it is imported, following OpenTelemetry's semantic conventions for messaging.
 
-This module wraps the clients' public methods, so a program that does not import it does not need opentelemetry-api.
+This module wraps the clients' methods, so a program that does not import it does not need opentelemetry-api.
 """
 
 from __future__ import annotations
@@ -10,14 +10,16 @@ import functools
 import importlib.util
 import inspect
 import sys
+from collections.abc import Iterable, Iterator
 from types import CodeType
-from typing import Any, Iterable, Iterator
+from typing import Any
 
 from opentelemetry import context, trace
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from . import CarillonError, Client, Message, Subscription
 from ._base import BatchItem
+from ._blocking import Client, Subscription
+from ._types import CarillonError, Message
 
 _tracer = trace.get_tracer('carillon')
 _propagator = TraceContextTextMapPropagator()
@@ -140,8 +142,8 @@ def _start_loop(subscription: object) -> _Loop:
 
 
 def _instrument_blocking(client_class: Any, subscription_class: Any) -> None:
-    """Add spans to the blocking client. Every publish goes through publish_batch()."""
-    original = client_class.publish_batch
+    """Add spans to the blocking client. Every publish goes through _publish_batch()."""
+    original = client_class._publish_batch
 
     @functools.wraps(original)
     def publish_batch(self: object, messages: Iterable[BatchItem], *args: Any, **options: Any) -> object:
@@ -149,13 +151,13 @@ def _instrument_blocking(client_class: Any, subscription_class: Any) -> None:
         with _trace_publish(batch, options):
             return original(self, batch, *args, **options)
 
-    client_class.publish_batch = publish_batch
+    client_class._publish_batch = publish_batch
     subscription_class.__iter__ = _start_loop
 
 
 def _instrument_asyncio(client_class: Any, subscription_class: Any, loop_state_class: Any) -> None:
-    """Add spans to the asyncio client. Every publish goes through publish_batch()."""
-    original = client_class.publish_batch
+    """Add spans to the asyncio client."""
+    original = client_class._publish_batch
 
     @functools.wraps(original)
     async def publish_batch(self: object, messages: Iterable[BatchItem], *args: Any, **options: Any) -> object:
@@ -163,7 +165,15 @@ def _instrument_asyncio(client_class: Any, subscription_class: Any, loop_state_c
         with _trace_publish(batch, options):
             return await original(self, batch, *args, **options)
 
-    client_class.publish_batch = publish_batch
+    original_publish = client_class.publish
+
+    @functools.wraps(original_publish)
+    async def publish(self: object, channel: Any, message: object, *args: Any, **options: Any) -> object:
+        with _trace_publish([(channel, message)], options):
+            return await original_publish(self, channel, message, *args, **options)
+
+    client_class._publish_batch = publish_batch
+    client_class.publish = publish
     subscription_class.__aiter__ = _start_loop
 
     # join() starts the tasks that poll. Those tasks must not inherit the caller's span, because they outlive that span
