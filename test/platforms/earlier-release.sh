@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-# Stands in until a release is tagged. It is the first commit of 1.0.0-rc.3 that ran on a real cluster.
-untagged=742e24cd
+# Stands in until a release is tagged. It is the commit that introduced the newest version of the peer protocol.
+untagged=$(git log -1 --format=%h --diff-filter=A --no-renames -- ../unit/server/cluster/wire/frames)
 
 tag=$(git tag --merged HEAD --no-contains HEAD --sort=-creatordate --list 'v*' | sed -n 1p)
 echo "${CARILLON_UPGRADE_FROM:-${tag:-$untagged}}"

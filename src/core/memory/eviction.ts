@@ -1,7 +1,8 @@
 // Decides whose messages are evicted when retained messages or their channels use too much memory. It picks the tenant
 // that uses the most of the scarce resource, then the retention rule whose channels use the most in that tenant, and
-// then the publisher that uses the most in those channels, unless a user of that tenant uses more. This module also limits the total removal work in one step,
-// whatever the reason for a removal. On JetStream, all tenants share one instance.
+// then the publisher that uses the most in those channels, unless a user of that tenant uses more. This module also
+// limits the total removal work in one step, whatever the reason for a removal. On JetStream, all tenants share one
+// instance.
 
 import type { SharedLimit } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
