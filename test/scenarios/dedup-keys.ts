@@ -61,3 +61,15 @@ export const retrySettledNumber = scenario(
   "a producer's number remains a duplicate after the producer has settled it",
   () => expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4]),
 )
+
+/** A request is repeated after its numbers have expired, and is stored again. Then that attempt is retried. */
+export const retryAfterExpiry = scenario("a producer's numbers that were stored again are duplicates again", () => {
+  const net = new ScriptedNetwork()
+  const node = net.add('a', { retentionMs: 5000 })
+  net.until(() => node.engine.ready)
+  for (const pauseMs of [6000, 20, 20]) {
+    node.publish(numbered(0, 3))
+    net.pass(pauseMs)
+  }
+  return `${node.texts()}` === '0,1,2' ? undefined : `the node has stored ${node.texts()} instead of 0,1,2`
+})

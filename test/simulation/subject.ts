@@ -3,7 +3,7 @@
 import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
-import { retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
+import { retryAfterExpiry, retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
 import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
@@ -45,4 +45,5 @@ export const scenarios = {
   useKeyAgain,
   retrySkippedNumber,
   retrySettledNumber,
+  retryAfterExpiry,
 }

@@ -20,6 +20,7 @@ import { ackedNumber, keyConflict, type Refusal } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
 import { binarySearch } from '../channels/binary-search.js'
 import { formatId, idBefore } from '../log/cursor.js'
+import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { precedes } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Block, DedupKey, NewMessage } from '../log/record.js'
@@ -222,8 +223,11 @@ export class DedupKeys {
     if (rival?.number === entry.number) {
       // Both sides of a network partition may have accepted the same idempotency key or sequence number. All nodes must
       // keep the same one of the two records for duplicate detection. They keep the record from which the ids of more
-      // preceding messages can be computed or, in a tie, the later record.
-      const isTie = rival.preceding === entry.preceding
+      // preceding messages can be computed or, in a tie, the later record. They also keep the later record if the
+      // earlier one had expired before it, because an expired record recognizes no retry.
+      const windowMs = entry.dedupKey?.windowMs ?? this.context.windowMs
+      const isWindowApart = Math.abs(entry.time - rival.time) >= windowMs * ticksPerMs
+      const isTie = isWindowApart || rival.preceding === entry.preceding
       const keepsRival = isTie ? !precedes(rival, entry) : rival.preceding > entry.preceding
       if (keepsRival) {
         rival.since = entry.since

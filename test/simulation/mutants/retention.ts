@@ -220,6 +220,12 @@ export const retentionMutants: Mutants = {
     edits: [['dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined', 'dedupRecord']],
     caughtBy: 'retrySkippedNumber',
   },
+  /** An expired dedup record yields to the record that repeats its number. */
+  expiredRivalYields: {
+    file: 'core/retention/dedup-keys.ts',
+    edits: [['isWindowApart || rival', 'rival']],
+    caughtBy: 'retryAfterExpiry',
+  },
   /** The dedup record of a request covers all of its messages. */
   wholeRequest: {
     file: 'core/retention/dedup-keys.ts',
