@@ -54,6 +54,11 @@ interface Holder {
   readonly sendBytes: number
 }
 
+interface RankedHolder extends Holder {
+  /** What the connection's user holds in this connection and in all smaller ones. */
+  readonly withSmaller: number
+}
+
 export class SocketBuffers {
   /** The memory that the buffers may take beyond `maxSocketBufferBytes`, because nothing else needs it now. */
   spareBytes = 0
@@ -73,6 +78,8 @@ export class SocketBuffers {
   #unsampledBytes = 0
   #nextMeasureMs = 0
   #onRelieved: (() => void) | undefined
+  /** Since when deliveries have waited, without the buffers having been relieved. */
+  #waitingSinceMs: number | undefined
   #timer: NodeJS.Timeout | undefined
 
   constructor(
@@ -134,6 +141,7 @@ export class SocketBuffers {
       this.#onRelieved?.()
       this.#onRelieved = undefined
     }
+    this.#waitingSinceMs = this.#onRelieved ? (this.#waitingSinceMs ?? nowMs) : undefined
     if (this.#tracked.size > 0) return
     clearInterval(this.#timer)
     this.#timer = undefined
@@ -196,8 +204,12 @@ export class SocketBuffers {
     const slow = sending.filter((holder) => this.#isSlow(holder, nowMs))
     if (!this.isCrowded) return
 
-    this.#evictHeavy(holders)
+    const ranked = rankByUser(holders)
+    const heavy = ranked.filter((holder) => this.#isHeavy(holder))
+    this.#evictDownTo('relieved', heavy)
     this.#evictDownTo('relieved', slow)
+    const isStalled = nowMs - (this.#waitingSinceMs ?? nowMs) >= this.options.slowMs
+    if (isStalled) this.#evictDownTo('relieved', ranked)
     if (this.bytes > this.#limit('overfull')) this.#evictDownTo('full', holders)
   }
 
@@ -225,18 +237,9 @@ export class SocketBuffers {
     return !hasPassedMark && nowMs - mark.ms >= this.options.slowMs
   }
 
-  /** Closes the largest connection of whichever user holds the most, as long as that is more than a user's share. */
-  #evictHeavy(holders: readonly Holder[]): void {
-    const bytesByUser = new Map<string | undefined, number>()
-    const excess: (Holder & { readonly withSmaller: number })[] = []
-    for (const holder of holders.toReversed()) {
-      const { user } = holder.tracked.allocation
-      const withSmaller = (bytesByUser.get(user) ?? 0) + holder.bytes
-      bytesByUser.set(user, withSmaller)
-      if (user !== trustedUser && withSmaller > this.#limit('heavy')) excess.push({ ...holder, withSmaller })
-    }
-    excess.sort((a, b) => b.withSmaller - a.withSmaller)
-    this.#evictDownTo('relieved', excess)
+  /** True if the connection lies beyond its user's share. */
+  #isHeavy({ tracked, withSmaller }: RankedHolder): boolean {
+    return tracked.allocation.user !== trustedUser && withSmaller > this.#limit('heavy')
   }
 
   #evictDownTo(level: keyof typeof socketBufferShares, holders: readonly Holder[]): void {
@@ -283,6 +286,19 @@ export class SocketBuffers {
     if (isShuttingDown && !socket.errored) setImmediate(() => setImmediate(reset))
     else reset()
   }
+}
+
+/** Orders `holders`, which are sorted by size, so that each is the largest connection of the user who then holds most. */
+const rankByUser = (holders: readonly Holder[]): readonly RankedHolder[] => {
+  const bytesByUser = new Map<string | undefined, number>()
+  const ranked: RankedHolder[] = []
+  for (const holder of holders.toReversed()) {
+    const { user } = holder.tracked.allocation
+    const withSmaller = (bytesByUser.get(user) ?? 0) + holder.bytes
+    bytesByUser.set(user, withSmaller)
+    ranked.push({ ...holder, withSmaller })
+  }
+  return ranked.sort((a, b) => b.withSmaller - a.withSmaller)
 }
 
 /** Calls the `destroy` that `SocketBuffers.add` has replaced. */

@@ -125,6 +125,29 @@ test('in crowded buffers, clients that do not read lose their connections, and t
   t.end()
 })
 
+test('several users who each stay within their share cannot make deliveries wait for ever', (t) => {
+  for (const queue of ['sendBytes', 'receiveBytes'] as const) {
+    const host = new Host()
+    const phone = host.connect('ann', 40)
+    let isResumed = false
+    const resume = (): void => {
+      isResumed = true
+    }
+    let sockets: readonly FakeSocket[] = []
+    for (let i = 0; i < 6 && !isResumed; i++) {
+      // New connections replace the old ones before those count as slow.
+      for (const socket of sockets) socket.resetAndDestroy()
+      sockets = host.connectMany(60, (n) => `user ${n % 6}`, 0)
+      for (const socket of sockets) socket[queue] = 10
+      phone.bytesWritten += 40
+      host.pass()
+      if (i === 0) t.notOk(host.buffers.admits(false, resume))
+    }
+    t.strictSame([isResumed, phone.state, host.heldBytes], [true, 'open', 300])
+  }
+  t.end()
+})
+
 test('a client that does not read keeps its connection while there is memory', (t) => {
   const host = new Host()
   host.buffers.spareBytes = 1000
