@@ -20,6 +20,9 @@ import {
 
 type Range = Pick<Spec, 'min' | 'max'>
 
+/** Node.js itself needs about this much, so a lower `--memory-limit` is a mistake, such as a missing unit. */
+const minMemoryLimitMib = 128
+
 const isText = (value: unknown): value is string => typeof value === 'string'
 
 const isAddress = (value: unknown): boolean => isText(value) && parseAddress(value) !== undefined
@@ -350,6 +353,10 @@ const refuseContradictions = (options: Options): void => {
   for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
     if (options[name] > 0 && options[name] < options.maxMessageBytes)
       refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)
+
+  const { memoryLimit } = options
+  if (memoryLimit > 0 && memoryLimit < minMemoryLimitMib * 2 ** 20)
+    refuse('memoryLimit', `must be 0, or at least ${minMemoryLimitMib}MiB; it is ${memoryLimit} bytes`)
 }
 
 /** Fills in the defaults and checks all options. Throws NodeError `bad_option` with option, rule and value. */

@@ -141,6 +141,7 @@ test('a refusal names the option, the rule and the value', (t) => {
     [{ retentionCount: '7' }, 'retentionCount must be a whole number from 1 to 1000000, not "7"'],
     [{ retentionCount: Number.NaN }, 'retentionCount must be a whole number from 1 to 1000000, not null'],
     [{ retentionBytes: 17 }, 'retentionBytes must not be less than maxMessageBytes, which is 1048576; it is 17'],
+    [{ memoryLimit: 512 }, 'memoryLimit must be 0, or at least 128MiB; it is 512 bytes'],
     [{ retentionBytes: -1 }, 'retentionBytes must be a whole number of bytes from 0 to 68719476736, not -1'],
     [{ drainTimeout: -1 }, 'drainTimeout must be a number of seconds from 0 to 3600, not -1'],
     [{ listen: '7400' }, 'listen must be host:port or [IPv6]:port, not "7400"'],
