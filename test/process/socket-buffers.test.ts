@@ -4,6 +4,7 @@ import { type Test, test } from 'tap'
 import { compare } from '../support/compare.js'
 import { apiKey, ContainerNode, inLanes } from '../support/container-node.js'
 import { expectStatus } from '../support/request.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const mib = 512
@@ -58,3 +59,8 @@ for (const hasTls of [false, true]) {
     })
   }
 }
+
+test('the buffers may use the free memory from the start, when all clients catch up', async (t) => {
+  const node = await startNode(t)
+  compare(t, node.http.server.connections.socketBuffers.spareBytes, '>', 0)
+})

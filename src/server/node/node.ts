@@ -459,6 +459,7 @@ export class NodeRuntime implements NodeHandle {
 
     this.#transport.start()
     this.#loop.start(engine)
+    this.#updateRetention(engine)
     this.#budgetTimer = setInterval(() => this.#updateRetention(engine), budgetCheckMs).unref()
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) {
