@@ -244,6 +244,22 @@ class WithFakes(unittest.IsolatedAsyncioTestCase):
         self.assertEqual([each['key'] for each in second['messages']], [f'carillon:{first["producer"]}:{n}' for n in (0, 1)])
 
 
+class WithLoops(unittest.TestCase):
+    def test_the_first_publishes_after_a_loop_that_was_not_shut_down_keep_their_order(self):
+        async def publish():
+            await asyncio.gather(*(bus.publish(each, {}, timeout=FOREVER) for each in 'abc'))
+
+        server = Server(STORED)
+        bus = AsyncClient(server.url, attempt_timeout=FOREVER)
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(publish())
+        abandoned = bus._resources[loop]
+        loop.close()
+        asyncio.run(publish())
+        self.assertEqual(channels_of(server), ['abc', 'abc'])
+        self.assertTrue(abandoned.http.closed)
+
+
 class WithNodes(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         asyncio.get_running_loop().set_debug(False)

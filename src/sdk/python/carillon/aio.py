@@ -291,14 +291,16 @@ class AsyncClient(BaseClient):
     async def _get_loop_state(self) -> _LoopState:
         """Return the connections and subscriptions of the running event loop, creating them on first use.
 
-        This lets an application create the client at import time, before a loop exists or the process forks.
+        This lets an application create the client at import time, before a loop exists or the process forks. The method
+        never suspends its task. Otherwise a concurrent publish could overtake the caller, or create a second state.
         """
         loop = asyncio.get_running_loop()
         if loop not in self._resources:
-            await self._clean_up_closed_loops()
-            self._resources[loop] = _LoopState(self)
+            created = _LoopState(self)
+            self._resources[loop] = created
+            created.spawn(self._clean_up_closed_loops())
             # Start the generator, so that the loop closes it at shutdown.
-            await self._resources[loop].lifetime.asend(None)
+            await created.lifetime.asend(None)
         loop_state: _LoopState = self._resources[loop]
         return loop_state
 
