@@ -1,5 +1,6 @@
 """The concurrent publishes of the asyncio client, with scripted servers and with real nodes."""
 import asyncio
+import contextvars
 import json
 import os
 import socket
@@ -150,6 +151,18 @@ class WithFakes(unittest.IsolatedAsyncioTestCase):
         may_go_on.set()
         self.assertEqual(await kinds(hasty, patient), ['UnreachableError', 'Published'])
         self.assertEqual(channels_of(self.server), ['abc', 'c'])
+
+    async def test_the_token_function_sees_the_context_variables_of_a_caller(self):
+        async def read_later():
+            await asyncio.sleep(0)
+            return key.get()
+
+        key = contextvars.ContextVar('key', default='none')
+        key.set('secret')
+        for token in key.get, read_later:
+            start = self.connect(STORED, token=token)
+            await asyncio.gather(*start('ab'))
+            self.assertEqual(self.server.handlers[0].headers['Authorization'], 'Bearer secret')
 
     async def test_an_attempt_that_is_still_connecting_does_not_send_a_message_that_has_timed_out(self):
         def resolve_late(host, *args, **options):

@@ -58,6 +58,8 @@ class _Publish:
     has_own_key: bool
     # True if an earlier call may have stored the message. `item` then has the key that deduplicates it.
     in_doubt: bool = False
+    # The context variables of the caller, which the token function may need, such as the application of a framework.
+    context: contextvars.Context = dataclasses.field(default_factory=contextvars.copy_context)
 
 
 class Batcher:
@@ -167,6 +169,7 @@ class Batcher:
 
         call = self._client._prepare_batch(items, fields, timeout, is_presence=False)
         call.in_doubt = first.in_doubt
+        call.token_context = first.context
         call.forbidden_retries = self._forbidden_retries
         call.prepare_attempt = lambda: self._prune_batch(call)
         return call

@@ -6,6 +6,7 @@ Nothing here waits or touches the network, so the blocking client and the asynci
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import ipaddress
 import logging
 import math
@@ -102,6 +103,8 @@ class Call:
         self.is_closed: Callable[[], bool] = lambda: False
         # The asyncio client calls this function just before each attempt, and skips the attempt if it returns false.
         self.prepare_attempt: Callable[[], bool] = lambda: True
+        # If set, the asyncio client runs the token function in this context instead of that of the call's task.
+        self.token_context: contextvars.Context | None = None
         # The idempotency keys, which only a publish has.
         self.keys: list[str] = []
 

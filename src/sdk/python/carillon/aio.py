@@ -793,7 +793,7 @@ class _LoopState:
         await asyncio.sleep(pause)
         must_queue = slots.locked()
         async with slots:
-            await self._renew_token()
+            await self._renew_token(call.token_context)
             if must_queue and not call.wait and call.drop_if_late():
                 return None
             if not call.prepare_attempt():
@@ -801,13 +801,14 @@ class _LoopState:
             response, body = await self._post(call)
         return call.finish(response.status, response.headers, body)
 
-    async def _renew_token(self) -> None:
+    async def _renew_token(self, context: contextvars.Context | None) -> None:
         """Call the token function if a new token is needed. Other tasks wait for the result of that one call."""
         tokens = self.client._tokens
         async with self._token_lock:
             try:
                 if tokens.is_due():
-                    tokens.store(await self._fetch_token())
+                    fetching = self.spawn(self._fetch_token(), context) if context is not None else self._fetch_token()
+                    tokens.store(await fetching)
             except Exception as error:
                 tokens.fall_back(error)
 
