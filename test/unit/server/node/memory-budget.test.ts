@@ -174,6 +174,17 @@ test('the sizing guide has the figures that a node logs', (t) => {
   t.end()
 })
 
+test('the open files that the sizing guide asks for suffice for its users', (t) => {
+  const guide = readFileSync('docs/operations/sizing.md', 'utf8')
+  const [, perUser = '0', reserve = '0'] = /([\d.]+) open files for each user, plus ([\d,]+)/.exec(guide) ?? []
+  for (const gib of [0.5, 1, 2, 3, 4]) {
+    const { users } = budgetOf(gib).capacity
+    const openFiles = users * Number(perUser) + Number(reserve.replace(',', ''))
+    t.equal(budgetOf(gib, {}, { openFiles }).capacity.users, users, `${gib} GiB`)
+  }
+  t.end()
+})
+
 test('the chart and the Compose files have memory for the users that the sizing guide promises', (t) => {
   const read = (path: string) => parse(readFileSync(path, 'utf8'))
   const usersOf = (limit: string, hasTls: boolean): number =>
