@@ -73,7 +73,9 @@ const removeOthers = (folders, built) => {
 /** Strips the types of these folders. `npm run check` checks the types. */
 const compile = async (folders, sourcemap = 'linked') => {
   const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts'))
-  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap }
+  // Node.js has import attributes since 20.10, and cannot import JSON without them.
+  const supported = { 'import-attributes': true }
+  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', supported, sourcemap }
   removeOthers(folders, await emit({ ...options, entryPoints: sources, sourcesContent: false }))
 }
 
@@ -143,6 +145,7 @@ const removePrivateTypes = () => {
     'sdk/react/index',
     'sdk/ai-sdk/index',
     'sdk/ai-sdk/react',
+    'sdk/ai-sdk/vue',
   ]
   const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
   for (const path of reached)

@@ -1,9 +1,10 @@
 // Packs the AI SDK's UI message chunks for a resumable stream, and unpacks them. A delta that continues the previous
 // chunk travels as a plain string, so the writer merges it with its neighbours.
 import type { UIMessageChunk } from 'ai'
+import { createRevisionDecoder, type Revision } from './revisions.js'
 
-/** A chunk, or the text of a delta that continues the previous chunk. */
-export type PackedChunk = UIMessageChunk | string
+/** A chunk, a revision of an earlier one, or the text of a delta that continues the previous chunk. */
+export type PackedChunk = UIMessageChunk | Revision | string
 
 type Fields = Readonly<Record<string, unknown>>
 
@@ -28,7 +29,7 @@ const findContinuation = (previous: Fields, chunk: Fields): string | undefined =
 }
 
 /** Returns a function that packs the chunks of one response, in their order. */
-export const createPacker = (): ((chunk: UIMessageChunk) => PackedChunk) => {
+export const createPacker = (): ((chunk: UIMessageChunk | Revision) => PackedChunk) => {
   let previous: Fields = {}
   return (chunk) => {
     const text = findContinuation(previous, chunk)
@@ -39,11 +40,12 @@ export const createPacker = (): ((chunk: UIMessageChunk) => PackedChunk) => {
 
 /** Returns a function that restores the chunks of one response, in their order. */
 export const createUnpacker = (): ((packed: PackedChunk) => UIMessageChunk) => {
+  const decode = createRevisionDecoder()
   let previous: Fields = {}
   return (packed) => {
     if (typeof packed !== 'string') {
       previous = packed
-      return packed
+      return packed.type === 'revision' ? decode(packed) : packed
     }
     const { type } = previous
     const fields = deltaFields.get(String(type))

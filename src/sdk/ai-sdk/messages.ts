@@ -19,6 +19,8 @@ export interface Turn {
   readonly startedMs: number
   /** Why a turn has failed, in words that the user may see. */
   readonly errorText?: string | undefined
+  /** While an edit or a regeneration is running, the ids of the saved messages that its answer will replace. */
+  readonly replaces?: readonly string[] | undefined
 }
 
 export const turnPartType = 'data-carillon-turn'
@@ -28,6 +30,14 @@ export type ToolPart = Extract<Part, { toolCallId: string }>
 
 export const isToolPart = (part: Part): part is ToolPart =>
   part.type === 'dynamic-tool' || part.type.startsWith('tool-')
+
+/** True for a tool call that waits for the user's decision, or for its result. */
+export const isOpenCall = (part: Part): boolean =>
+  isToolPart(part) && (part.state === 'approval-requested' || part.state === 'input-available')
+
+/** True if a message has text, a file or a tool call. Reasoning and data parts only accompany those. */
+export const hasOutput = ({ parts }: UIMessage): boolean =>
+  parts.some((part) => (part.type === 'text' ? part.text.trim() !== '' : part.type === 'file' || isToolPart(part)))
 
 /** Returns the turn of a message. A message whose turn is complete has none. */
 export const getTurn = (message: UIMessage | undefined): Turn | undefined => {
@@ -59,13 +69,35 @@ export const findRunningTurn = (messages: readonly UIMessage[]): RunningTurn | u
   return undefined
 }
 
-/** True if both messages have the same parts and metadata. A database may reorder keys, and drop empty values. */
-export const hasSameContent = (a: UIMessage, b: UIMessage): boolean => toCanonicalJson(a) === toCanonicalJson(b)
+/** True if both messages have the same parts and metadata. */
+export const hasSameContent = (a: UIMessage, b: UIMessage): boolean =>
+  isSameJson(a.parts, b.parts) && isSameJson(a.metadata, b.metadata)
 
-const toCanonicalJson = ({ parts, metadata }: UIMessage): string =>
-  JSON.stringify({ parts, metadata }, (_key, value) => {
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    if (!isObject) return value
-    const entries = Object.entries(value).filter(([, field]) => field !== null)
-    return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
-  })
+type Fields = Readonly<Record<string, unknown>>
+
+/** Returns what `JSON.stringify` would serialize in the place of a value, such as the text of a date. */
+const toJsonValue = (value: unknown): unknown => {
+  const toJSON = (value as Fields | null | undefined)?.['toJSON']
+  return typeof toJSON === 'function' ? toJSON.call(value) : (value ?? null)
+}
+
+/** True if two values have the same JSON, apart from what a database may change: the order of keys, and empty fields. */
+export const isSameJson = (first: unknown, second: unknown): boolean => {
+  const a = toJsonValue(first)
+  const b = toJsonValue(second)
+  if (a === b) return true
+  if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return false
+  if (Array.isArray(a) && Array.isArray(b))
+    return a.length === b.length && a.every((element, index) => isSameJson(element, b[index]))
+  if (Array.isArray(a) || Array.isArray(b)) return false
+  return Object.keys({ ...a, ...b }).every((key) => isSameJson((a as Fields)[key], (b as Fields)[key]))
+}
+
+/** Returns a deep copy that shares its strings, so that attached files take neither memory nor time to compare. */
+export const copyJson = <Value>(original: Value): Value => {
+  if (typeof original !== 'object' || original === null) return original
+  if (Array.isArray(original)) return original.map(copyJson) as Value
+  const value = toJsonValue(original)
+  if (value !== original) return value as Value
+  return Object.fromEntries(Object.entries(original).map(([key, field]) => [key, copyJson(field)])) as Value
+}

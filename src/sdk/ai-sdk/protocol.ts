@@ -14,10 +14,10 @@ export type ToolResult = { readonly toolCallId: string } & (
 
 /** What a tab wants to add to a chat. Each change starts a turn, in which the assistant responds. */
 export type ChatChange<Message extends UIMessage = UIMessage> =
-  /** Appends a message of the user. */
-  | { readonly type: 'question'; readonly message: Message }
-  /** Replaces the user's message that has the same id, and removes all later messages. */
-  | { readonly type: 'edit'; readonly message: Message }
+  /** Appends a message of the user. `results` complete open tool calls of the last message, but approve none. */
+  | { readonly type: 'question'; readonly message: Message; readonly results?: readonly ToolResult[] | undefined }
+  /** Puts a new message of the user in the place of the message with the id `replaces`, and of all later ones. */
+  | { readonly type: 'edit'; readonly message: Message; readonly replaces: string }
   /** Removes all messages after the user's message with the id `after`. */
   | { readonly type: 'regenerate'; readonly after: string }
   /** Completes the open tool calls of the last message, which the assistant then continues. */
@@ -38,12 +38,22 @@ export interface TurnResponse {
   readonly message: UIMessage
 }
 
-/** The response to a GET. */
+/** A chat as a tab knows it. */
 export interface ChatState {
   readonly channel: string
   readonly version: Version
   readonly messages: readonly UIMessage[]
+  /** For each message, a text that identifies it together with all earlier messages. */
+  readonly digests: readonly string[]
 }
+
+/** The response to a GET. Its messages and digests follow the first `kept` of those that the tab has. */
+export interface ChatUpdate extends ChatState {
+  readonly kept: number
+}
+
+/** True if a response with this status would not be different if its request were repeated. */
+export const isFinalStatus = (status: number): boolean => status < 500 && status !== 408 && status !== 429
 
 /** A message on a chat's channel. No notice carries content, which tabs always load through the route. */
 export type Notice =

@@ -2,7 +2,7 @@
 
 // The entry point `carillon/ai-sdk/react`: the AI SDK's `useChat`, connected to a route of `createChatRoute`.
 import { Chat, type UIMessage, type UseChatHelpers, useChat } from '@ai-sdk/react'
-import { useContext, useLayoutEffect, useMemo } from 'react'
+import { useContext, useLayoutEffect, useMemo, useReducer } from 'react'
 import type { Bus } from '../client/public.js'
 import { CarillonContext } from '../react/context.js'
 import { CarillonChatTransport, type ChatTransportOptions } from './tab/transport.js'
@@ -13,7 +13,7 @@ import { CarillonChatTransport, type ChatTransportOptions } from './tab/transpor
 type ChatInit<Message extends UIMessage> = ConstructorParameters<typeof Chat<Message>>[0]
 
 export interface UseCarillonChatOptions<Message extends UIMessage = UIMessage>
-  extends Omit<ChatTransportOptions<Message>, 'bus'>,
+  extends Omit<ChatTransportOptions<Message>, 'bus' | 'onLoadEnd'>,
     Omit<ChatInit<Message>, 'id' | 'transport' | 'experimental_queue'> {
   /** The id of the chat. */
   readonly id: string
@@ -23,20 +23,14 @@ export interface UseCarillonChatOptions<Message extends UIMessage = UIMessage>
   readonly throttle?: number | undefined
 }
 
-/** The result of `useChat`, without the functions that would change the messages only in this tab. */
-export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = Pick<
-  UseChatHelpers<Message>,
-  | 'id'
-  | 'messages'
-  | 'status'
-  | 'error'
-  | 'clearError'
-  | 'sendMessage'
-  | 'regenerate'
-  | 'addToolOutput'
-  | 'addToolApprovalResponse'
-  | 'stop'
->
+/**
+ * The result of `useChat`. What `setMessages` changes is saved by the next `sendMessage` or `regenerate`, if it only
+ * removes the last messages or edits the last question that remains. Any other change fails that request.
+ */
+export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = UseChatHelpers<Message> & {
+  /** True until the first load of the chat has succeeded or failed. */
+  readonly isLoading: boolean
+}
 
 /**
  * Like `useChat`, but the chat is loaded from the route, and follows the turns of other tabs. The option `messages`
@@ -66,8 +60,9 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   const { id, bus = provided?.bus, api, throttle } = options
   if (!bus) throw new TypeError('useCarillonChat needs a CarillonProvider above it, or a client as its option bus')
 
+  const [, render] = useReducer((count: number) => count + 1, 0)
   // biome-ignore lint/correctness/useExhaustiveDependencies: only another chat, client or route needs a new chat object
-  const { chat, transport, latest } = useMemo(() => createChat(bus, options), [id, bus, api])
+  const { chat, transport, latest, load } = useMemo(() => createChat(bus, options, render), [id, bus, api])
   useLayoutEffect(() => {
     latest.current = options
   })
@@ -75,21 +70,30 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   useLayoutEffect(() => transport.follow(chat), [chat, transport])
 
   const helpers = useChat({ chat, ...(throttle !== undefined && { throttle }) })
-  return { ...helpers, stop: transport.stop }
+  return { ...helpers, stop: transport.stop, isLoading: !load.hasEnded }
 }
 
 /**
  * Creates a chat that calls the callbacks in `latest`. Each chat has its own `latest`, because a chat may still be
  * finishing its turn when the component already shows another one.
  */
-const createChat = <Message extends UIMessage>(bus: Bus, options: UseCarillonChatOptions<Message>) => {
+const createChat = <Message extends UIMessage>(
+  bus: Bus,
+  options: UseCarillonChatOptions<Message>,
+  render: () => void,
+) => {
   const { bus: _bus, api, fetch: _fetch, onUnsent: _onUnsent, throttle: _throttle, ...init } = options
   const latest = { current: options }
+  const load = { hasEnded: false }
   const transport = new CarillonChatTransport<Message>({
     bus,
     api,
     fetch: (url, request) => (latest.current.fetch ?? globalThis.fetch)(url, request),
     onUnsent: (message) => latest.current.onUnsent?.(message),
+    onLoadEnd() {
+      load.hasEnded = true
+      render()
+    },
   })
   const chat = new Chat<Message>({
     ...init,
@@ -100,5 +104,5 @@ const createChat = <Message extends UIMessage>(bus: Bus, options: UseCarillonCha
     onError: (error) => latest.current.onError?.(error),
     sendAutomaticallyWhen: (event) => latest.current.sendAutomaticallyWhen?.(event) ?? false,
   })
-  return { chat, transport, latest }
+  return { chat, transport, latest, load }
 }

@@ -46,7 +46,8 @@ const ownFiles = {
   'payments.js': `
     export async function refundOrder(order) {
       const response = await fetch(process.env.MODEL_URL + '/refund', { method: 'POST', body: JSON.stringify(order) })
-      await response.text()
+      const problem = await response.text()
+      if (problem) throw new Error(problem)
       return 'refunded'
     }`,
   'app/chats/[id]/page.js': `

@@ -254,6 +254,18 @@ test('every tab shows what PostgreSQL has', async (t) => {
     t.equal((await old.ended).stderr, '', 'then it exits, and has never logged an error')
   })
 
+  await step("a tool's exception is logged, and the user sees only a general text", async (t) => {
+    await requestRefund(t, '20')
+    await click(first, 'Approve')
+    const refund = await model.refunds.next()
+    refund.finish('secret')
+    const call = await model.calls.next()
+    call.finish(' failure')
+    await endsWith(t, 'One failure [output-error]')
+    t.notMatch(JSON.stringify(await loadSaved()), 'secret')
+    await backend.shows(/secret/, 'stderr')
+  })
+
   await step('a refund whose backend is killed has an unknown outcome, and is not repeated', async (t) => {
     await requestRefund(t, '18')
     await click(first, 'Approve')
@@ -266,7 +278,7 @@ test('every tab shows what PostgreSQL has', async (t) => {
     t.match(JSON.stringify(call.body), 'The outcome of this tool call is unknown', 'the model is told')
     call.finish(' moment')
     await endsWith(t, 'One [output-error] (lost)', 'What now?', 'One moment')
-    t.equal(model.refunds.all.length, 2)
+    t.equal(model.refunds.all.length, 3)
   })
 
   await step('clearChat empties both tabs', async (t) => {
@@ -315,6 +327,6 @@ test('every tab shows what PostgreSQL has', async (t) => {
     await click(first, 'Stop')
     await endsWith(t, 'Strict', 'One two [output-denied] (stopped)')
     await hasNoAlerts(t)
-    t.strictSame([model.calls.all.length - callsBefore, model.refunds.all.length, backend.stderr], [2, 2, ''])
+    t.strictSame([model.calls.all.length - callsBefore, model.refunds.all.length, backend.stderr], [2, 3, ''])
   })
 })

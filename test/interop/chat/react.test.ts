@@ -18,22 +18,28 @@ const app = (url: string): string => `
   function App() {
     const [id, setId] = useState('first')
     const [unsentIn, setUnsentIn] = useState('')
-    const { sendMessage } = useCarillonChat({ id, bus, onUnsent: () => setUnsentIn(id) })
+    const { sendMessage, isLoading } = useCarillonChat({ id, bus, onUnsent: () => setUnsentIn(id) })
     return <>
       <button id="send" onClick={() => sendMessage({ text: 'Hello' })}>Send</button>
       <button id="switch" onClick={() => setId('second')}>Switch</button>
       <output>{id}</output>
       <output>{unsentIn}</output>
+      <p>{isLoading ? 'loading' : 'loaded'}</p>
     </>
   }
   createRoot(document.querySelector('main')).render(<App />)`
 
-test("a chat that is no longer shown calls its own callbacks, and not the next chat's", async (t) => {
+test('a chat that is no longer shown calls its own callbacks, and the next chat says when it is loading', async (t) => {
   const node = await startNode(t, { corsOrigin: ['*'] })
   let refuse: (() => void) | undefined
+  let finishLoad: (() => void) | undefined
+  const secondLoad = new Promise<undefined>((resolve) => {
+    finishLoad = () => resolve(undefined)
+  })
   const route = createChatRoute({
     bus: connectTo(t, node.url),
     ...storeIn(new Map()),
+    load: ({ chatId }) => (chatId === 'second' ? secondLoad : undefined),
     authorize: () =>
       new Promise((resolve) => {
         refuse = () => resolve(new Response(null, { status: 429 }))
@@ -51,8 +57,12 @@ test("a chat that is no longer shown calls its own callbacks, and not the next c
   await page.goto(`${origin}/app`)
   await page.click('#send')
   await until('the route has the question', () => refuse !== undefined)
+  await becomes(() => page.textContent('p'), 'loaded')
   await page.click('#switch')
   await becomes(outputs, ['second', ''])
+  t.equal(await page.textContent('p'), 'loading')
+  finishLoad?.()
+  await becomes(() => page.textContent('p'), 'loaded')
   refuse?.()
   await t.resolves(becomes(outputs, ['second', 'first']))
 })

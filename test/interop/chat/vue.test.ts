@@ -8,44 +8,55 @@ import { createChatRoute, type SavedChat } from '../../../src/sdk/ai-sdk/index.j
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
-import { projectWith } from '../docs/project.js'
+import { reactProjectWith } from '../docs/project.js'
 import { becomes, connectTo, guide, serveApp, storeIn, summaryOf } from './chats.js'
 import { startModel } from './model.js'
 import { modelAt } from './provider.js'
 
-const printed = guide('@ai-sdk/vue')
+const printed = guide('carillon/ai-sdk/vue')
 
 /** A `ref` wraps its value in a proxy, through which the private fields of a class cannot be read. */
-const withRefs = printed
-  .replace('{ onMounted,', '{ onMounted, ref,')
-  .replace('new CarillonChatTransport({ bus })', 'ref(new CarillonChatTransport({ bus: ref(bus).value })).value')
+const withRefs = `import { ref } from 'vue'\n${printed.replace(', bus })', ', bus: ref(bus).value })')}`
 
+/** Each part goes to a child component, which Vue renders again only if it notices that the part has changed. */
 const template = `<template>
-  <p v-for="message in chat.messages" :key="message.id">{{ message.parts.map((part) => part.text).join('') }}</p>
-  <output>{{ chat.error ?? chat.status }}</output>
-  <button id="send" @click="chat.sendMessage({ text: 'Go on' })">Send</button>
-  <button id="stop" @click="transport.stop()">Stop</button>
+  <p v-for="message in messages" :key="message.id"><Part v-for="part in message.parts" :part="part" /></p>
+  <output>{{ isLoading ? 'loading' : (error ?? status) }}</output>
+  <button id="send" @click="sendMessage({ text: 'Go on' })">Send</button>
+  <button id="stop" @click="stop">Stop</button>
 </template>`
+
+const main = `
+  import { createApp, h, shallowRef } from 'vue'
+  window.chatId = shallowRef('support')
+  createApp(() => h(Component, { id: window.chatId.value }))
+    .component('Part', { props: ['part'], render: ({ part }) => part.text })
+    .mount('main')`
 
 /** Compiles a component with this script, and returns a page that mounts it. */
 const bundle = async (folder: string, script: string): Promise<string> => {
   const { parse, compileScript } = createRequire(`${folder}/`)('vue/compiler-sfc')
   const { descriptor } = parse(`<script setup>${script}</script>${template}`)
   const { content } = compileScript(descriptor, { id: 'chat', inlineTemplate: true, genDefaultAs: 'Component' })
-  const contents = `${content}\nimport { createApp } from 'vue'\ncreateApp(Component).mount('main')`
+  const contents = `${content}\n${main}`
   const stdin = { contents, resolveDir: folder }
   const { outputFiles } = await build({ stdin, bundle: true, write: false, preserveSymlinks: true })
   return outputFiles[0]?.text ?? ''
 }
 
-test('a Vue component follows a chat, also with its transport and its client in a ref', async (t) => {
-  t.match(withRefs, /ref,.*ref\(new /s)
+test('a Vue component streams a chat into its children, also with its client in a ref', async (t) => {
+  t.match(withRefs, /ref\(bus\)/)
   const node = await startNode(t, { corsOrigin: ['*'] })
   const model = await startModel(t)
   const chats = new Map<string, SavedChat>()
+  let allowLoads = (): void => {}
+  const loadsAllowed = new Promise<void>((resolve) => {
+    allowLoads = resolve
+  })
   const route = createChatRoute({
     bus: connectTo(t, node.url),
     ...storeIn(chats),
+    load: ({ chatId }) => loadsAllowed.then(() => chats.get(chatId)),
     async respond({ messages, signal }) {
       const prompt = await convertToModelMessages(messages)
       const { stream } = streamText({ model: modelAt(model.url), prompt, abortSignal: signal })
@@ -53,7 +64,7 @@ test('a Vue component follows a chat, also with its transport and its client in 
     },
   })
 
-  const folder = projectWith(t, {
+  const folder = reactProjectWith(t, {
     'bus.js': `import { connect } from 'carillon/client'\nexport const bus = connect({ servers: ['${node.url}'] })`,
   })
   const scripts: Record<string, string> = {
@@ -75,6 +86,10 @@ test('a Vue component follows a chat, also with its transport and its client in 
   const bothShow = async (...texts: string[]): Promise<void> => {
     for (const page of [first, second]) await becomes(() => page.locator('p, output').allTextContents(), texts)
   }
+
+  await bothShow('loading')
+  allowLoads()
+  await bothShow('ready')
 
   const history: string[] = []
   for (const [sender, watcher] of [
@@ -101,6 +116,11 @@ test('a Vue component follows a chat, also with its transport and its client in 
     await until('the model call is aborted', () => stopped.isAborted)
     await bothShow(...history, 'ready')
   }
+
+  await first.evaluate("chatId.value = 'other'")
+  await becomes(() => first.locator('p, output').allTextContents(), ['ready'])
+  await first.evaluate("chatId.value = 'support'")
+  await bothShow(...history, 'ready')
 
   const round = ['Go on', 'One two three', 'Go on', 'Four (stopped)']
   t.strictSame(chats.get('support')?.messages.map(summaryOf), [...round, ...round])

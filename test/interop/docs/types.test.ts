@@ -215,6 +215,7 @@ const firstCalls = `
 import * as carillon from 'carillon'
 import * as chat from 'carillon/ai-sdk'
 import * as chatHooks from 'carillon/ai-sdk/react'
+import * as chatComposables from 'carillon/ai-sdk/vue'
 import * as client from 'carillon/client'
 import * as hooks from 'carillon/react'
 import * as socketIo from 'carillon/socket.io'
@@ -252,6 +253,7 @@ streams./*^*/readStream(bus, 'a')
 chat./*^*/createChatRoute({} as chat.ChatRouteOptions)
 new chat./*^*/CarillonChatTransport({ bus })
 chatHooks./*^*/useCarillonChat({ id: 'a' })
+chatComposables./*^*/useCarillonChat({ id: 'a', bus })
 socketIo./*^*/createAdapter(bus)
 `
 

@@ -47,8 +47,8 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-/** The size of the installed package, without its dependencies. It is about 8.1 MB. */
-const maxUnpackedBytes = 8_200_000
+/** The size of the installed package, without its dependencies. It is about 8.2 MB. */
+const maxUnpackedBytes = 8_300_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
@@ -60,6 +60,7 @@ const findNeededModules = (checkout: string): readonly string[] => {
     'src/sdk/react/index',
     'src/sdk/ai-sdk/index',
     'src/sdk/ai-sdk/react',
+    'src/sdk/ai-sdk/vue',
     'bench/generator',
   ]
   const { metafile } = buildSync({

@@ -55,6 +55,7 @@ const entries = {
   streams: 'sdk/streams/index',
   'ai-sdk': 'sdk/ai-sdk/index',
   'ai-sdk-react': 'sdk/ai-sdk/react',
+  'ai-sdk-vue': 'sdk/ai-sdk/vue',
 }
 
 test('the exports and their types are as listed', (t) => {

@@ -25,6 +25,8 @@ type Call = Parameters<MockLanguageModelV4['doStream']>[0]
 const usage = { inputTokens: { total: 1 }, outputTokens: { total: 1 } }
 
 export class Assistant {
+  /** The share of the model's calls that fail before any output. */
+  overloadRate = 0
   #count = 0
 
   constructor(
@@ -64,6 +66,7 @@ export class Assistant {
     const last = prompt.at(-1)
     const intent = last?.role === 'user' ? /"text":"(\w+)/.exec(JSON.stringify(last.content))?.[1] : 'text'
 
+    if (this.prng.chance(this.overloadRate)) return yield { type: 'error', error: new Error('the model is overloaded') }
     yield { type: 'text-start', id: 't' }
     const wordCount = intent === 'long' ? 40 : this.prng.integer(2, 6)
     for (let i = 0; i < wordCount; i++) {

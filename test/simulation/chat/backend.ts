@@ -32,6 +32,7 @@ export class Backend {
     this.#route = subject.createChatRoute<UIMessage, number>({
       bus: nodes.connect(this.process),
       user: () => site.user,
+      browserTools: ['locate'],
       waitUntil: (ended) => {
         this.#lastWaitUntil = ended
       },
@@ -67,6 +68,7 @@ export class Backend {
     checker.expect(record, 'respond before the save', messages.at(-1))
     if (!record) return new ReadableStream()
     record.hasResponded = true
+    checker.prompted(messages)
     const errorsBefore = this.#databaseErrors
     void ended?.then(() => checker.ended(record, database.messages, this.#databaseErrors > errorsBefore))
 

@@ -9,6 +9,9 @@ export const textOf = (message: UIMessage | undefined): string =>
 /** Returns the unique words of the model and of the users in a text. */
 export const wordsIn = (text: string): string[] => text.match(/\b[wq]\d+;/g) ?? []
 
+const wordsOfQuestions = (messages: readonly UIMessage[]): string[] =>
+  messages.filter(({ role }) => role === 'user').flatMap((message) => wordsIn(textOf(message)))
+
 /** A turn, from the save of its claim until its `waitUntil` has ended. */
 export interface TurnRecord {
   readonly id: string
@@ -46,6 +49,8 @@ export class Checker {
   onTurn = (_record: TurnRecord): void => {}
   /** Is called once, with the process that saves next. */
   onNextSave: ((backend: Process) => void) | undefined
+  /** For each question that no model has got yet, the questions that its tab has shown. */
+  readonly #shown = new Map<string, string[]>()
   readonly #usedApprovals = new Set<string>()
   readonly #refunds = new Set<string>()
   readonly #browserCalls = new Set<string>()
@@ -54,6 +59,23 @@ export class Checker {
 
   expect(holds: unknown, rule: string, details: unknown): void {
     if (!holds) this.violation ??= `${rule}: ${JSON.stringify(details)} at ${Math.round(this.clock.ms)} ms`
+  }
+
+  /** Notes what a tab shows when it sends a new question. */
+  asked(messages: readonly UIMessage[]): void {
+    const [word] = wordsOfQuestions(messages.slice(-1))
+    // A tab that has not loaded the chat yet shows only the question.
+    if (word && messages.length > 1) this.#shown.set(word, wordsOfQuestions(messages))
+    if (word && this.everSaved.has(word)) this.#shown.delete(word)
+  }
+
+  prompted(messages: readonly UIMessage[]): void {
+    const [word = ''] = wordsOfQuestions(messages.slice(-1))
+    const prompt = wordsOfQuestions(messages)
+    const shown = this.#shown.get(word) ?? prompt
+    this.#shown.delete(word)
+    const join = (words: string[]): string => words.filter((each) => !this.erased.has(each)).join()
+    this.expect(join(shown) === join(prompt), 'prompt differs', { shown, prompt })
   }
 
   /** Checks one save of the route. */
@@ -72,6 +94,7 @@ export class Checker {
     this.expect(running.length <= 1, 'two turns', running)
     for (const message of after) this.#noteMessage(message, backend)
     for (const message of before) this.#checkClaimEnd(message, after)
+    this.#checkDeletions(before, after)
 
     this.onNextSave?.(backend)
     this.onNextSave = undefined
@@ -91,13 +114,25 @@ export class Checker {
     this.onTurn(record)
   }
 
+  /** Messages are deleted only for an answer with some output. */
+  #checkDeletions(before: readonly UIMessage[], after: readonly UIMessage[]): void {
+    const claim = before.find((message) => turnStatusOf(message) === 'running')
+    const answer = after.find(({ id }) => id === claim?.id)
+    const hasOutput = textOf(answer) !== '' || answer?.parts.some(isToolPart)
+    const deleted = before.filter((message) => message !== claim && !after.some(({ id }) => id === message.id))
+    this.expect(deleted.length === 0 || hasOutput, 'deleted for nothing', deleted)
+  }
+
   /** A claim ends only through its own producer, or because that producer has fallen silent. */
   #checkClaimEnd(message: UIMessage, after: readonly UIMessage[]): void {
     const turn = getTurn(message)
     const record = turn?.status === 'running' ? this.turns.get(turn.id) : undefined
     if (!record) return
     const next = after.find(({ id }) => id === message.id)
-    this.expect(next, 'two turns', `${record.id} was removed while it was running`)
+    // A regeneration without output leaves no message. An interruption may come between reading a word and adding it.
+    const mayLackOutput = record.words.length <= 1 || record.isOverridden || record.backend.isKilled || record.mayBeLost
+    const isWithdrawn = turn?.replaces && mayLackOutput && !after.some((each) => turnStatusOf(each) === 'running')
+    this.expect(next || isWithdrawn, 'two turns', `${record.id} was removed while it was running`)
     if (next && turnStatusOf(next) === 'lost')
       this.expect(record.backend.isKilled || record.mayBeLost, 'claim taken', `${record.id} is alive`)
   }

@@ -1,8 +1,11 @@
 // The time limits of a chat, each in a situation that random runs rarely reach.
 import { type Test, test } from 'tap'
 import { getTurn, turnPartType } from '../../../src/sdk/ai-sdk/messages.js'
+import { claimLimits } from '../../../src/sdk/ai-sdk/protocol.js'
 import { lookupLimits } from '../../../src/sdk/ai-sdk/route/notices.js'
 import { saveLimits } from '../../../src/sdk/ai-sdk/route/producer.js'
+import { bodyLimits, createJsonResponse, createOpenResponse } from '../../../src/sdk/ai-sdk/route/responses.js'
+import { UserQuota } from '../../../src/sdk/ai-sdk/route/user-quota.js'
 import { CarillonError } from '../../../src/sdk/client/core/errors.js'
 import { Prng } from '../../../src/tools/verify/prng.js'
 import { Backend } from './backend.js'
@@ -35,11 +38,15 @@ const startAnswer = async ({ clock }: Site, author: Page, watcher: Page): Promis
 
 const codeOf = ({ chat }: Page): unknown => Object(chat.error).code
 
+/** A message that equals the saved one keeps its identity, and so also its fields that are undefined. */
+const messagesOf = ({ chat }: Page): unknown => JSON.parse(JSON.stringify(chat.messages))
+
 test('if the answer cannot be saved, every tab is told, and the chat goes on when the database is back', (t) =>
   play(async (site, author, watcher) => {
     await startAnswer(site, author, watcher)
     site.database.isDown = true
-    await site.clock.pass(120_000, () => author.chat.error !== undefined && watcher.chat.error !== undefined)
+    // Until then, a tab may show that it cannot load the chat.
+    await site.clock.pass(120_000, () => [author, watcher].every((page) => codeOf(page) === 'not_saved'))
     const codes = [author, watcher].map(codeOf)
     site.database.isDown = false
     await site.clock.pass(20_000)
@@ -78,6 +85,57 @@ test('a save that hangs is tried again', (t) =>
     return (t) => t.strictSame([author.chat.status, getTurn(database.messages[1])], ['ready', undefined])
   }, t))
 
+test('a long outage of the database shows as an error until it is over, and a short one does not', (t) =>
+  play(async (site, author) => {
+    site.database.isDown = true
+    const errors: unknown[] = []
+    await site.clock.pass(120_000, () => site.clock.ms > 30_000)
+    errors.push(author.chat.error)
+    await site.clock.pass(60_000)
+    errors.push(codeOf(author))
+    site.database.isDown = false
+    await site.clock.pass(30_000)
+    return (t) =>
+      t.strictSame([...errors, author.chat.error, author.chat.status], [undefined, 'refused', undefined, 'ready'])
+  }, t))
+
+test('a regeneration whose backend is killed leaves the old answer, and its tab says so', (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    await site.clock.pass(120_000)
+    const before = site.database.messages
+    author.act(() => author.chat.regenerate())
+    await site.clock.pass(60_000, () => ![textOf(before[1]), ''].includes(textOf(watcher.chat.messages[1])))
+    for (const backend of site.servers) (backend as Backend).kill()
+    site.servers = [new Backend(site, 'next')]
+    await site.clock.pass(120_000)
+    const chats = [site.database, author.chat, watcher.chat].map(({ messages }) => messages.map(textOf))
+    return (t) => t.strictSame([codeOf(author), chats], ['lost', Array(3).fill(before.map(textOf))])
+  }, t))
+
+test('a response that is never read stops counting against its user', (t) =>
+  play(async ({ clock }) => {
+    const quota = new UserQuota({ count: 1, bytes: 1, advice: '' })
+    const response = createJsonResponse('0'.repeat(bodyLimits.pieceBytes + 1), quota.acquire('ann'))
+    await clock.pass(bodyLimits.timeoutMs + 1)
+    const error = await response.text().catch(String)
+    return (t) => {
+      t.match(error, /was not read/)
+      t.doesNotThrow(() => quota.acquire('ann'))
+    }
+  }, t))
+
+test('an open response sends empty lines until its turn ends', (t) =>
+  play(async ({ clock }) => {
+    const share = new UserQuota({ count: 1, bytes: 1, advice: '' }).acquire('ann')
+    const reading = createOpenResponse('{}', share, clock.sleep(2.5 * claimLimits.heartbeatMs)).text()
+    // The clock waits for promises only after an event.
+    clock.after(0, clock.world, () => {})
+    await clock.pass(3 * claimLimits.heartbeatMs)
+    const text = await reading
+    return (t) => t.equal(text, '{}\n\n\n')
+  }, t))
+
 test('a session that ends during a turn is shown as an error, and the tabs catch up after a new login', (t) =>
   play(async (site, author, watcher) => {
     await startAnswer(site, author, watcher)
@@ -86,7 +144,7 @@ test('a session that ends during a turn is shown as an error, and the tabs catch
     const during = [author, watcher].map(({ chat }) => [chat.status, Object(chat.error).status])
     site.user = 'ann'
     await site.clock.pass(20_000)
-    const after = [author, watcher].map(({ chat }) => chat.messages)
+    const after = [author, watcher].map(messagesOf)
     return (t) => {
       for (const each of during) t.strictSame(each, ['error', 401])
       for (const messages of after) t.strictSame(messages, site.database.messages)
@@ -108,7 +166,7 @@ test('a tab whose subscription the nodes have refused shows the error, and follo
     return (t) => {
       t.strictSame(codes, ['forbidden', 'forbidden'])
       t.equal(site.database.messages.length, 4)
-      t.strictSame(watcher.chat.messages, site.database.messages)
+      t.strictSame(messagesOf(watcher), site.database.messages)
     }
   }, t))
 

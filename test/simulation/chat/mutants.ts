@@ -36,7 +36,11 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
     seed: 1,
   },
   /** The next question closes the open tool calls. */
-  closeCalls: { file: 'route/history.ts', edits: [['.map((each) => closeOpenCalls(each))', '']], seed: 9 },
+  closeCalls: {
+    file: 'route/history.ts',
+    edits: [['saved.map((each) => closeOpenCalls(each))', '[...saved]']],
+    seed: 9,
+  },
   /** A turn that is interrupted leaves no call open, so an approved tool is never repeated. */
   closeInterrupted: {
     file: 'route/history.ts',
@@ -62,7 +66,7 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
   /** An answer goes into the current history, so a paused producer cannot save over later turns. */
   rebase: {
     file: 'route/history.ts',
-    edits: [['return saved.with(index, { ...current, ...closed })', 'return [...saved.slice(0, index), closed]']],
+    edits: [['return putAnswer(saved, index, { ...current, ...closed })', 'return [...saved.slice(0, index), closed]']],
     seed: 1,
   },
   /** A paused producer still saves its answer. */
@@ -75,6 +79,8 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
   },
   /** An answer does not replace a redacted message. */
   redaction: { file: 'route/history.ts', edits: [['if (!isUnchanged) {', 'if (false) {']], seed: 21 },
+  /** An edit or a regeneration without output deletes nothing. */
+  emptyTurn: { file: 'route/history.ts', edits: [['hasOutput(answer) || isCompleteData', 'true']], seed: 1 },
   /** A stopped or failed response is saved, too. */
   saveInterrupted: {
     file: 'route/producer.ts',
@@ -125,11 +131,17 @@ export const chatMutants: Readonly<Record<string, ChatMutant>> = {
   /** The SDK's request ends only after the save. */
   endAfterSave: {
     file: 'tab/own-turn.ts',
-    edits: [['const error = await this.#outcome', 'const error = undefined']],
+    edits: [['(await this.#outcome) ?? ', '']],
     seed: 1,
   },
   /** A message that was not saved goes back to the user. */
-  unsent: { file: 'tab/tab.ts', edits: [['this.onUnsent(message)', '']], seed: 1 },
+  unsent: { file: 'tab/tab.ts', edits: [['this.listener.onUnsent(entered)', '']], seed: 1 },
+  /** The model gets the history that the tab shows. */
+  shownHistory: {
+    file: 'tab/changes.ts',
+    edits: [['if (!messages.slice(0, -1).every(isSaved)) return undefined', '']],
+    seed: 1,
+  },
   /** A question waits for the stop before it. */
   queue: {
     file: 'tab/tab.ts',

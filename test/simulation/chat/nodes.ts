@@ -70,7 +70,13 @@ export class Nodes {
   }
 
   publish(channel: string, json: string, ttlMs: number | undefined): void {
-    const message = { tenant: 'main', channel, head: '', tail: json.slice(1), ...(ttlMs !== undefined && { ttlMs }) }
+    const message = {
+      tenant: 'main',
+      channel,
+      head: '',
+      tail: Buffer.from(json.slice(1)).toString('latin1'),
+      ...(ttlMs !== undefined && { ttlMs }),
+    }
     const outcome = this.#current.publish(message)
     if (!outcome?.ok) throw new Error(`the engine has refused a message: ${JSON.stringify(outcome)}`)
     for (const subscription of this.subscriptions) if (subscription.follows(channel)) subscription.read()
@@ -84,7 +90,7 @@ export class Nodes {
 
     const events: unknown[] = delivery.gap ? [{ type: 'gap', reason: delivery.gap.reason }] : []
     for (const each of delivery.messages) {
-      const { message_id: _, ...message } = JSON.parse(messageText(each))
+      const { message_id: _, ...message } = JSON.parse(Buffer.from(messageText(each), 'latin1').toString())
       events.push({ type: 'message', id: each.id, channel: each.channel, message })
     }
     const rest = delivery.more

@@ -15,7 +15,7 @@ import { textOf, wordsIn } from './checker.js'
 import type { Site } from './site.js'
 
 /** The chat of Vue and Svelte, whose state is changed in place. It comes from `ai`, while React's has its own copy. */
-class MutableChat extends AbstractChat<UIMessage> {
+export class MutableChat extends AbstractChat<UIMessage> {
   constructor({ messages = [], ...init }: ChatInit<UIMessage>) {
     const state: ChatState<UIMessage> = {
       status: 'ready',
@@ -72,6 +72,7 @@ export class Page {
       transport: {
         sendMessages: (request) => {
           this.#requests++
+          checker.asked(request.messages)
           return this.transport.sendMessages(request)
         },
         reconnectToStream: () => this.transport.reconnectToStream(),

@@ -60,6 +60,7 @@ class Run {
     const hasFailed = (): boolean => checker.violation !== undefined
     database.errorRate = prng.chance(0.2) ? 0.05 : 0
     this.site.lossRate = prng.chance(0.3) ? 0.05 : 0
+    this.site.assistant.overloadRate = prng.chance(0.5) ? 0.2 : 0
 
     const actions = this.#chooseActions()
     for (let step = 0; step < 70 && !hasFailed(); step++) {
@@ -69,6 +70,7 @@ class Run {
 
     database.errorRate = 0
     this.site.lossRate = 0
+    this.site.assistant.overloadRate = 0
     this.#log('the faults end')
     await clock.pass(settleMs, hasFailed)
     this.#checkSettled()
@@ -89,6 +91,7 @@ class Run {
     const others = [
       inTab((page) => this.#edit(page)),
       inTab((page) => this.#regenerate(page)),
+      inTab((page) => this.#removeAndAsk(page)),
       inTab((page) => void this.#stop(page)),
       inTab((page) => this.#stopAndAsk(page)),
       inTab((page) => this.#leaveAndReturn(page)),
@@ -161,6 +164,19 @@ class Run {
     this.#drop(page, page.chat.messages.indexOf(question) + 1)
     this.#log(`regenerates after ${textOf(question)}`)
     void page.chat.regenerate({ messageId: question.id })
+  }
+
+  /** The page removes a question from its list, alone or with all later messages, as `setMessages` does. */
+  #removeAndAsk(page: Page): void {
+    const question = this.#pickQuestion(page)
+    if (!question) return
+    const { messages } = page.chat
+    const index = messages.indexOf(question)
+    const removesRest = this.site.prng.chance(0.7) || question === messages.at(-1)
+    this.#log(`removes ${textOf(question)}${removesRest ? ' and the rest' : ''}`)
+    if (removesRest) this.#drop(page, index)
+    page.chat.messages = removesRest ? messages.slice(0, index) : messages.toSpliced(index, 1)
+    this.#send(page, 'text')
   }
 
   #decide(page: Page): void {

@@ -1,17 +1,19 @@
 // Collects the chunks of one response, and assembles the assistant's message from them with the SDK's own function.
 import { createUIMessageStream, type UIMessage, type UIMessageChunk } from 'ai'
 import { createPacker, createUnpacker, type PackedChunk } from '../deltas.js'
+import { getRevisionKey } from '../revisions.js'
 
 export class Answer {
   readonly #pack = createPacker()
   /** Consecutive deltas are joined, which saves memory, and time when the message is assembled. */
   readonly #chunks: PackedChunk[] = []
+  /** For each part whose value may be replaced, the index of its chunk. */
+  readonly #revisable = new Map<string, number>()
   /** True from a `start` chunk until its `finish` chunk. */
   #awaitsFinish = false
   #wasInterrupted = false
 
-  /** Adds the next chunk, and returns it as it is sent to the tabs. */
-  add(chunk: UIMessageChunk): PackedChunk {
+  add(chunk: UIMessageChunk): void {
     if (chunk.type === 'start') this.#awaitsFinish = true
     if (chunk.type === 'abort') this.#wasInterrupted = true
     if (chunk.type === 'finish') {
@@ -19,12 +21,25 @@ export class Answer {
       this.#wasInterrupted ||= chunk.finishReason === 'interrupted' || chunk.finishReason === 'error'
     }
 
-    const packed = this.#pack(withoutMessageId(chunk))
+    if (chunk.type === 'reset-step') this.#revisable.clear()
+    if ('transient' in chunk && chunk.transient) return
+
+    const key = getRevisionKey(chunk)
+    const index = key === undefined ? undefined : this.#revisable.get(key)
+    if (index !== undefined) {
+      this.#chunks[index] = copyChunk(chunk)
+      return
+    }
+    if (key !== undefined) this.#revisable.set(key, this.#chunks.length)
+    this.#append(chunk)
+  }
+
+  #append(chunk: UIMessageChunk): void {
+    const packed = this.#pack(chunk)
     const last = this.#chunks.at(-1)
-    if (typeof packed === 'string' && typeof last === 'string') this.#chunks[this.#chunks.length - 1] = last + packed
-    // Copy an object, because its owner may change it later, and what is saved must equal what was sent.
-    else this.#chunks.push(typeof packed === 'string' ? packed : JSON.parse(JSON.stringify(packed)))
-    return packed
+    if (typeof packed !== 'string') this.#chunks.push(copyChunk(chunk))
+    else if (typeof last === 'string') this.#chunks[this.#chunks.length - 1] = last + packed
+    else this.#chunks.push(packed)
   }
 
   /**
@@ -80,9 +95,5 @@ const applyChunks = async (
   }
 }
 
-/** The route has named the message before `respond` runs. Another id would split the answer into two messages. */
-const withoutMessageId = (chunk: UIMessageChunk): UIMessageChunk => {
-  if (chunk.type !== 'start') return chunk
-  const { messageId: _, ...rest } = chunk
-  return rest
-}
+/** A chunk's owner may change it later, and what is saved must equal what was sent. */
+const copyChunk = (chunk: UIMessageChunk): UIMessageChunk => JSON.parse(JSON.stringify(chunk))

@@ -1,31 +1,29 @@
-// Bounds the size of a chat. Every request parses the whole chat, and every turn copies and serializes it, on the
-// thread that also streams the responses of all other users.
+// Measures and bounds the size of a chat. Every request parses the whole chat, and every turn copies and serializes it,
+// on the thread that also streams the responses of all other users.
 import type { UIMessage } from 'ai'
-import { createRefusal } from './refusal.js'
 
 export const chatLimits = {
-  /** The total length of all strings, including attached files. */
-  characters: 32 * 2 ** 20,
-  /** The number of objects, arrays, strings and other JSON values. */
-  values: 100_000,
+  /** The default of the option `maxChatBytes`. */
+  bytes: 16 * 2 ** 20,
+  /** How many times as large a chat may be with the messages that an edit or a regeneration is about to replace. */
+  withReplaced: 2,
+  /** What each object, array, string or other JSON value counts, in addition to its characters. */
+  valueBytes: 64,
 }
 
-/** Throws `Refusal` if a turn would begin with a history beyond the limits. */
-export const checkChatSize = (messages: readonly UIMessage[]): void => {
+/** Returns about how many bytes these messages take in memory, with their attached files. */
+export const measureChat = (messages: readonly UIMessage[]): number => {
   const unvisited: unknown[] = [messages]
-  let characters = 0
-  let values = 0
+  let bytes = 0
   while (unvisited.length > 0) {
     const value = unvisited.pop()
-    values++
-    if (typeof value === 'string') characters += value.length
-    if (typeof value === 'object' && value !== null) {
-      for (const [key, child] of Object.entries(value)) {
-        characters += key.length
-        unvisited.push(child)
-      }
+    bytes += chatLimits.valueBytes
+    if (typeof value === 'string') bytes += value.length
+    if (typeof value !== 'object' || value === null) continue
+    for (const [key, child] of Object.entries(value)) {
+      bytes += key.length
+      unvisited.push(child)
     }
-    const isTooLarge = characters > chatLimits.characters || values > chatLimits.values
-    if (isTooLarge) throw createRefusal('too_large', 'This chat is too long. Start a new one.')
   }
+  return bytes
 }

@@ -27,3 +27,10 @@ const parseResponse = ({ ok, status, headers, body }: Response): ReadableStream<
     }),
   )
 }
+
+/** The route has named the message before `respond` runs. Another id would split the answer into two messages. */
+export const withoutMessageId = (chunk: UIMessageChunk): UIMessageChunk => {
+  if (chunk.type !== 'start') return chunk
+  const { messageId: _, ...rest } = chunk
+  return rest
+}

@@ -4,11 +4,15 @@
 //    mark is the turn's claim on the chat.
 // 2. A turn ends by replacing only that message, and only if nobody else has changed it.
 // 3. Only the last message has open tool calls, and only if its turn is running or complete.
-import type { UIMessage } from 'ai'
+// 4. An edit or a regeneration is appended like any other turn. The messages that it replaces are hidden while it runs,
+//    and are deleted only when its answer is saved with some output.
+import { getToolName, type UIMessage } from 'ai'
 import {
   findRunningTurn,
   getTurn,
+  hasOutput,
   hasSameContent,
+  isOpenCall,
   isToolPart,
   type Part,
   type RunningTurn,
@@ -34,40 +38,79 @@ export interface TurnStart extends RunningTurn {
 }
 
 /**
- * Applies a tab's change, and adds the claim of the turn that will respond. Throws `Refusal` if the change is stale.
+ * Applies a tab's change, and adds the claim of the turn that will respond. Throws `Refusal` if the change is stale, or
+ * has the result of a tool that is not among `browserTools`.
  */
-export const beginTurn = (saved: readonly UIMessage[], change: ChatChange, turn: Turn): TurnStart => {
+export const beginTurn = (
+  saved: readonly UIMessage[],
+  change: ChatChange,
+  turn: Turn,
+  browserTools: readonly string[],
+): TurnStart => {
   if (findRunningTurn(saved)) throw createRefusal('stale', 'Another response is running. Wait for it, or stop it.')
 
   if (change.type === 'continue') {
-    const message = withTurn(completeCalls(saved.at(-1), change.results), turn)
+    const message = withTurn(completeCalls(saved.at(-1), change.results, browserTools), turn)
     return { turn, message, messages: [...saved.slice(0, -1), message] }
   }
 
-  const earlier = applyToQuestions(saved, change).map((each) => closeOpenCalls(each))
+  if (change.type === 'regenerate') {
+    const index = saved.findLastIndex(({ id }) => id === change.after)
+    if (saved[index]?.role !== 'user') throw createStaleRefusal()
+    // The replaced messages stay exactly as they are, because they may come back.
+    const replaced = saved.slice(index + 1)
+    const kept = saved.slice(0, index + 1).map((each) => closeOpenCalls(each))
+    return appendAnswer([...kept, ...replaced], turn, replaced)
+  }
+
+  if (saved.some(({ id }) => id === change.message.id)) throw createStaleRefusal()
+  const earlier = saved.map((each) => closeOpenCalls(each))
+  if (change.type === 'question') {
+    if (change.results?.length) earlier.splice(-1, 1, completeCalls(saved.at(-1), change.results, browserTools))
+    return appendAnswer([...earlier, change.message], turn, [])
+  }
+
+  const index = saved.findIndex(({ id }) => id === change.replaces)
+  const isUnique = index >= 0 && index === saved.findLastIndex(({ id }) => id === change.replaces)
+  if (!isUnique || saved[index]?.role === 'system') throw createStaleRefusal()
+  return appendAnswer([...earlier, change.message], turn, saved.slice(index))
+}
+
+const appendAnswer = (earlier: readonly UIMessage[], claim: Turn, replaced: readonly UIMessage[]): TurnStart => {
+  const turn = replaced.length > 0 ? { ...claim, replaces: replaced.map(({ id }) => id) } : claim
   const message = withTurn({ id: turn.id, role: 'assistant', parts: [] }, turn)
   return { turn, message, messages: [...earlier, message] }
 }
 
-/** Returns the history up to the user's message that the new turn responds to. */
-const applyToQuestions = (
-  saved: readonly UIMessage[],
-  change: Exclude<ChatChange, { type: 'continue' }>,
-): readonly UIMessage[] => {
-  const id = change.type === 'regenerate' ? change.after : change.message.id
-  const index = saved.findIndex((message) => message.id === id)
-  if (change.type === 'question') {
-    if (index >= 0) throw createStaleRefusal()
-    return [...saved, change.message]
-  }
+/** Returns the history that users and the model see: without the messages that a running turn is about to replace. */
+export const withoutReplaced = (saved: readonly UIMessage[]): UIMessage[] => {
+  const replaced = findReplaced(saved, findRunningTurn(saved)?.message)
+  return saved.filter((message) => !replaced.has(message))
+}
 
-  if (saved[index]?.role !== 'user') throw createStaleRefusal()
-  if (change.type === 'edit') return [...saved.slice(0, index), change.message]
-  return saved.slice(0, index + 1)
+/**
+ * Returns the messages that the turn of `answer` replaces. Each id stands for only one message, the last possible one,
+ * because the SDK gives all answers the same empty id unless an application generates ids.
+ */
+const findReplaced = (saved: readonly UIMessage[], answer: UIMessage | undefined): ReadonlySet<UIMessage> => {
+  const replaced = new Set<UIMessage>()
+  const counts = new Map<string, number>()
+  for (const id of getTurn(answer)?.replaces ?? []) counts.set(id, (counts.get(id) ?? 0) + 1)
+  for (const message of saved.toReversed()) {
+    const count = counts.get(message.id) ?? 0
+    if (count === 0) continue
+    counts.set(message.id, count - 1)
+    replaced.add(message)
+  }
+  return replaced
 }
 
 /** Returns the assistant's message with the results of its open tool calls. Calls without a result are closed. */
-const completeCalls = (message: UIMessage | undefined, results: readonly ToolResult[]): UIMessage => {
+const completeCalls = (
+  message: UIMessage | undefined,
+  results: readonly ToolResult[],
+  browserTools: readonly string[],
+): UIMessage => {
   const canContinue = message?.role === 'assistant' && getTurn(message) === undefined
   if (!canContinue) throw createStaleRefusal()
 
@@ -75,7 +118,7 @@ const completeCalls = (message: UIMessage | undefined, results: readonly ToolRes
   const parts = message.parts.flatMap((part) => {
     if (!isToolPart(part)) return part
     const result = unused.get(part.toolCallId)
-    const completed = result && applyResult(part, result)
+    const completed = result && applyResult(part, result, browserTools)
     if (!completed) return closeCall(part)
     unused.delete(part.toolCallId)
     return completed
@@ -87,7 +130,7 @@ const completeCalls = (message: UIMessage | undefined, results: readonly ToolRes
 }
 
 /** Returns the call with its result, or undefined if the call is not waiting for this kind of result. */
-const applyResult = (call: ToolPart, result: ToolResult): ToolPart | undefined => {
+const applyResult = (call: ToolPart, result: ToolResult, browserTools: readonly string[]): ToolPart | undefined => {
   if ('approved' in result) {
     if (call.state !== 'approval-requested') return undefined
     const { approved, reason } = result
@@ -95,8 +138,14 @@ const applyResult = (call: ToolPart, result: ToolResult): ToolPart | undefined =
     return { ...call, state: 'approval-responded', approval }
   }
 
-  const isBrowserTool = call.state === 'input-available' && !call.providerExecuted
-  if (!isBrowserTool) return undefined
+  if (call.state !== 'input-available' || call.providerExecuted) return undefined
+  // A call of the backend's own tools may be open too, as when its step has ended at the limit of tokens.
+  const name = getToolName(call)
+  if (!browserTools.includes(name))
+    throw createRefusal(
+      'bad_request',
+      `The tool ${name} does not run in the browser. If it should, add it to browserTools.`,
+    )
   if ('errorText' in result) return { ...call, state: 'output-error', errorText: result.errorText }
   return { ...call, state: 'output-available', output: result.output }
 }
@@ -132,10 +181,8 @@ const closeOpenCalls = (message: UIMessage, mayStayOpen = (_call: ToolPart): boo
   return { ...message, parts }
 }
 
-const awaitsBrowser = ({ state }: ToolPart): boolean => state === 'approval-requested' || state === 'input-available'
-
 /** Returns a message as it is saved if its turn ends without completing. */
-export const interrupt = (message: UIMessage, turn: Turn): UIMessage => {
+export const interrupt = (message: UIMessage, { replaces: _, ...turn }: Turn): UIMessage => {
   const parts = message.parts.map((part) => {
     const isUnfinishedText = (part.type === 'text' || part.type === 'reasoning') && part.state === 'streaming'
     return isUnfinishedText ? { ...part, state: 'done' as const } : part
@@ -147,7 +194,20 @@ const toLost = ({ message, turn }: RunningTurn): UIMessage => interrupt(message,
 
 /** Ends the claim of a turn whose producer has died. */
 export const markLost = (saved: readonly UIMessage[], running: RunningTurn): UIMessage[] =>
-  saved.map((message) => (message === running.message ? toLost(running) : message))
+  putAnswer(saved, saved.indexOf(running.message), toLost(running))
+
+/** Replaces the message of a turn with its answer, and decides on the messages that the turn was to replace. */
+const putAnswer = (saved: readonly UIMessage[], index: number, answer: UIMessage): UIMessage[] => {
+  const replaced = findReplaced(saved, saved[index])
+  const messages = saved.with(index, answer)
+  const isCompleteData = !getTurn(answer) && answer.parts.some(({ type }) => type.startsWith('data-'))
+  if (hasOutput(answer) || isCompleteData) return messages.filter((message) => !replaced.has(message))
+
+  // A regeneration leaves no trace. An edit stays as the last question, so that its text is not lost either.
+  const previous = saved[index - 1]
+  const isRegeneration = previous !== undefined && replaced.has(previous)
+  return isRegeneration ? saved.toSpliced(index, 1) : messages
+}
 
 /**
  * Puts a turn's answer into the history as it is saved now. Returns undefined if there is nothing to save.
@@ -167,14 +227,10 @@ export const endTurn = (
   const isUnchanged = hasSameContent(current, start.message) || hasSameContent(current, toLost(start))
   if (!isUnchanged) {
     const hasClaim = getTurn(current)?.status === 'running'
-    return hasClaim ? saved.with(index, interrupt(current, { ...start.turn, status: 'stopped' })) : undefined
+    return hasClaim ? putAnswer(saved, index, interrupt(current, { ...start.turn, status: 'stopped' })) : undefined
   }
 
   const isLast = index === saved.length - 1
-  const closed = isLast ? closeOpenCalls(answer, awaitsBrowser) : closeOpenCalls(answer)
-  return saved.with(index, { ...current, ...closed })
+  const closed = isLast ? closeOpenCalls(answer, isOpenCall) : closeOpenCalls(answer)
+  return putAnswer(saved, index, { ...current, ...closed })
 }
-
-/** Returns the messages that the model should see: without the parts for turns, and without empty answers. */
-export const toPrompt = (messages: readonly UIMessage[]): UIMessage[] =>
-  messages.map((message) => withTurn(message, undefined)).filter(({ parts }) => parts.length > 0)

@@ -25,7 +25,10 @@ export interface SavedChat<Message extends UIMessage = UIMessage, Version = stri
 export interface TurnContext<Message extends UIMessage = UIMessage> extends ChatContext {
   /** What the browser has sent. */
   readonly change: ChatChange<Message>
-  /** The saved history with the change applied. This is the model's prompt. */
+  /**
+   * The model's prompt: the saved history with the change applied, and without what a provider may refuse of turns that
+   * were interrupted or have failed.
+   */
   readonly messages: Message[]
   /** From the browser: the option `body` of `sendMessage`, or an empty object. */
   readonly body: Readonly<Record<string, unknown>>
@@ -46,7 +49,7 @@ export interface ChatRouteOptions<Message extends UIMessage = UIMessage, Version
   readonly user: (request: Request) => Awaitable<string | number | null | undefined>
   /**
    * Returns the chat exactly as it was last saved, or nothing for a new chat. A `Response` refuses the request, as for
-   * the chat of another user.
+   * the chat of another user. With the status 408, 429 or 5xx, it counts as a failure, and the load is repeated.
    */
   readonly load: (context: ChatContext) => Awaitable<SavedChat<Message, Version> | Response | null | undefined>
   /**
@@ -61,6 +64,13 @@ export interface ChatRouteOptions<Message extends UIMessage = UIMessage, Version
    * server that speaks the AI SDK's UI message stream protocol.
    */
   readonly respond: (context: RespondContext<Message>) => Awaitable<ReadableStream<UIMessageChunk> | Response>
+  /** The names of the tools that run in the browser. A page can supply the results of no others. Default: none. */
+  readonly browserTools?: readonly string[] | undefined
+  /**
+   * The schemes that the URL of an attached file may have besides `http`, `https` and `data`, such as `['gs', 's3']`.
+   * The provider reads such a file with your credentials, so check its URL in `authorize`. Default: none.
+   */
+  readonly fileSchemes?: readonly string[] | undefined
   /** Keeps the process running until a turn's answer is saved, as `after` of Next.js does. */
   readonly waitUntil?: ((saved: Promise<void>) => void) | undefined
   /**
@@ -70,6 +80,11 @@ export interface ChatRouteOptions<Message extends UIMessage = UIMessage, Version
   readonly keepOpen?: boolean | undefined
   /** The largest body of a POST, in bytes. It includes the files that are attached as data URLs. Default: 4 MiB. */
   readonly maxRequestBytes?: number | undefined
+  /**
+   * The largest chat that takes another turn, in bytes. Each character counts as one, and each JSON value as 64 more.
+   * One user's requests may hold four times as much in memory, and so may the user's turns. Default: 16 MiB.
+   */
+  readonly maxChatBytes?: number | undefined
   /** Receives the errors that no HTTP response can report, such as a failed model call. Default: `console.error`. */
   readonly onError?: ((error: unknown) => void) | undefined
 }

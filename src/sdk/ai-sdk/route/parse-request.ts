@@ -3,6 +3,7 @@
 import { safeValidateUIMessages, type UIMessage } from 'ai'
 import { type Part, turnPartType } from '../messages.js'
 import type { ChatChange, ToolResult, TurnRequest } from '../protocol.js'
+import type { ChatRouteOptions } from './options.js'
 import { createRefusal } from './refusal.js'
 
 export const requestLimits = {
@@ -23,19 +24,25 @@ const isObject = (value: unknown): value is Fields =>
 const createBadRequest = (message: string): Error => createRefusal('bad_request', message)
 
 /** Returns the body of a POST. Throws `Refusal` if it is invalid. */
-export const parseTurnRequest = async (request: Request, maxBytes: number): Promise<TurnRequest> => {
+export const parseTurnRequest = async (
+  request: Request,
+  {
+    maxRequestBytes = requestLimits.bytes,
+    fileSchemes = [],
+  }: Pick<ChatRouteOptions, 'maxRequestBytes' | 'fileSchemes'>,
+): Promise<TurnRequest> => {
   // A page of another origin can send other content types with the user's cookies, and without a preflight.
   const isJson = /^application\/json\s*(;|$)/i.test(request.headers.get('content-type') ?? '')
   if (!isJson) throw createBadRequest('The request must have the content type application/json.')
 
-  const text = await readText(request, maxBytes)
+  const text = await readText(request, maxRequestBytes)
   checkComplexity(text)
   const { version, change, body } = parseObject(text)
 
   const isVersion = version === null || typeof version === 'string' || typeof version === 'number'
   if (!isVersion) throw createBadRequest('The request must name the version of the chat that it follows.')
   if (body !== undefined && !isObject(body)) throw createBadRequest('The field body must be an object.')
-  return { version, change: await parseChange(change), body }
+  return { version, change: await parseChange(change, ['http', 'https', ...fileSchemes]), body }
 }
 
 const readText = async ({ body }: Request, maxBytes: number): Promise<string> => {
@@ -85,18 +92,30 @@ const parseObject = (json: string): Fields => {
   throw createBadRequest('The request must be a JSON object.')
 }
 
-const parseChange = async (change: unknown): Promise<ChatChange> => {
-  const { type, message, after, results } = isObject(change) ? change : ({} as Fields)
-  if (type === 'question' || type === 'edit') return { type, message: await parseUserMessage(message) }
+const parseChange = async (change: unknown, schemes: readonly string[]): Promise<ChatChange> => {
+  const { type, message, replaces, after, results } = isObject(change) ? change : ({} as Fields)
+  if (type === 'question')
+    return { type, message: await parseUserMessage(message, schemes), ...parseEarlierResults(results) }
+  if (type === 'edit' && typeof replaces === 'string')
+    return { type, replaces, message: await parseUserMessage(message, schemes) }
   if (type === 'regenerate' && typeof after === 'string') return { type, after }
   if (type === 'continue' && Array.isArray(results)) return { type, results: results.map(parseToolResult) }
   throw createBadRequest('The field change must be a question, an edit, a regeneration or a continuation.')
 }
 
-const parseUserMessage = async (value: unknown): Promise<UIMessage> => {
+/** Returns the field `results` of a question, if it has one. */
+const parseEarlierResults = (value: unknown): { results?: ToolResult[] } => {
+  if (value === undefined) return {}
+  const results = Array.isArray(value) ? value.map(parseToolResult) : undefined
+  if (!results || results.some((result) => 'approved' in result && result.approved))
+    throw createBadRequest('The results of a question must be a list without approvals. Send those as a continuation.')
+  return { results }
+}
+
+const parseUserMessage = async (value: unknown, schemes: readonly string[]): Promise<UIMessage> => {
   // Check the types of the parts first, because the SDK's validation is slow for a part that matches no schema.
   const parts = isObject(value) ? value['parts'] : undefined
-  if (!Array.isArray(parts) || !parts.every(isUserPart))
+  if (!Array.isArray(parts) || !parts.every((part) => isUserPart(part, schemes)))
     throw createBadRequest('A message may have only text, files with a valid URL, and data parts.')
 
   const validated = await safeValidateUIMessages({ messages: [value] })
@@ -104,21 +123,30 @@ const parseUserMessage = async (value: unknown): Promise<UIMessage> => {
   if (message?.role !== 'user') throw createBadRequest('The message must be a valid message with the role user.')
   if (message.id.length > requestLimits.messageIdLength)
     throw createBadRequest(`The id of a message may have at most ${requestLimits.messageIdLength} characters.`)
-  return message
+  return { ...message, parts: message.parts.map(withoutProviderFields) }
 }
 
-const isUserPart = (part: Partial<Part> | null): boolean => {
+/**
+ * Keeps only the fields that a page may set. Others go to the provider, as its options or as the id of a file that may
+ * be another user's.
+ */
+const withoutProviderFields = (part: Part): Part =>
+  Object.fromEntries(Object.entries(part).filter(([name]) => userFields.includes(name))) as Part
+
+const userFields = ['type', 'text', 'mediaType', 'filename', 'url', 'id', 'data']
+
+const isUserPart = (part: Partial<Part> | null, schemes: readonly string[]): boolean => {
   const type = part?.type
-  if (part?.type === 'file') return isFileUrl(part.url)
+  if (part?.type === 'file') return isFileUrl(part.url, schemes)
   if (type === 'text') return true
   return typeof type === 'string' && type.startsWith('data-') && type !== turnPartType
 }
 
-/** True for a web address, and for the kind of data URL that the SDK makes of an attached file. */
-const isFileUrl = (url: unknown): boolean => {
+/** True for a URL with one of these schemes, and for the kind of data URL that the SDK makes of an attached file. */
+const isFileUrl = (url: unknown, schemes: readonly string[]): boolean => {
   if (typeof url !== 'string') return false
-  if (/^https?:/.test(url)) return URL.canParse(url)
-  return /^data:[\w.+-]+\/[\w.+-]+(;[\w.+=-]+)*;base64,[\w+/]*=*$/.test(url)
+  if (schemes.some((scheme) => url.startsWith(`${scheme}:`))) return URL.canParse(url)
+  return /^data:[\w.+-]+\/[\w.+-]+(; ?[\w.+="-]+){0,16};base64,[\w+/]*=*$/.test(url)
 }
 
 const parseToolResult = (value: unknown): ToolResult => {

@@ -2,11 +2,12 @@
 import type { UIMessage, UIMessageChunk } from 'ai'
 import type { Bus } from '../../client/public.js'
 import { writeStream } from '../../streams/write.js'
-import type { PackedChunk } from '../deltas.js'
-import { type Turn, withTurn } from '../messages.js'
-import { claimLimits, type Notice, turnChannel } from '../protocol.js'
+import { createPacker, type PackedChunk } from '../deltas.js'
+import { getTurn, type Turn, withTurn } from '../messages.js'
+import { claimLimits, isFinalStatus, type Notice, turnChannel } from '../protocol.js'
+import { RevisionEncoder } from '../revisions.js'
 import { Answer } from './answer.js'
-import { toChunks } from './chunks.js'
+import { toChunks, withoutMessageId } from './chunks.js'
 import { createStaleRefusal, endTurn, interrupt, type TurnStart } from './history.js'
 import type { Notices } from './notices.js'
 import { createRefusal, Refusal } from './refusal.js'
@@ -84,6 +85,9 @@ export class Producer {
       const answer = await this.#assemble(interruption)
       await this.#save(answer.message)
       isComplete = answer.isComplete
+      // A regeneration without output leaves no message that could tell the tabs why.
+      const { errorText } = getTurn(answer.message) ?? {}
+      if (errorText !== undefined) writer.write({ type: 'error', errorText }).catch(() => {})
     } catch (error) {
       onError(error)
       notice = { type: 'not_saved', turn }
@@ -130,11 +134,16 @@ export class Producer {
     if (signal.aborted) cancel()
     signal.addEventListener('abort', cancel)
 
+    const revisions = new RevisionEncoder()
+    const pack = createPacker()
     for (let next = await reader.read(); !next.done && !signal.aborted; next = await reader.read()) {
-      const chunk = next.value
+      const chunk = withoutMessageId(next.value)
       if (chunk.type === 'error') throw new ModelError(chunk.errorText)
-      await writer.write(this.#answer.add(chunk))
+      this.#answer.add(chunk)
+      const encoded = revisions.encode(chunk)
+      if (encoded) await writer.write(pack(encoded))
     }
+    for (const revision of revisions.flush()) await writer.write(revision)
     return undefined
   }
 
@@ -154,7 +163,7 @@ export class Producer {
         return await this.#saveOnce(answer)
       } catch (error) {
         // The application has refused to load the chat, so it was deleted or has another owner now.
-        if (error instanceof Refusal) return
+        if (error instanceof Refusal && isFinalStatus(error.response.status)) return
         await new Promise((resolve) => setTimeout(resolve, delayMs))
       }
     }

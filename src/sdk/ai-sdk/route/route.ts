@@ -7,22 +7,24 @@ import type { UIMessage } from 'ai'
 import type { Bus } from '../../client/public.js'
 import { cancelStream } from '../../streams/write.js'
 import { findRunningTurn } from '../messages.js'
-import { type ChatState, chatChannel, claimLimits, type TurnResponse, turnChannel } from '../protocol.js'
-import { checkChatSize } from './chat-size.js'
-import { beginTurn, createStaleRefusal, markLost, toPrompt } from './history.js'
+import { chatChannel, type TurnResponse, turnChannel } from '../protocol.js'
+import { checkSdkVersion } from '../sdk-version.js'
+import { chatLimits, measureChat } from './chat-size.js'
+import { beginTurn, createStaleRefusal, markLost, withoutReplaced } from './history.js'
 import { checkUser, isChatId, maxChatIdLength } from './names.js'
 import { Notices } from './notices.js'
 import type { ChatContext, ChatRouteOptions, TurnContext } from './options.js'
-import { parseTurnRequest, requestLimits } from './parse-request.js'
+import { parseTurnRequest } from './parse-request.js'
 import { Producer } from './producer.js'
+import { toPrompt } from './prompt.js'
 import { createRefusal, Refusal } from './refusal.js'
+import { createJsonResponse, createOpenResponse } from './responses.js'
 import { ChatStore, type LoadedChat } from './store.js'
+import { formatUpdate } from './update.js'
+import { type Share, UserQuota, userLimits } from './user-quota.js'
 
 /** Handlers for one URL: GET returns a chat, POST starts a turn, and DELETE stops one. */
 export type ChatRoute = Record<'GET' | 'POST' | 'DELETE', (request: Request) => Promise<Response>>
-
-/** What one user may have in progress at one route. All users share the process, and the queues of its client. */
-export const userLimits = { requests: 50, turns: 20 }
 
 /** Everything that the route needs to serve one request. */
 interface Chat {
@@ -30,12 +32,14 @@ interface Chat {
   readonly bus: Bus
   readonly store: ChatStore
   readonly notices: Notices
+  /** What the request holds of its user's quota. */
+  readonly share: Share
 }
 
 /**
  * Creates the handlers of a chat route. They take and return standard requests and responses, and reject if one of the
- * application's functions throws before a turn is accepted. Throws TypeError if a required option is missing.
- * {@link ChatRouteOptions} says what each function must do.
+ * application's functions throws before a turn is accepted. Throws TypeError if a required option is missing, or if the
+ * package `ai` does not have version 7. {@link ChatRouteOptions} says what each function must do.
  *
  * @example
  * ```ts
@@ -63,10 +67,18 @@ export const createChatRoute = <
 >(
   options: ChatRouteOptions<Message, Version>,
 ): ChatRoute => {
+  checkSdkVersion()
   for (const name of ['user', 'load', 'save', 'respond'] as const) {
     if (typeof options[name] !== 'function') throw new TypeError(`createChatRoute needs the function ${name}`)
   }
   if (!options.bus) throw new TypeError('createChatRoute needs a client as its option bus')
+  for (const name of ['browserTools', 'fileSchemes'] as const) {
+    if (!Array.isArray(options[name] ?? [])) throw new TypeError(`${name} must be a list of names`)
+  }
+  for (const name of ['maxRequestBytes', 'maxChatBytes'] as const) {
+    const isPositive = (options[name] ?? 1) > 0
+    if (!isPositive) throw new TypeError(`${name} must be a number above 0`)
+  }
 
   // The route passes the application's messages and versions through, and relies only on what all of them share.
   const route = new Route(options as unknown as ChatRouteOptions)
@@ -78,20 +90,35 @@ export const createChatRoute = <
 }
 
 class Route {
-  readonly #requests = new UserLimit(userLimits.requests, 'Too many requests at a time. Try again.')
-  readonly #turns = new UserLimit(userLimits.turns, 'Too many responses are running. Wait for one, or stop it.')
+  readonly #maxChatBytes: number
+  /** Requests have their own quota, so that running turns never keep a user from loading or stopping them. */
+  readonly #requests: UserQuota
+  readonly #turns: UserQuota
 
-  constructor(private readonly options: ChatRouteOptions) {}
+  constructor(private readonly options: ChatRouteOptions) {
+    this.#maxChatBytes = options.maxChatBytes ?? chatLimits.bytes
+    const bytes = userLimits.chats * this.#maxChatBytes
+    this.#requests = new UserQuota({
+      count: userLimits.requests,
+      bytes,
+      advice: 'Too many requests at a time. Try again.',
+    })
+    this.#turns = new UserQuota({
+      count: userLimits.turns,
+      bytes,
+      advice: 'Too many responses are running. Wait for one, or stop it.',
+    })
+  }
 
   /** Finds the request's user and chat, and passes them to the handler of its method. */
   async serve(request: Request, handle: (chat: Chat) => Promise<Response>): Promise<Response> {
     try {
       const context = await this.#identify(request)
-      const release = this.#requests.acquire(context.user)
+      const share = this.#requests.acquire(context.user)
       try {
-        return await handle(await this.#open(context))
+        return await handle(await this.#open(context, share))
       } finally {
-        release()
+        if (!share.awaitsUser) share.release()
       }
     } catch (error) {
       if (error instanceof Refusal) return error.response
@@ -110,26 +137,37 @@ class Route {
     throw createRefusal('bad_request', `The id of a chat must have ${rule}.`)
   }
 
-  async #open(context: ChatContext): Promise<Chat> {
+  async #open(context: ChatContext, share: Share): Promise<Chat> {
     const { options } = this
     const bus = typeof options.bus === 'function' ? await options.bus(context) : options.bus
     const notices = new Notices(bus, chatChannel(context.user, context.chatId))
-    return { context, bus, notices, store: new ChatStore(options, context) }
+    return { context, bus, notices, share, store: new ChatStore(options, context) }
   }
 
-  /** Responds with the saved chat, or with 204 if the tab already has its version. */
+  /** Loads the chat within its user's quota. Until its size is known, it counts as the largest chat. */
+  async #load({ store, share }: Chat): Promise<LoadedChat> {
+    await share.reserve(this.#maxChatBytes)
+    const loaded = await store.load()
+    share.resize(measureChat(loaded.messages))
+    return loaded
+  }
+
+  /** Responds with the saved messages that the tab lacks, or with 204 if it already has the chat's version. */
   async get(chat: Chat): Promise<Response> {
     const { version, messages } = await this.#loadWithoutDeadClaim(chat)
-    const headers = { 'cache-control': 'no-store' }
-    const known = new URL(chat.context.request.url).searchParams.get('version')
-    if (known === JSON.stringify(version)) return new Response(null, { status: 204, headers })
-    const state: ChatState = { channel: chat.notices.channel, version, messages }
-    return Response.json(state, { headers })
+    const query = new URL(chat.context.request.url).searchParams
+    if (query.get('version') === JSON.stringify(version))
+      return new Response(null, { status: 204, headers: { 'cache-control': 'no-store' } })
+
+    const known = new Set(query.get('digests')?.split('.'))
+    const json = formatUpdate({ channel: chat.notices.channel, version }, withoutReplaced(messages), known)
+    return createJsonResponse(json, chat.share)
   }
 
   /** Loads the chat. If the producer of its running turn has died, first saves that turn as lost. */
-  async #loadWithoutDeadClaim({ store, notices }: Chat): Promise<LoadedChat> {
-    const loaded = await store.load()
+  async #loadWithoutDeadClaim(chat: Chat): Promise<LoadedChat> {
+    const { store, notices } = chat
+    const loaded = await this.#load(chat)
     const running = findRunningTurn(loaded.messages)
     if (!running) return loaded
     const isDead = await notices.isDead(running.turn)
@@ -142,23 +180,25 @@ class Route {
 
   /** Starts a turn, and responds as soon as it is saved. The turn goes on in the background. */
   async post(chat: Chat): Promise<Response> {
-    const release = this.#turns.acquire(chat.context.user)
+    const turnShare = this.#turns.acquire(chat.context.user)
     let end = (): void => {}
     const ended = new Promise<void>((resolve) => {
       end = resolve
-    }).then(release)
+    }).then(() => turnShare.release())
 
     try {
       // If `waitUntil` throws, that happens before anything is saved, and before the model is called.
       this.#waitUntil(ended)
-      const { producer, context, response } = await this.#accept(chat)
+      const { producer, context, response } = await this.#accept(chat, turnShare)
       const respond = async (signal: AbortSignal) => {
         // The application gets a copy, so that its changes to the prompt do not reach the saved answer.
         const messages = structuredClone(context.messages)
         return await this.options.respond({ ...context, messages, signal })
       }
       producer.run(respond).catch(this.#report).finally(end)
-      return this.options.keepOpen ? createOpenResponse(response, ended) : Response.json(response)
+      const json = JSON.stringify(response)
+      if (this.options.keepOpen) return createOpenResponse(json, chat.share, ended)
+      return createJsonResponse(json, chat.share)
     } catch (error) {
       end()
       throw error
@@ -166,21 +206,25 @@ class Route {
   }
 
   /** Checks a tab's change against the saved chat, and saves it with the claim of a new turn. */
-  async #accept({ context: chatContext, bus, store, notices }: Chat) {
-    const { maxRequestBytes = requestLimits.bytes, authorize } = this.options
-    const { version, change, body = {} } = await parseTurnRequest(chatContext.request, maxRequestBytes)
+  async #accept(chat: Chat, turnShare: Share) {
+    const { context: chatContext, bus, store, notices } = chat
+    const { authorize, browserTools = [] } = this.options
+    const { version, change, body = {} } = await parseTurnRequest(chatContext.request, this.options)
 
-    const loaded = await store.load()
-    const start = beginTurn(loaded.messages, change, {
-      id: crypto.randomUUID(),
-      status: 'running',
-      startedMs: Date.now(),
-    })
+    const loaded = await this.#load(chat)
+    const turn = { id: crypto.randomUUID(), status: 'running', startedMs: Date.now() } as const
+    const start = beginTurn(loaded.messages, change, turn, browserTools)
     if (version !== loaded.version) throw createStaleRefusal()
 
-    checkChatSize(start.messages)
+    // An edit may shorten a chat that is too long. But an edit that fails deletes nothing, so the rest has a limit too.
+    const history = withoutReplaced(start.messages)
+    const savedBytes = measureChat(start.messages)
+    const isTooLong =
+      measureChat(history) > this.#maxChatBytes || savedBytes > chatLimits.withReplaced * this.#maxChatBytes
+    if (isTooLong) throw createRefusal('too_large', 'This chat is too long. Start a new one.')
+    turnShare.take(savedBytes)
 
-    const context: TurnContext = { ...chatContext, change, body, messages: toPrompt(start.messages) }
+    const context: TurnContext = { ...chatContext, change, body, messages: toPrompt(history) }
     const refused = await authorize?.(context)
     if (refused instanceof Response) throw new Refusal(refused)
 
@@ -200,9 +244,10 @@ class Route {
   }
 
   /** Tells the producer of a running turn to stop. Other turns are ignored, so that requests cannot create channels. */
-  async stop({ context, bus, store, notices }: Chat): Promise<Response> {
+  async stop(chat: Chat): Promise<Response> {
+    const { context, bus, notices } = chat
     const wanted = new URL(context.request.url).searchParams.get('turn')
-    const { messages } = await store.load()
+    const { messages } = await this.#load(chat)
     const running = findRunningTurn(messages)
     if (running && running.turn.id === wanted) {
       await cancelStream(bus, turnChannel(notices.channel, wanted)).catch((error) => {
@@ -222,57 +267,4 @@ class Route {
       console.error(failure)
     }
   }
-}
-
-/** Counts what each user has in progress. */
-class UserLimit {
-  readonly #counts = new Map<string, number>()
-
-  constructor(
-    private readonly max: number,
-    private readonly advice: string,
-  ) {}
-
-  /** Counts one more, and returns the function that ends it. Throws `Refusal` if the user is at the limit. */
-  acquire(user: string): () => void {
-    const count = this.#counts.get(user) ?? 0
-    if (count >= this.max) throw createRefusal('too_many_requests', this.advice)
-    this.#counts.set(user, count + 1)
-    return () => {
-      const remaining = (this.#counts.get(user) ?? 0) - 1
-      if (remaining > 0) this.#counts.set(user, remaining)
-      else this.#counts.delete(user)
-    }
-  }
-}
-
-/**
- * Returns a response whose first line is the JSON of `body`. Empty lines follow until `ended`, so no proxy closes it.
- */
-const createOpenResponse = (body: TurnResponse, ended: Promise<void>): Response => {
-  const encoder = new TextEncoder()
-  let timer: ReturnType<typeof setInterval> | undefined
-  let isCancelled = false
-  const stream = new ReadableStream<Uint8Array>({
-    start(controller) {
-      controller.enqueue(encoder.encode(`${JSON.stringify(body)}\n`))
-      timer = setInterval(() => controller.enqueue(encoder.encode('\n')), claimLimits.heartbeatMs)
-      void ended.then(() => {
-        clearInterval(timer)
-        if (!isCancelled) controller.close()
-      })
-    },
-    cancel() {
-      isCancelled = true
-      clearInterval(timer)
-    },
-  })
-
-  // Proxies and runtimes neither compress nor buffer this content type, so the first line arrives immediately.
-  const headers = {
-    'content-type': 'text/event-stream',
-    'cache-control': 'no-store, no-transform',
-    'x-accel-buffering': 'no',
-  }
-  return new Response(stream, { headers })
 }

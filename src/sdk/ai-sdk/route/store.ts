@@ -31,6 +31,8 @@ export class ChatStore {
     const hasVersion = typeof chat.version === 'string' || typeof chat.version === 'number'
     if (!Array.isArray(chat.messages) || !hasVersion)
       throw new TypeError('load must return { messages, version }, with a string or a number as the version')
+    if (!chat.messages.every((message) => Array.isArray(message?.parts)))
+      throw new TypeError('load has returned a message without parts: convert chats that AI SDK 4 has saved')
     return chat
   }
 

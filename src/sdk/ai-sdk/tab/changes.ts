@@ -1,34 +1,68 @@
-// Compares the messages that a tab shows with the saved ones, to find what the user has added.
+// Compares the messages that a tab shows with the saved ones, to find what the user has changed.
 import type { UIMessage } from 'ai'
-import { getTurn, isToolPart, type Part } from '../messages.js'
+import { getTurn, hasSameContent, isOpenCall, isSameJson, isToolPart, type Part } from '../messages.js'
 import type { ChatChange, ToolResult } from '../protocol.js'
 
 /** What the SDK passes to a transport when the user sends something. */
 export interface SdkRequest {
   readonly messages: readonly UIMessage[]
   readonly trigger: 'submit-message' | 'regenerate-message'
-  readonly messageId: string | undefined
 }
 
-/** Returns the change that the SDK wants to send, or undefined if the chat has no message to respond to. */
+/** What a tab has last shown, before the page could change it. */
+export interface ShownChat {
+  readonly messages: readonly UIMessage[]
+  /** The id of an answer that was still running. It follows `messages`, or is the last of them. */
+  readonly runningId: string | undefined
+}
+
+/**
+ * Returns the change that turns the saved messages into those of the request. Returns undefined if there is none,
+ * because the page has changed or removed an earlier message, or has added several.
+ */
 export const describeChange = (
-  { messages, trigger, messageId }: SdkRequest,
-  saved: readonly UIMessage[],
+  { messages, trigger }: SdkRequest,
+  allSaved: readonly UIMessage[],
+  shown: ShownChat,
 ): ChatChange | undefined => {
   const last = messages.at(-1)
   if (!last) return undefined
-  const savedLast = saved.find(({ id }) => id === last.id)
-  if (trigger === 'regenerate-message') {
-    const question = messages.findLast(({ role }) => role === 'user')
-    return question && { type: 'regenerate', after: question.id }
+  // The tab has only the beginning of a running answer, or nothing of it.
+  const { runningId } = shown
+  const saved = allSaved.filter(({ id }) => id !== runningId || messages.some((message) => message.id === id))
+  const isSaved = (message: UIMessage, index: number): boolean => {
+    const other = saved[index]
+    if (other?.id !== message.id || other.role !== message.role) return false
+    // The route may have changed a message since it was shown, as by closing its calls.
+    const original = shown.messages[index]?.id === message.id ? shown.messages[index] : other
+    return message.id === runningId || hasSameParts(original, message)
   }
+  if (!messages.slice(0, -1).every(isSaved)) return undefined
 
-  if (last.role !== 'assistant') {
-    const isEdit = messageId === last.id && savedLast !== undefined
-    return { type: isEdit ? 'edit' : 'question', message: last }
+  const index = messages.length - 1
+  const replaced = saved[index]
+  if (last.role === 'assistant') {
+    const isContinuation = trigger === 'submit-message' && messages.length === saved.length && isSaved(last, index)
+    return isContinuation ? { type: 'continue', results: findResults(saved.at(-1), messages) } : undefined
   }
-  const results = savedLast?.parts.flatMap((part) => findResult(part, last)?.result ?? []) ?? []
-  return { type: 'continue', results }
+  if (replaced?.id === last.id && hasSameContent(replaced, last)) return { type: 'regenerate', after: last.id }
+  if (replaced) return { type: 'edit', replaces: replaced.id, message: last }
+
+  // An approved call runs only in a continuation, so a question closes it.
+  const results = findResults(saved.at(-1), messages).filter((result) => !('approved' in result && result.approved))
+  return { type: 'question', message: last, ...(results.length > 0 && { results }) }
+}
+
+/** True if a tab's message has the saved parts, apart from what the tab has done with open tool calls. */
+const hasSameParts = (saved: UIMessage, local: UIMessage): boolean =>
+  saved.parts.length === local.parts.length &&
+  saved.parts.every((part, index) => isOpenCall(part) || isSameJson(part, local.parts[index]))
+
+/** Returns the tab's results for the open tool calls of a saved message. */
+export const findResults = (saved: UIMessage | undefined, messages: readonly UIMessage[]): ToolResult[] => {
+  const local = messages.findLast(({ id }) => id === saved?.id)
+  if (!saved || !local) return []
+  return saved.parts.flatMap((part) => findResult(part, local)?.result ?? [])
 }
 
 /**

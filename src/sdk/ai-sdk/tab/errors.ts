@@ -3,11 +3,12 @@
 /**
  * - `stale`: the chat has changed, or another response is running. The tab has caught up, and the user may try again.
  * - `refused`: the route or the application has refused the request. `status` has the HTTP status.
+ * - `unsupported`: the page has changed the list of messages in a way that cannot be saved. The tab has undone that.
  * - `unreachable`: the route has not responded.
  * - `failed`, `lost`: the response is incomplete. See `TurnStatus`.
  * - `not_saved`: the backend could not save the answer.
  */
-export type ChatErrorCode = 'stale' | 'refused' | 'unreachable' | 'failed' | 'lost' | 'not_saved'
+export type ChatErrorCode = 'stale' | 'refused' | 'unsupported' | 'unreachable' | 'failed' | 'lost' | 'not_saved'
 
 /** An error of a chat. Its message is written for the user, and applications can rely on `code`. */
 export class ChatError extends Error {
@@ -24,6 +25,8 @@ export class ChatError extends Error {
     this.status = options?.status
   }
 }
+
+export const createLostError = (): ChatError => new ChatError('lost', 'The response was interrupted.')
 
 /** The SDK shows a request that ends with this error as stopped, and sends nothing automatically after it. */
 export const createAbortError = (): Error => new DOMException('the response was stopped', 'AbortError')

@@ -5,7 +5,7 @@ import type { Bus } from '../../client/public.js'
 import { readStream } from '../../streams/read.js'
 import { createUnpacker, type PackedChunk } from '../deltas.js'
 import type { RunningTurn } from '../messages.js'
-import { createAbortError } from './errors.js'
+import { ChatError, createAbortError, createLostError } from './errors.js'
 
 /**
  * How long to wait for each remaining chunk once the complete answer is saved. Those chunks may call browser tools. But
@@ -33,6 +33,9 @@ export class OwnTurn {
   readonly #outcome: Promise<Error | undefined>
   #settle = (_error: Error | undefined): void => {}
   #isOver = false
+  #isWithdrawn = false
+  /** What the stream has said about a response that did not complete. */
+  #streamError: Error | undefined
   #isAwaitingChunk = false
   #drainTimer: ReturnType<typeof setTimeout> | undefined
 
@@ -61,6 +64,15 @@ export class OwnTurn {
     else if (this.#isAwaitingChunk) this.#limitWait()
   }
 
+  /** Notes that the turn is over, and has left no message. Only the end of its stream can say why. */
+  endWithoutMessage(): void {
+    if (this.#isOver) return
+    this.#isWithdrawn = true
+    this.end(undefined)
+    // If the application has deleted the message, the stream goes on.
+    setTimeout(() => this.#reading.abort(), drainMs)
+  }
+
   /** Stops reading. The turn itself goes on. */
   release(): void {
     clearTimeout(this.#drainTimer)
@@ -69,14 +81,15 @@ export class OwnTurn {
   }
 
   async #pull(controller: ReadableStreamDefaultController<UIMessageChunk>): Promise<void> {
-    const packed = await this.#readChunk()
-    if (packed !== undefined) {
-      controller.enqueue(this.#unpack(packed))
-      return
+    for (let packed = await this.#readChunk(); packed !== undefined; packed = await this.#readChunk()) {
+      const chunk = this.#unpack(packed)
+      // At an error, the SDK would end its request before this tab shows what is saved.
+      if (chunk.type === 'error') this.#streamError = new ChatError('failed', chunk.errorText)
+      else if (!this.#isWithdrawn) return controller.enqueue(chunk)
     }
 
     if (!this.#isOver) this.listener.onStreamEnded()
-    const error = await this.#outcome
+    const error = (await this.#outcome) ?? this.#explainWithdrawal()
     this.hasEndedNormally = !error && this.#hasAllChunks
     this.release()
     if (error) throw error
@@ -85,12 +98,20 @@ export class OwnTurn {
     controller.close()
   }
 
+  #explainWithdrawal(): Error | undefined {
+    if (!this.#isWithdrawn) return undefined
+    return this.#streamError ?? (this.#hasAllChunks ? createAbortError() : createLostError())
+  }
+
   /** Returns the next chunk, or undefined if no more can be read. The saved chat makes up for any that are missing. */
   async #readChunk(): Promise<PackedChunk | undefined> {
     if (this.#reading.signal.aborted) return undefined
     this.#isAwaitingChunk = true
     if (this.#isOver) this.#limitWait()
-    const next = await this.#reader.read().catch(() => undefined)
+    const next = await this.#reader.read().catch((error) => {
+      if (error?.code === 'stream_cancelled') this.#streamError = createAbortError()
+      return undefined
+    })
     this.#isAwaitingChunk = false
     clearTimeout(this.#drainTimer)
     this.#hasAllChunks ||= next?.done === true

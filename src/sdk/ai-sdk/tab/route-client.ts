@@ -1,5 +1,5 @@
 // The HTTP requests of a tab to the chat route.
-import type { ChatState, TurnRequest, TurnResponse, Version } from '../protocol.js'
+import type { ChatState, ChatUpdate, TurnRequest, TurnResponse } from '../protocol.js'
 import { ChatError } from './errors.js'
 
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>
@@ -9,6 +9,16 @@ export type Fetch = (url: string, init: RequestInit) => Promise<Response>
  */
 export const requestTimeoutMs = 45_000
 
+/** A load names the digests of this many last messages, and of earlier ones at distances that double. */
+const recentDigests = 8
+
+const selectDigests = (digests: readonly string[]): string[] => {
+  const selected: string[] = []
+  for (let distance = 1; distance <= digests.length; distance += distance < recentDigests ? 1 : distance)
+    selected.push(digests.at(-distance) as string)
+  return selected
+}
+
 /** Every method rejects with `ChatError`. */
 export class RouteClient {
   constructor(
@@ -17,14 +27,22 @@ export class RouteClient {
     private readonly chatId: string,
   ) {}
 
-  /** Returns the saved chat, or undefined if its version is still `known`. */
-  load(known: Version | undefined): Promise<ChatState | undefined> {
-    const query = known === undefined ? {} : { version: JSON.stringify(known) }
+  /** Returns the saved chat. Downloads only what `known` lacks, and returns `known` itself if it is still current. */
+  load(known: ChatState | undefined): Promise<ChatState> {
+    const query = known
+      ? { version: JSON.stringify(known.version), digests: selectDigests(known.digests).join('.') }
+      : {}
     return this.#request(query, { method: 'GET' }, async (response) => {
-      if (response.status === 204) return undefined
-      const state = (await response.json()) as ChatState
-      if (!Array.isArray(state.messages)) throw new TypeError(`${this.api} is not a route of createChatRoute`)
-      return state
+      if (response.status === 204 && known) return known
+      const { channel, version, kept, messages, digests } = (await response.json()) as ChatUpdate
+      const isUpdate = Array.isArray(messages) && Array.isArray(digests) && kept <= (known?.messages.length ?? 0)
+      if (!isUpdate) throw new TypeError(`${this.api} is not a route of createChatRoute`)
+      return {
+        channel,
+        version,
+        messages: [...(known?.messages.slice(0, kept) ?? []), ...messages],
+        digests: [...(known?.digests.slice(0, kept) ?? []), ...digests],
+      }
     })
   }
 

@@ -2,7 +2,7 @@
 // after a reconnect or a gap, and once more when the notices have stopped.
 import type { Bus, BusEvent, Subscription, SubscriptionStatus } from '../../client/public.js'
 import { findRunningTurn } from '../messages.js'
-import { type ChatState, claimLimits, type Notice } from '../protocol.js'
+import { type ChatState, claimLimits, isFinalStatus, type Notice } from '../protocol.js'
 import { ChatError } from './errors.js'
 import type { RouteClient } from './route-client.js'
 
@@ -21,6 +21,8 @@ export const reloadLimits = {
 export interface SavedCopyListener {
   /** The copy has been loaded, and may have changed. */
   onLoaded(): void
+  /** The first load has failed, or later ones have failed for a while. They are repeated. */
+  onFailing(error: Error): void
   /** The producer of this turn could not save its answer. */
   onNotSaved(turn: string): void
   /** The copy will not stay current, because the route or the nodes refuse this user. */
@@ -30,6 +32,8 @@ export interface SavedCopyListener {
 export class SavedCopy {
   /** Undefined before the first load, after the route has refused one, and until a load shows this tab's new turn. */
   state: ChatState | undefined
+  /** The result of the latest load, also if it is outdated. The next load gets only what has changed since. */
+  #latest: ChatState | undefined
   /** Counts the calls of `invalidate`. A response is discarded if its request was sent before the latest call. */
   #generation = 0
   #loading: Promise<void> | undefined
@@ -82,8 +86,8 @@ export class SavedCopy {
       while (this.#needsLoad) {
         this.#needsLoad = false
         const generation = this.#generation
-        const changed = await this.route.load(this.state?.version)
-        if (generation === this.#generation) this.#onLoaded(changed)
+        const state = await this.route.load(this.#latest)
+        if (generation === this.#generation) this.#onLoaded(state)
       }
     } catch (error) {
       this.#onLoadFailed(error as Error)
@@ -93,12 +97,13 @@ export class SavedCopy {
     }
   }
 
-  #onLoaded(changed: ChatState | undefined): void {
-    this.state = changed ?? this.state
+  #onLoaded(state: ChatState): void {
+    this.state = state
+    this.#latest = state
     this.#retryMs = reloadLimits.retryMs.first
-    if (this.state && this.#isActive) {
-      this.#subscribe(this.state.channel)
-      const mustPoll = findRunningTurn(this.state.messages) !== undefined && this.#timer === undefined
+    if (this.#isActive) {
+      this.#subscribe(state.channel)
+      const mustPoll = findRunningTurn(state.messages) !== undefined && this.#timer === undefined
       if (mustPoll) this.#scheduleReload(reloadLimits.pollMs)
     }
     this.listener.onLoaded()
@@ -106,9 +111,9 @@ export class SavedCopy {
 
   #onLoadFailed(error: Error): void {
     const status = error instanceof ChatError ? error.status : undefined
-    const isFinal = status !== undefined && status < 500 && status !== 408 && status !== 429
-    if (isFinal) {
+    if (status !== undefined && isFinalStatus(status)) {
       this.state = undefined
+      this.#latest = undefined
       this.listener.onRefused(error)
       // The user may sign in again in another tab.
       if (status === 401) this.#scheduleReload(reloadLimits.retryMs.max)
@@ -117,6 +122,8 @@ export class SavedCopy {
     // The random factor spreads out the tabs that have failed together.
     this.#scheduleReload(this.#retryMs * (0.5 + Math.random() / 2))
     this.#retryMs = Math.min(2 * this.#retryMs, reloadLimits.retryMs.max)
+    // A tab that shows the chat hides a short outage, as during a deployment.
+    if (!this.#latest || this.#retryMs === reloadLimits.retryMs.max) this.listener.onFailing(error)
   }
 
   #scheduleReload(delayMs: number): void {

@@ -2,10 +2,10 @@
 // running, and what the user has just entered.
 import type { ChatStatus, UIMessage, UIMessageChunk } from 'ai'
 import type { Bus } from '../../client/public.js'
-import { findRunningTurn, getTurn, hasSameContent, type RunningTurn, withTurn } from '../messages.js'
-import { type ChatChange, type ChatState, type TurnResponse, turnChannel, type Version } from '../protocol.js'
-import { describeChange, type SdkRequest, withLocalResults } from './changes.js'
-import { ChatError, createAbortError } from './errors.js'
+import { copyJson, findRunningTurn, getTurn, hasSameContent, type RunningTurn, withTurn } from '../messages.js'
+import { type ChatState, type TurnResponse, turnChannel, type Version } from '../protocol.js'
+import { describeChange, findResults, type SdkRequest, type ShownChat, withLocalResults } from './changes.js'
+import { ChatError, createAbortError, createLostError } from './errors.js'
 import { OwnTurn } from './own-turn.js'
 import type { RouteClient } from './route-client.js'
 import { SavedCopy } from './saved-copy.js'
@@ -16,6 +16,7 @@ export interface SdkChat {
   messages: UIMessage[]
   readonly status: ChatStatus
   readonly error: Error | undefined
+  generateId(): string
   stop(): Promise<void>
   setStatus(state: { status: ChatStatus; error?: Error | undefined }): void
 }
@@ -33,9 +34,31 @@ export interface SendRequest extends SdkRequest {
 export const repeatStopMs = 10_000
 
 /** What the user sees, as far as a change depends on it. The version is undefined until the saved chat is shown. */
-interface VisibleState {
+interface VisibleState extends ShownChat {
   readonly version: Version | undefined
-  readonly lastId: string | undefined
+}
+
+/** The situation in which the user has sent something. It may have changed by the time that request is at the front. */
+interface SendMoment {
+  readonly shown: VisibleState
+  readonly followsStop: boolean
+  /** True if the request's last message is one that the user has just entered or edited. */
+  readonly isEntered: boolean
+}
+
+const toVisibleState = (version: Version | undefined, messages: readonly UIMessage[]): VisibleState => ({
+  version,
+  messages,
+  runningId: findRunningTurn(messages)?.message.id,
+})
+
+const getLastId = ({ messages, runningId }: VisibleState): string | undefined => runningId ?? messages.at(-1)?.id
+
+export interface TabListener {
+  /** The route has not saved this message of the user. */
+  onUnsent(message: UIMessage): void
+  /** The first load has succeeded or failed. */
+  onLoadEnd(): void
 }
 
 export class Tab {
@@ -48,6 +71,8 @@ export class Tab {
   #queue: Promise<unknown> = Promise.resolve()
   /** The number of sends that the route has not responded to. Meanwhile the chat shows the user's change. */
   #sending = 0
+  /** The messages that the user has entered since the last rendering. */
+  #entered: UIMessage[] = []
   #stops = 0
   #own: OwnTurn | undefined
   #watched: WatchedTurn | undefined
@@ -57,6 +82,9 @@ export class Tab {
   #showsStreaming = false
   /** True if the next rendering must drop the tab's tool results, because they will not be sent. */
   #dropsLocalResults = false
+  #isLoading = true
+  /** The error that the chat shows because it cannot be loaded. The next load that succeeds removes it. */
+  #loadError: Error | undefined
   /** Is called after each load, while a stop waits for the end of its turn. */
   #wakeStop = (): void => {}
 
@@ -64,11 +92,12 @@ export class Tab {
     readonly chat: SdkChat,
     private readonly bus: Bus,
     private readonly route: RouteClient,
-    private readonly onUnsent: (message: UIMessage) => void,
+    private readonly listener: TabListener,
   ) {
-    this.#visibleState = { version: undefined, lastId: chat.messages.at(-1)?.id }
+    this.#visibleState = toVisibleState(undefined, copyJson(chat.messages))
     this.#saved = new SavedCopy(bus, route, {
       onLoaded: () => this.#onLoaded(),
+      onFailing: (error) => this.#onFailing(error),
       onNotSaved: (turn) => this.#onNotSaved(turn),
       onRefused: (error) => this.#onRefused(error),
     })
@@ -99,23 +128,44 @@ export class Tab {
 
   /** Sends the user's change, and returns the chunks of the response. Rejects with `ChatError`. */
   async send(request: SendRequest): Promise<ReadableStream<UIMessageChunk>> {
-    // The SDK owns the status now, and goes on changing its array of messages.
+    // The SDK owns the status now, and goes on changing its messages.
     this.#showsStreaming = false
-    const frozen = { ...request, messages: [...request.messages] }
     const shown = this.#visibleState
+    const entered = this.#findEntered(request.messages, shown)
+    const frozen = { ...request, messages: copyJson(request.messages) }
+    if (entered) {
+      frozen.messages = frozen.messages.with(-1, entered)
+      this.#entered.push(entered)
+    }
     const followsStop = this.#stops > 0
 
     this.#sending++
     try {
-      return await this.#enqueue(() => this.#begin(frozen, shown, followsStop))
+      return await this.#enqueue(() => this.#begin(frozen, { shown, followsStop, isEntered: entered !== undefined }))
     } catch (error) {
       this.#dropsLocalResults = true
-      if (error instanceof ChatError) await this.#catchUp(frozen, error)
+      if (error instanceof ChatError) await this.#catchUp(entered, error)
       throw error
     } finally {
       this.#sending--
+      // A change that has failed is undone before the page can build on it.
+      if (!this.#own) this.#renderMessages()
       this.renderSoon()
     }
+  }
+
+  /** Returns the message that the user has just entered or edited, if any. */
+  #findEntered(messages: readonly UIMessage[], shown: VisibleState): UIMessage | undefined {
+    const last = messages.at(-1)
+    if (last?.role !== 'user') return undefined
+    const original = [...shown.messages, ...this.#entered].find(({ id }) => id === last.id)
+    if (!original) return copyJson(last)
+    if (hasSameContent(original, last)) return undefined
+
+    // An edit needs an id of its own, because the original stays saved until the edit has an answer.
+    const edit = { ...last, id: this.chat.generateId() }
+    this.chat.messages = messages.with(-1, edit)
+    return copyJson(edit)
   }
 
   #enqueue<Result>(operation: () => Promise<Result>): Promise<Result> {
@@ -126,24 +176,31 @@ export class Tab {
 
   async #begin(
     request: SendRequest,
-    shown: VisibleState,
-    followsStop: boolean,
+    { shown, followsStop, isEntered }: SendMoment,
   ): Promise<ReadableStream<UIMessageChunk>> {
     const state = await this.#getCurrentState()
-    const change = describeChange(request, state.messages)
-    if (!change || this.#isRedundant(change, state)) throw createAbortError()
+    if (this.#isRedundant(request, state)) throw createAbortError()
+
+    // A question to a chat that shows nothing yet follows whatever is saved.
+    const isEarly = shown.version === undefined && getLastId(shown) === undefined && request.messages.length === 1
+    const messages = isEarly ? [...state.messages, ...request.messages] : request.messages
 
     // The user cannot have seen the current version just after opening the chat, or just after stopping its turn. It
     // stands in for the version on the screen if it ends with the same message.
-    const lastId = followsStop ? this.#visibleState.lastId : shown.lastId
+    const seen = followsStop ? this.#visibleState : shown
     const mayAdopt = shown.version === undefined || followsStop
-    const adopts = mayAdopt && state.messages.at(-1)?.id === lastId
-    const version = adopts ? state.version : shown.version
-    if (version === undefined) throw new ChatError('stale', 'The chat has changed in the meantime. Try again.')
+    const adopts = isEarly || (mayAdopt && state.messages.at(-1)?.id === getLastId(seen))
+    const isCurrent = shown.version === state.version
+    if (!isCurrent && !adopts) throw createStaleError()
+
+    const change = describeChange({ ...request, messages }, state.messages, seen)
+    if (!change) throw isCurrent ? new ChatError('unsupported', unsupportedText) : createStaleError()
+    // Only the request that has entered a message may add it. By now, it may have been handed back or deleted.
+    if ('message' in change && !isEntered) throw createStaleError()
 
     const body = request.body as Record<string, unknown> | undefined
-    const response = await this.route.begin({ version, change, body }, request.headers)
-    return this.#readOwnTurn(response, request.abortSignal)
+    const response = await this.route.begin({ version: state.version, change, body }, request.headers)
+    return this.#readOwnTurn(response, messages, request.abortSignal)
   }
 
   async #getCurrentState(): Promise<ChatState> {
@@ -155,18 +212,27 @@ export class Tab {
    * True for a continuation without results that must not be sent. The SDK asks for one whenever the last step has only
    * finished tool calls. That is right only in the tab that has begun the turn, and only if the turn is complete.
    */
-  #isRedundant(change: ChatChange, { messages }: ChatState): boolean {
-    if (change.type !== 'continue' || change.results.length > 0) return false
-    const last = messages.at(-1)
+  #isRedundant({ messages, trigger }: SendRequest, state: ChatState): boolean {
+    if (messages.length === 0) return true
+    const isContinuation = trigger === 'submit-message' && messages.at(-1)?.role === 'assistant'
+    if (!isContinuation) return false
+
+    const continued = state.messages.findLast(({ id }) => id === messages.at(-1)?.id)
+    if (findResults(continued, messages).length > 0) return false
+    const last = state.messages.at(-1)
     return last?.id !== this.#ownMessageId || getTurn(last) !== undefined
   }
 
-  #readOwnTurn({ channel, message }: TurnResponse, signal: AbortSignal | undefined): ReadableStream<UIMessageChunk> {
+  #readOwnTurn(
+    { channel, message }: TurnResponse,
+    sent: readonly UIMessage[],
+    signal: AbortSignal | undefined,
+  ): ReadableStream<UIMessageChunk> {
     const start = findRunningTurn([message])
     if (!start) throw new ChatError('refused', 'The server has not started a response.')
     this.#own?.end(createAbortError())
     this.#watch(undefined)
-    this.#visibleState = { version: undefined, lastId: message.id }
+    this.#visibleState = { version: undefined, messages: sent, runningId: message.id }
     this.#ownMessageId = message.id
 
     const own = new OwnTurn(this.bus, turnChannel(channel, start.turn.id), start, {
@@ -195,16 +261,17 @@ export class Tab {
   }
 
   /** Loads the chat after a send has failed, and hands the user's message back unless it was saved after all. */
-  async #catchUp({ messages, trigger }: SendRequest, error: ChatError): Promise<void> {
+  async #catchUp(entered: UIMessage | undefined, error: ChatError): Promise<void> {
     await this.#saved.reload().catch(() => {})
-    const message = messages.at(-1)
-    if (trigger !== 'submit-message' || message?.role !== 'user') return
+    // Without the saved chat, no rendering would undo the change.
+    if (!this.#saved.state) this.chat.messages = copyJson([...this.#visibleState.messages])
+    if (!entered) return
 
-    const stored = this.#saved.state?.messages.find(({ id }) => id === message.id)
-    const wasSaved = error.code !== 'stale' && stored !== undefined && hasSameContent(stored, message)
+    const isStored = this.#saved.state?.messages.some(({ id }) => id === entered.id)
     // Only the route's response was lost, so the tab watches the turn, and the user needs no error.
-    if (wasSaved) throw createAbortError()
-    this.onUnsent(message)
+    if (isStored && error.code !== 'stale') throw createAbortError()
+    this.#entered = this.#entered.filter((message) => message !== entered)
+    this.listener.onUnsent(entered)
   }
 
   /**
@@ -262,8 +329,34 @@ export class Tab {
 
   #onLoaded(): void {
     if (this.#own) this.#checkOwnTurn(this.#own, this.#saved.state?.messages ?? [])
+    this.#clearLoadError()
     this.#render()
+    this.#endLoading()
     this.#wakeStop()
+  }
+
+  /** Shows that the chat cannot be loaded, unless it shows another error. A running turn goes on. */
+  #onFailing(error: Error): void {
+    const { chat } = this
+    // A send reports its own failure.
+    if (this.#sending === 0 && !chat.error) {
+      this.#loadError = error
+      chat.setStatus({ status: chat.status === 'ready' ? 'error' : chat.status, error })
+    }
+    this.#endLoading()
+  }
+
+  #clearLoadError(): void {
+    const { chat } = this
+    const showsLoadError = chat.error !== undefined && chat.error === this.#loadError
+    if (showsLoadError) chat.setStatus({ status: chat.status === 'error' ? 'ready' : chat.status, error: undefined })
+    this.#loadError = undefined
+  }
+
+  #endLoading(): void {
+    if (!this.#isLoading) return
+    this.#isLoading = false
+    this.listener.onLoadEnd()
   }
 
   /** Ends the SDK's request if the saved chat shows that its turn is over, or that the application has intervened. */
@@ -274,8 +367,10 @@ export class Tab {
     const turn = getTurn(message)
     const isSameTurn = turn?.id === own.start.turn.id
     if (message && !turn) own.end(undefined)
-    else if (isSameTurn && turn.status === 'failed') own.end(new ChatError('failed', turn.errorText ?? lostText))
-    else if (isSameTurn && turn.status === 'lost') own.end(new ChatError('lost', lostText))
+    else if (!message && own.start.turn.replaces) own.endWithoutMessage()
+    else if (isSameTurn && turn.status === 'failed')
+      own.end(new ChatError('failed', turn.errorText ?? createLostError().message))
+    else if (isSameTurn && turn.status === 'lost') own.end(createLostError())
     else own.end(createAbortError())
   }
 
@@ -290,6 +385,9 @@ export class Tab {
     this.#watch(undefined)
     this.#showsStreaming = false
     this.#fail(error)
+    // A load that succeeds ends a refusal of the route, but not one of the nodes.
+    if (error instanceof ChatError) this.#loadError = error
+    this.#endLoading()
   }
 
   /** Shows an error in the chat. */
@@ -333,24 +431,33 @@ export class Tab {
     if (!state || this.#sending > 0) return
 
     const last = state.messages.at(-1)
-    this.chat.messages = state.messages.map((message) => this.#toVisibleMessage(message, message === last))
+    const current = this.chat.messages
+    const byId = new Map(current.map((message) => [message.id, message]))
+    const next = state.messages.map((saved) => {
+      const local = byId.get(saved.id)
+      const visible = this.#toVisibleMessage(saved, local, saved === last)
+      // An unchanged message keeps its identity. The chat gets copies, because the SDK and the page may change them.
+      return local?.role === visible.role && hasSameContent(local, visible) ? local : copyJson(visible)
+    })
+    const hasChanged = next.length !== current.length || next.some((message, index) => message !== current[index])
+    if (hasChanged) this.chat.messages = next
+
     // The SDK sends no decision that the user makes during a turn that it does not read. The user must decide again.
     this.#dropsLocalResults = !this.#own && getTurn(last)?.status === 'running'
-    this.#visibleState = { version: state.version, lastId: last?.id }
+    this.#visibleState = toVisibleState(state.version, state.messages)
+    this.#entered = []
   }
 
   /** Returns what the chat shows in the place of a saved message. */
-  #toVisibleMessage(saved: UIMessage, isLast: boolean): UIMessage {
+  #toVisibleMessage(saved: UIMessage, local: UIMessage | undefined, isLast: boolean): UIMessage {
     if (saved.id === this.#watched?.message.id) return this.#watched.message
     const isOwn = saved.id === this.#own?.start.message.id
     const isRunning = getTurn(saved)?.status === 'running'
     if (!isOwn && !isRunning && !isLast) return saved
 
-    // The SDK may change the last message in place, so it gets a copy.
-    const local = this.chat.messages.findLast(({ id }) => id === saved.id)
     const isBeingStopped = isRunning && this.#stops > 0
-    if (isOwn || isBeingStopped) return local ?? withTurn(structuredClone(saved), undefined)
-    return withLocalResults(structuredClone(saved), this.#dropsLocalResults ? undefined : local)
+    if (isOwn || isBeingStopped) return local ?? withTurn(saved, undefined)
+    return withLocalResults(saved, this.#dropsLocalResults ? undefined : local)
   }
 
   #renderStatus(): void {
@@ -362,4 +469,7 @@ export class Tab {
   }
 }
 
-const lostText = 'The response was interrupted.'
+const createStaleError = (): ChatError =>
+  new ChatError('stale', 'The chat has changed in the meantime. Check it, and try again.')
+
+const unsupportedText = 'This change to earlier messages cannot be saved. Edit a question, or ask a new one.'

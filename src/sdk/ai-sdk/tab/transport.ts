@@ -1,6 +1,7 @@
 // The browser's side of a chat: a `ChatTransport` for the AI SDK, which also keeps its chat object current.
 import type { ChatTransport, UIMessage, UIMessageChunk } from 'ai'
 import type { Bus } from '../../client/public.js'
+import { checkSdkVersion } from '../sdk-version.js'
 import { RouteClient } from './route-client.js'
 import { type SdkChat, Tab } from './tab.js'
 
@@ -16,19 +17,22 @@ export interface ChatTransportOptions<Message extends UIMessage = UIMessage> {
    * that message, so put its text back into the input field.
    */
   readonly onUnsent?: ((message: Message) => void) | undefined
+  /** Is called once, when the first load has ended. The chat then has its saved messages, or an error. */
+  readonly onLoadEnd?: (() => void) | undefined
 }
 
 /**
  * Connects one `Chat` object of the AI SDK to a route of `createChatRoute`. Pass the transport to the chat, and the
- * chat to {@link CarillonChatTransport.follow}. In React, `useCarillonChat` of `carillon/ai-sdk/react` does both.
+ * chat to {@link CarillonChatTransport.follow}. In React and Vue, `useCarillonChat` does both. Throws TypeError
+ * without `bus`, or if the package `ai` does not have version 7.
  *
  * @example
  * ```ts
- * import { Chat } from '@ai-sdk/vue'
+ * import { Chat } from '@ai-sdk/react'
  * import { CarillonChatTransport } from 'carillon/ai-sdk'
  *
  * const transport = new CarillonChatTransport({ bus })
- * const chat = new Chat({ id: 'support', transport })
+ * const chat = new Chat({ id: crypto.randomUUID(), transport })
  * const unfollow = transport.follow(chat)
  * await chat.sendMessage({ text: 'What is a carillon?' })
  * // Later, when the user leaves the chat:
@@ -40,6 +44,7 @@ export class CarillonChatTransport<Message extends UIMessage = UIMessage> implem
   #tab: Tab | undefined
 
   constructor(options: ChatTransportOptions<Message>) {
+    checkSdkVersion()
     if (!options?.bus) throw new TypeError('CarillonChatTransport needs a client as its option bus')
     this.#options = options
   }
@@ -51,16 +56,21 @@ export class CarillonChatTransport<Message extends UIMessage = UIMessage> implem
 
   /**
    * Loads the saved messages into the chat, and keeps them current, including the responses that other tabs request.
-   * Returns the function that stops following, which never stops a response. Throws TypeError for a second chat.
+   * Returns the function that stops following, which never stops a response. Throws TypeError for a second chat,
+   * and for a chat of another major version of the SDK that lacks what this transport needs.
    */
   follow(chat: { readonly id: string; messages: Message[]; stop(): Promise<void> }): () => void {
     const sdkChat = chat as unknown as SdkChat
+    if (typeof sdkChat.setStatus !== 'function') throw new TypeError('follow needs a Chat object of AI SDK 7')
     if (this.#tab && this.#tab.chat !== sdkChat) throw new TypeError('create one CarillonChatTransport for each chat')
 
-    const { bus, api = '/api/chat', onUnsent } = this.#options
+    const { bus, api = '/api/chat', onUnsent, onLoadEnd } = this.#options
     const fetch = (url: string, init: RequestInit) => (this.#options.fetch ?? globalThis.fetch)(url, init)
     const route = new RouteClient(api, fetch, chat.id)
-    this.#tab ??= new Tab(sdkChat, bus, route, (message) => onUnsent?.(message as Message))
+    this.#tab ??= new Tab(sdkChat, bus, route, {
+      onUnsent: (message) => onUnsent?.(message as Message),
+      onLoadEnd: () => onLoadEnd?.(),
+    })
     return this.#tab.follow()
   }
 

@@ -11,12 +11,18 @@ import {
 import type { ChatState } from '../../../../src/sdk/ai-sdk/protocol.js'
 import { clientAt, jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { startNode } from '../../../support/test-nodes.js'
+import { until } from '../../../support/until.js'
 
 export const question = (id: string, text = 'Hello'): UIMessage => ({
   id,
   role: 'user',
   parts: [{ type: 'text', text }],
 })
+
+export const answer = (id: string, text = 'Hi'): UIMessage => ({ ...question(id, text), role: 'assistant' })
+
+export const textsOf = (messages: readonly UIMessage[] = []): string[] =>
+  messages.map(({ parts }) => parts.map((part) => (part.type === 'text' ? part.text : '')).join(''))
 
 export const streamOf = (chunks: readonly UIMessageChunk[]): ReadableStream<UIMessageChunk> =>
   new ReadableStream({
@@ -86,20 +92,29 @@ export const startApp = async (t: Test, options: Partial<ChatRouteOptions> = {})
 
   /** Opens the chat `c` as Ann. */
   const openTab = (init: Partial<ConstructorParameters<typeof Chat<UIMessage>>[0]> = {}) => {
+    /** The bodies of the responses to GET. */
+    const downloads: string[] = []
+    const loading = { hasEnded: false }
     const unsent: UIMessage[] = []
     const transport = new CarillonChatTransport({
       bus: clientAt(t, node, { sub: 'ann', subscribe: 'response:ann:*' }),
       api: 'http://app/chat?v=1',
-      fetch: (url, init) => {
+      fetch: async (url, init) => {
         const headers = new Headers(init.headers)
         headers.set('user', 'ann')
-        return route[init.method as keyof ChatRoute](new Request(url, { ...init, headers }))
+        const response = await route[init.method as keyof ChatRoute](new Request(url, { ...init, headers }))
+        if (init.method === 'GET') downloads.push(await response.clone().text())
+        return response
+      },
+      onLoadEnd: () => {
+        loading.hasEnded = true
       },
       onUnsent: (message) => unsent.push(message),
     })
     const chat = new Chat<UIMessage>({ id: 'c', transport, ...init })
     t.teardown(transport.follow(chat))
-    return { chat, transport, unsent }
+    const loaded = () => until('the first load has ended', () => loading.hasEnded)
+    return { chat, transport, unsent, downloads, loaded }
   }
 
   const settled = async (): Promise<void> => void (await Promise.all(turns))

@@ -8,7 +8,7 @@ import type { TurnResponse } from '../../../../src/sdk/ai-sdk/protocol.js'
 import { chatLimits } from '../../../../src/sdk/ai-sdk/route/chat-size.js'
 import { maxChatIdLength } from '../../../../src/sdk/ai-sdk/route/names.js'
 import { requestLimits } from '../../../../src/sdk/ai-sdk/route/parse-request.js'
-import { userLimits } from '../../../../src/sdk/ai-sdk/route/route.js'
+import { userLimits } from '../../../../src/sdk/ai-sdk/route/user-quota.js'
 import { type Bus, connect } from '../../../../src/sdk/client/index.js'
 import { clientAt, jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { until } from '../../../support/until.js'
@@ -21,6 +21,8 @@ const turnIdOf = async (response: Response) => getTurn(((await response.json()) 
 test('a bad request is refused, and neither saves nor publishes anything', async (t) => {
   const { bus, rows, request, post } = await startApp(t)
   t.throws(() => createChatRoute({ bus, user: () => 'ann' } as never), /needs the function load/)
+  await t.rejects(startApp(t, { browserTools: 'locate' as never }), /browserTools must be a list/)
+  await t.rejects(startApp(t, { maxChatBytes: Number.NaN }), /maxChatBytes must be/)
   await t.rejects(notifyChatChanged(bus, { user: 'ann', chatId: 'a:b' }), /chatId must be/)
   for (const method of ['GET', 'POST', 'DELETE'] as const) {
     t.equal((await request(method, '', 'id=c')).status, 401)
@@ -58,6 +60,8 @@ test('a bad request is refused, and neither saves nor publishes anything', async
     'a file with an object as its URL': withPart({ type: 'file', mediaType: 'image/png', url: { toString: 1 } }),
     'a text without text': withPart({ type: 'text' }),
     'deep nesting': withPart({ type: 'data-x', data: nested }),
+    'a file in a bucket': withPart({ type: 'file', mediaType: 'image/png', url: 'gs://bucket/a.png' }),
+    'an approval with a question': { ...ask(question('q')), results: [{ toolCallId: 'c', approved: true }] },
     'a result without a call': { type: 'continue', results: [{ approved: true }] },
   }
   for (const [name, change] of Object.entries(invalid)) t.equal((await post(change)).status, 400, name)
@@ -72,13 +76,13 @@ test('a bad request is refused, and neither saves nor publishes anything', async
 
 test('a chat that is too long takes no further question, but can be cut by an edit', async (t) => {
   const { rows, post, settled } = await startApp(t)
-  for (const data of ['x'.repeat(chatLimits.characters), Array.from({ length: chatLimits.values }, () => 0)]) {
+  for (const data of ['x'.repeat(chatLimits.bytes), Array(chatLimits.bytes / chatLimits.valueBytes).fill(0)]) {
     const answer = { id: 'a', role: 'assistant' as const, parts: [{ type: 'data-x' as const, data }] }
     rows.set('c', { owner: 'ann', version: 1, messages: [question('q'), answer] })
     t.equal((await post(ask(question('r')))).status, 413)
 
     const file = { type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(4_000_000)}==` }
-    t.equal((await post({ type: 'edit', message: { ...question('q'), parts: [file] } })).status, 200)
+    t.equal((await post({ type: 'edit', replaces: 'q', message: { ...question('e'), parts: [file] } })).status, 200)
     await settled()
   }
 })
@@ -127,7 +131,7 @@ test('a page sends only its decision, which is used once, and the input comes fr
   for (const change of [
     ask(question('q')),
     { type: 'regenerate', after: 'x' },
-    { type: 'edit', message: question('x') },
+    { type: 'edit', replaces: 'x', message: question('e') },
   ])
     t.equal((await post(change)).status, 409, change.type)
 
@@ -264,6 +268,10 @@ test("an application's wrong functions fail with advice, before the model is cal
   const cases = [
     [{ waitUntil }, /pass \(saved\) => ctx.waitUntil/],
     [{ load: () => ({ messages: [] }) }, /load must return/],
+    [
+      { load: () => ({ messages: [{ id: 'm', role: 'user', content: 'Hi' }], version: 1 }) },
+      /convert chats that AI SDK 4/,
+    ],
     [{ save: () => undefined }, /save must return true/],
   ] as const
   for (const [options, advice] of cases) {

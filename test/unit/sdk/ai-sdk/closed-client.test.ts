@@ -6,11 +6,12 @@ import { ClosedError, connect } from '../../../../src/sdk/client/index.js'
 test('a tab whose client is closed shows the chat and an error, instead of loading it again and again', async (t) => {
   const bus = connect({ servers: ['http://127.0.0.1:2'] })
   await bus.close()
-  const state = { channel: 'response:ann:support', version: 1, messages: [] }
+  const state = { channel: 'response:ann:support', version: 1, kept: 0, messages: [], digests: [] }
   const route = new RouteClient('/api/chat', () => Promise.resolve(Response.json(state)), 'support')
   const events: unknown[] = []
   const copy = new SavedCopy(bus, route, {
     onLoaded: () => events.push('loaded'),
+    onFailing: () => {},
     onNotSaved: () => {},
     onRefused: (error) => events.push(error instanceof ClosedError ? 'closed' : error),
   })

@@ -1,0 +1,97 @@
+// What the model gets of a chat's history. That is what the user sees, except for what a turn that went wrong has left
+// behind and a provider may refuse. It would otherwise be part of every later prompt, and break the chat for good.
+import type { UIMessage } from 'ai'
+import { hasOutput, isToolPart, type Part, turnStatusOf, withTurn } from '../messages.js'
+
+/** The longest text or tool output of a failed turn that later prompts repeat. A longer one may be why it failed. */
+export const maxFailedCharacters = 100_000
+
+/** The model reads these texts in the place of what is left out. */
+export const omissionTexts = {
+  file: (name: string): string => `[The attached file ${name} is left out, because the request with it has failed.]`,
+  text: '[The rest of this text is left out, because the request with it has failed.]',
+  output: 'The tool has run, but its output is left out, because it is long and the request with it has failed.',
+}
+
+/** Returns the messages for the model. They have no parts for turns, and no empty answers. */
+export const toPrompt = (messages: readonly UIMessage[]): UIMessage[] => {
+  const rejected = findRejectedQuestions(messages)
+  const toPromptMessage = (message: UIMessage): UIMessage => {
+    if (rejected.has(message)) return { ...message, parts: message.parts.flatMap(reduceQuestionPart) }
+    return message.role === 'assistant' ? repairAnswer(message) : message
+  }
+  return messages.map(toPromptMessage).filter(({ parts }) => parts.some(({ type }) => type !== 'step-start'))
+}
+
+/** Returns the questions that were in a prompt that has failed, before any model had begun to respond to them. */
+const findRejectedQuestions = (messages: readonly UIMessage[]): ReadonlySet<UIMessage> => {
+  const rejected = new Set<UIMessage>()
+  let unanswered: UIMessage[] = []
+  for (const message of messages) {
+    if (message.role === 'user') unanswered.push(message)
+    if (message.role !== 'assistant') continue
+
+    const status = turnStatusOf(message)
+    const hasResponded = status === 'complete' || hasOutput(message) || message.parts.some(isReasoning)
+    if (hasResponded) unanswered = []
+    if (status === 'failed') for (const question of unanswered.splice(0)) rejected.add(question)
+  }
+  return rejected
+}
+
+/** Keeps only what every model accepts: text that is neither blank nor very long. */
+const reduceQuestionPart = (part: Part): Part | [] => {
+  if (part.type === 'file') {
+    const name = (part.filename ?? part.mediaType).slice(0, maxFileNameLength)
+    return { type: 'text', text: omissionTexts.file(name) }
+  }
+  if (part.type !== 'text' || part.text.trim() === '') return []
+  if (part.text.length <= maxFailedCharacters) return part
+  // A provider refuses half a character.
+  const start = part.text.slice(0, maxFailedCharacters).replace(/[\ud800-\udbff]$/, '')
+  return { type: 'text', text: `${start}\n${omissionTexts.text}` }
+}
+
+const maxFileNameLength = 255
+
+const repairAnswer = (message: UIMessage): UIMessage => {
+  const status = turnStatusOf(message)
+  let { parts } = withTurn(message, undefined)
+  if (status !== 'complete' && status !== 'running') parts = parts.flatMap(withoutProviderState)
+  if (status === 'failed') parts = parts.map(withoutLongOutput)
+  return { ...message, parts: withoutTrailingReasoning(parts) }
+}
+
+const isReasoning = ({ type }: Part): boolean => type === 'reasoning' || type === 'reasoning-file'
+
+/**
+ * Removes what refers to the provider's own record of a response. After an interruption, that record is incomplete or
+ * missing. Reasoning, custom parts and the provider's own tools mean nothing without it.
+ */
+const withoutProviderState = (part: Part): Part | [] => {
+  const needsRecord = isReasoning(part) || part.type === 'custom' || (isToolPart(part) && part.providerExecuted)
+  const isBlank = part.type === 'text' && part.text.trim() === ''
+  if (needsRecord || isBlank) return []
+  return Object.fromEntries(Object.entries(part).filter(([name]) => !providerFields.includes(name))) as Part
+}
+
+const providerFields = ['providerMetadata', 'callProviderMetadata', 'resultProviderMetadata']
+
+const withoutLongOutput = (part: Part): Part => {
+  if (!isToolPart(part) || part.state !== 'output-available') return part
+  const { output, ...call } = part
+  const isLong = JSON.stringify(output ?? null).length > maxFailedCharacters
+  return isLong ? ({ ...call, state: 'output-error', errorText: omissionTexts.output } as Part) : part
+}
+
+/** Removes reasoning that nothing follows in its step, as at the limit of tokens. Providers refuse it. */
+const withoutTrailingReasoning = (parts: readonly Part[]): Part[] => {
+  const kept: Part[] = []
+  let isFollowed = false
+  for (const part of parts.toReversed()) {
+    if (part.type === 'step-start') isFollowed = false
+    if (part.type === 'text' || part.type === 'file' || isToolPart(part)) isFollowed = true
+    if (isFollowed || !isReasoning(part)) kept.push(part)
+  }
+  return kept.reverse()
+}
