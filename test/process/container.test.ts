@@ -64,6 +64,18 @@ test('--memory-limit states a limit that the platform hides', async (t) => {
   for (const { capacity } of statuses) t.strictSame(capacity, statuses[0]?.capacity)
 })
 
+test('the limit of a parent cgroup lowers the defaults, but does not raise them', async (t) => {
+  const start = async (ownMib: number, parentMib: number): Promise<NodeStatus> => {
+    const limits = { CARILLON_TEST_CONTAINER_MIB: `${ownMib}`, CARILLON_TEST_PARENT_MIB: `${parentMib}` }
+    const node = await startProcess(t, [], { ...containerEnv(1024), ...limits })
+    return until('a status', () => node.status())
+  }
+  const [small, inSmall, inLarge] = await Promise.all([start(512, 0), start(0, 512), start(0, 4096)])
+  t.equal(retentionOf(inSmall), retentionOf(small))
+  t.equal(retentionOf(inLarge), 256)
+  t.equal(inLarge.capacity?.users, 10_800)
+})
+
 test('without a limit, and in an embedded node, the default is 256 MiB', async (t) => {
   const unlimited = await startProcess(t, [], { ...containerEnv(2048), CARILLON_TEST_CONTAINER_MIB: '0' })
   t.equal(retentionOf(await until('a status', () => unlimited.status())), 256)

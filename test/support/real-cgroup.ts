@@ -7,19 +7,18 @@ export const cgroupFolder = process.env['CARILLON_TEST_CGROUP']
 let count = 0
 
 export class RealCgroup {
-  /** The cgroup with the limit. The node runs in a child of it. */
   readonly #folder = `${cgroupFolder}/node-${process.pid}-${count++}`
 
   constructor(mib: number) {
-    mkdirSync(`${this.#folder}/child`, { recursive: true })
+    mkdirSync(this.#folder)
     writeFileSync(`${this.#folder}/memory.limit_in_bytes`, `${mib}M`)
     // Only a limit makes cgroup v1 count socket buffers. This one is too high to hold them back.
-    for (const path of ['', '/child']) writeFileSync(`${this.#folder}${path}/memory.kmem.tcp.limit_in_bytes`, '64G')
+    writeFileSync(`${this.#folder}/memory.kmem.tcp.limit_in_bytes`, '64G')
   }
 
   /** Calls `spawn`, whose new process then belongs to this cgroup from its start. */
   async spawnInside<Result>(spawn: () => Promise<Result>): Promise<Result> {
-    writeFileSync(`${this.#folder}/child/cgroup.procs`, `${process.pid}`)
+    writeFileSync(`${this.#folder}/cgroup.procs`, `${process.pid}`)
     try {
       return await spawn()
     } finally {

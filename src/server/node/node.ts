@@ -36,7 +36,7 @@ import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { type Capacity, MemoryBudget } from './memory-budget.js'
 import { Monitor } from './monitor.js'
-import { containerLimit, openFilesLimit, processMemory } from './process-memory.js'
+import { hasOwnLimit, openFilesLimit, processMemory } from './process-memory.js'
 import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
 import { WebhookSender } from './webhooks.js'
@@ -123,7 +123,7 @@ export class NodeRuntime implements NodeHandle {
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
 
-    const hasMemoryLimit = containerLimit(options.memoryLimit) !== undefined && !parts.isEmbedded
+    const hasMemoryLimit = hasOwnLimit(options.memoryLimit) && !parts.isEmbedded
     this.#budget = new MemoryBudget(limits, {
       ...processMemory(options.memoryLimit, role?.processes),
       openFiles: openFilesLimit(),

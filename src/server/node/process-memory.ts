@@ -55,13 +55,21 @@ export const listCgroupLimits = (read = tryRead): readonly number[] => {
   return texts.map(Number).filter((bytes) => bytes > 0)
 }
 
+/** Without a limit, the system reports 0, undefined or a huge number. */
+const isLimit = (bytes: number): boolean => bytes > 0 && bytes < totalmem()
+
+/**
+ * True if a memory limit was set for this process, so that it may fill it. The limit of a parent cgroup may be shared
+ * with other programs, as that of all pods of a host is.
+ */
+export const hasOwnLimit = (statedBytes: number): boolean => statedBytes > 0 || isLimit(process.constrainedMemory())
+
 /**
  * Returns the memory limit of this process's container or systemd unit in bytes, or undefined if there is none.
  * `statedBytes` is the option `--memory-limit`. The lowest limit applies.
  */
 export const containerLimit = (statedBytes = 0): number | undefined => {
-  // Without a limit, the system reports 0, undefined or a huge number.
-  const found = [process.constrainedMemory(), ...listCgroupLimits()].filter((bytes) => bytes > 0 && bytes < totalmem())
+  const found = [process.constrainedMemory(), ...listCgroupLimits()].filter(isLimit)
   const limits = statedBytes > 0 ? [...found, Math.min(statedBytes, totalmem())] : found
   return limits.length > 0 ? Math.min(...limits) : undefined
 }
