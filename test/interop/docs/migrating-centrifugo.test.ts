@@ -9,7 +9,7 @@ const jwtSecret = 'k'.repeat(32)
 
 /** The claims of each new token in the guide's diffs. All are for user 42. */
 const printed = [...read('docs/migrating/centrifugo.md').matchAll(/^\+(\{"sub".*)$/gm)].map(([, text = '']) => {
-  const { exp: _, ...claims } = JSON.parse(text)
+  const { iat: _, exp: __, ...claims } = JSON.parse(text)
   return claims
 })
 
