@@ -15,16 +15,19 @@ export const omissionTexts = {
 
 /** Returns the messages for the model. They have no parts for turns, and no empty answers. */
 export const toPrompt = (messages: readonly UIMessage[]): UIMessage[] => {
-  const rejected = findRejectedQuestions(messages)
+  const rejected = findRejected(messages)
   const toPromptMessage = (message: UIMessage): UIMessage => {
-    if (rejected.has(message)) return { ...message, parts: message.parts.flatMap(reduceQuestionPart) }
-    return message.role === 'assistant' ? repairAnswer(message) : message
+    if (message.role === 'assistant') return repairAnswer(message, rejected.has(message))
+    return rejected.has(message) ? { ...message, parts: message.parts.flatMap(reduceQuestionPart) } : message
   }
   return messages.map(toPromptMessage).filter(({ parts }) => parts.some(({ type }) => type !== 'step-start'))
 }
 
-/** Returns the questions that were in a prompt that has failed, before any model had begun to respond to them. */
-const findRejectedQuestions = (messages: readonly UIMessage[]): ReadonlySet<UIMessage> => {
+/**
+ * Returns the messages that were in a prompt that has failed, before any model had begun to respond to them. Those are
+ * questions, and the answer before them, which may end with results of tools.
+ */
+const findRejected = (messages: readonly UIMessage[]): ReadonlySet<UIMessage> => {
   const rejected = new Set<UIMessage>()
   let unanswered: UIMessage[] = []
   for (const message of messages) {
@@ -33,8 +36,8 @@ const findRejectedQuestions = (messages: readonly UIMessage[]): ReadonlySet<UIMe
 
     const status = turnStatusOf(message)
     const hasResponded = status === 'complete' || hasOutput(message) || message.parts.some(isReasoning)
-    if (hasResponded) unanswered = []
-    if (status === 'failed') for (const question of unanswered.splice(0)) rejected.add(question)
+    if (hasResponded) unanswered = [message]
+    if (status === 'failed') for (const each of unanswered.splice(0)) rejected.add(each)
   }
   return rejected
 }
@@ -46,19 +49,27 @@ const reduceQuestionPart = (part: Part): Part | [] => {
     return { type: 'text', text: omissionTexts.file(name) }
   }
   if (part.type !== 'text' || part.text.trim() === '') return []
-  if (part.text.length <= maxFailedCharacters) return part
+  return { ...part, text: shorten(part.text) }
+}
+
+const shorten = (text: string): string => {
+  if (text.length <= maxFailedCharacters) return text
   // A provider refuses half a character.
-  const start = part.text.slice(0, maxFailedCharacters).replace(/[\ud800-\udbff]$/, '')
-  return { type: 'text', text: `${start}\n${omissionTexts.text}` }
+  const start = text.slice(0, maxFailedCharacters).replace(/[\ud800-\udbff]$/, '')
+  return `${start}\n${omissionTexts.text}`
 }
 
 const maxFileNameLength = 255
 
-const repairAnswer = (message: UIMessage): UIMessage => {
+const repairAnswer = (message: UIMessage, isRejected: boolean): UIMessage => {
   const status = turnStatusOf(message)
   let { parts } = withTurn(message, undefined)
   if (status !== 'complete' && status !== 'running') parts = parts.flatMap(withoutProviderState)
-  if (status === 'failed') parts = parts.map(withoutLongOutput)
+  if (isRejected) {
+    // If only a later turn has failed, a model has accepted all results before the last step.
+    const start = status === 'failed' ? 0 : parts.findLastIndex(({ type }) => type === 'step-start')
+    parts = parts.map((part, index) => (index < start ? part : withoutLongResult(part)))
+  }
   return { ...message, parts: withoutTrailingReasoning(parts) }
 }
 
@@ -77,8 +88,12 @@ const withoutProviderState = (part: Part): Part | [] => {
 
 const providerFields = ['providerMetadata', 'callProviderMetadata', 'resultProviderMetadata']
 
-const withoutLongOutput = (part: Part): Part => {
-  if (!isToolPart(part) || part.state !== 'output-available') return part
+const withoutLongResult = (part: Part): Part => {
+  if (!isToolPart(part) || part.providerExecuted) return part
+  if (part.state === 'output-error') return { ...part, errorText: shorten(part.errorText) }
+  if (part.state === 'output-denied' && part.approval.reason)
+    return { ...part, approval: { ...part.approval, reason: shorten(part.approval.reason) } }
+  if (part.state !== 'output-available') return part
   const { output, ...call } = part
   const isLong = JSON.stringify(output ?? null).length > maxFailedCharacters
   return isLong ? ({ ...call, state: 'output-error', errorText: omissionTexts.output } as Part) : part
