@@ -20,7 +20,16 @@ export const toPrompt = (messages: readonly UIMessage[]): UIMessage[] => {
     if (message.role === 'assistant') return repairAnswer(message, rejected.has(message))
     return rejected.has(message) ? { ...message, parts: message.parts.flatMap(reduceQuestionPart) } : message
   }
-  return messages.map(toPromptMessage).filter(({ parts }) => parts.some(({ type }) => type !== 'step-start'))
+  const prompt = messages.map(toPromptMessage).filter(({ parts }) => parts.some(({ type }) => type !== 'step-start'))
+  return prompt.map((message) => ({ ...message, parts: toWellFormed(message.parts) as Part[] }))
+}
+
+/** Replaces each half of a character, as `slice` may leave it, in all texts of a JSON value. Providers refuse it. */
+const toWellFormed = (value: unknown): unknown => {
+  if (typeof value === 'string') return value.replace(/\p{Surrogate}/gu, '\ufffd')
+  if (Array.isArray(value)) return value.map(toWellFormed)
+  if (typeof value !== 'object' || value === null || value instanceof Date) return value
+  return Object.fromEntries(Object.entries(value).map(([key, field]) => [key, toWellFormed(field)]))
 }
 
 /**
@@ -54,9 +63,7 @@ const reduceQuestionPart = (part: Part): Part | [] => {
 
 const shorten = (text: string): string => {
   if (text.length <= maxFailedCharacters) return text
-  // A provider refuses half a character.
-  const start = text.slice(0, maxFailedCharacters).replace(/[\ud800-\udbff]$/, '')
-  return `${start}\n${omissionTexts.text}`
+  return `${text.slice(0, maxFailedCharacters)}\n${omissionTexts.text}`
 }
 
 const maxFileNameLength = 255

@@ -41,3 +41,26 @@ test('a long result that a model has read outlasts a later failure', (t) => {
   t.ok(hasLong([answer('complete', step, output), question(text('Go on')), answer('complete', reply), ...failedTurn()]))
   t.end()
 })
+
+test('no prompt has half a character', (t) => {
+  const half = '🔔'.slice(0, 1)
+  const file = { type: 'file', mediaType: 'text/csv', url: 'data:text/csv;base64,', filename: '🔔'.repeat(200) }
+  const histories = {
+    'a question': [question(text(half)), answer('failed')],
+    'a stopped answer': [answer('stopped', text(half))],
+    'an output that its tool has cut': [
+      answer('failed', call({ state: 'output-available', output: { page: [half] } })),
+    ],
+    'a text that is cut': [question(text(`x${'🔔'.repeat(maxFailedCharacters)}`)), answer('failed')],
+    'a file name that is cut': [question(file), answer('failed')],
+  }
+  // JSON has an escape sequence only for a surrogate without its partner.
+  for (const [name, history] of Object.entries(histories)) t.notMatch(JSON.stringify(toPrompt(history)), /\\ud/, name)
+
+  const whole = [
+    question(text('🔔')),
+    answer('complete', call({ state: 'output-available', output: [null, new Date(0)] })),
+  ]
+  t.strictSame(toPrompt(whole), whole)
+  t.end()
+})
