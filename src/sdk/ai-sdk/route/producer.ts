@@ -71,8 +71,16 @@ export class Producer {
     void this.#notify({ type: 'changed' })
   }
 
-  /** Generates the response and saves it. Resolves when the tabs have been told, and never rejects. */
+  /** Generates the response and saves it. Resolves when the tabs have been told. Rejects if the client is closed. */
   async run(respond: Respond): Promise<void> {
+    try {
+      await this.#run(respond)
+    } finally {
+      clearInterval(this.#heartbeats)
+    }
+  }
+
+  async #run(respond: Respond): Promise<void> {
     const { bus, notices, onError } = this.dependencies
     const turn = this.start.turn.id
     const stream = writeStream<PackedChunk>(bus, turnChannel(notices.channel, turn))

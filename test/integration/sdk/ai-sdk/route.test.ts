@@ -321,3 +321,22 @@ test('the channels of the erasure guide are all that a chat uses', async (t) => 
   for (const { channel } of messages) t.match(channel, /^(cancel:)?response:ann:/)
   t.notMatch(JSON.stringify(messages), 'secret', "the browser's input never reaches the nodes")
 })
+
+test('a turn whose client is closed as it begins leaves no timer that keeps the process running', async (t) => {
+  const started = t.capture(globalThis, 'setInterval', setInterval)
+  const cleared = t.capture(globalThis, 'clearInterval', clearInterval)
+  let heartbeats: NodeJS.Timeout | undefined
+  const app = await startApp(t, {
+    async save(): Promise<boolean> {
+      // Heartbeats begin just before the claim is saved.
+      heartbeats = Object(started().at(-1)).returned
+      await app.bus.close()
+      return true
+    },
+  })
+  t.teardown(() => clearInterval(heartbeats))
+  await app.post(ask(question('q')))
+  await app.settled()
+  t.match(app.errors, [{ name: 'ClosedError' }])
+  t.ok(heartbeats !== undefined && cleared().some(({ args }) => args[0] === heartbeats))
+})
