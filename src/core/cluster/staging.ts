@@ -138,6 +138,11 @@ export class Staging {
     return this.bytes > maxRetained + windowLimits.most
   }
 
+  /** True if the staged messages have exceeded their share of the limit on retained messages. */
+  get hasOverflowed(): boolean {
+    return [...this.#staged.values()].some(({ examined, from }) => examined.message > from)
+  }
+
   /** True if every staged publish batch has arrived completely. */
   get hasWholeBatches(): boolean {
     return [...this.#staged.values()].every(({ log, batchEnd }) => batchEnd <= log.received)

@@ -323,7 +323,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
     // Stop serving clients when the buffer for copied records is full. Freeing the buffer means committing an
     // incomplete copy of the log, which clients must not see.
-    if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
+    if (this.staging.isFull || this.staging.hasOverflowed) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
     const result = this.receiver.onPage(from, { ...page, parts }, isCommitting)
     if (result === 'ignored') return
