@@ -17,6 +17,7 @@ import { startProcess, type TestProcess } from './node-processes.js'
 import { frame } from './raw-socket.js'
 import { cgroupFolder, RealCgroup } from './real-cgroup.js'
 import type { Reply } from './request.js'
+import { scratchFolder } from './scratch-folder.js'
 import { until } from './until.js'
 
 /** As in a real container, half of the memory may be heap. */
@@ -81,7 +82,7 @@ export class ContainerNode {
   }
 
   static async start(t: Test, { mib, hasTls, flags = [], limits, nodeOptions }: Setup): Promise<ContainerNode> {
-    const authority = hasTls ? new Authority(t.testdir(), 'ca') : undefined
+    const authority = hasTls ? new Authority(scratchFolder(), 'ca') : undefined
     const files = authority?.issue('node')
     const tlsFlags = files ? ['--tls-cert', files.cert, '--tls-key', files.key] : []
     const cgroup = cgroupFolder === undefined ? undefined : new RealCgroup(mib)
