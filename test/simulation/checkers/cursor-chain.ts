@@ -34,7 +34,7 @@ export interface RunFacts {
   readonly wasPartitionedSince: (ms: number) => boolean
   /** True if messages may have been lost since this time, in a partition or because all ready nodes have crashed. */
   readonly mayHaveLostSince: (ms: number) => boolean
-  /** True if the member that this observer last began to follow is not in a view with this running origin. */
+  /** True if the member that this observer last began to follow is on another side than this origin. */
   readonly isOnOtherSide: (observer: NodeId, origin: NodeId) => boolean
   /** True if these attempts have the same dedup key, and the later one must be recognized as a duplicate. */
   readonly mustDeduplicate: (one: Attempt, other: Attempt) => boolean
