@@ -197,8 +197,8 @@ const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
   await checkPeak('resumed subscribers')
 }
 
-// With too few open files, connections cannot fill 1 GiB. A container that is smaller in proportion then runs too.
-const sizes = new Set([1024, Math.floor((1024 * maxConnections) / httpDefaults.maxConnections)])
+/** The limit of the Compose file, and the least that the sizing guide allows. */
+const sizes = [1024, 512]
 for (const mib of sizes) {
   for (const hasTls of [false, true])
     test(`a node stays within ${mib} MiB ${hasTls ? 'with' : 'without'} TLS`, (t) => fill(t, mib, hasTls))

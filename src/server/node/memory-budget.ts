@@ -42,6 +42,12 @@ const fileReserve = { count: 1024, share: 0.25, streamingShare: 0.9 }
 const runtime = { bytes: 192 * mib, share: 0.6 }
 
 /**
+ * From `bytes` on, the unused parts of the fixed shares absorb the peaks of garbage and the socket buffers. A smaller
+ * container has too little of them, so it also sets aside this `share` of what it lacks.
+ */
+const smallContainer = { bytes: 1024 * mib, share: 1 / 6 }
+
+/**
  * The fixed shares, as fractions of the memory that Node.js leaves.
  * - `inbound`: request bodies that are still arriving.
  * - `outbound`: responses that clients have not read, and the dictionaries of WebSocket compression.
@@ -162,7 +168,8 @@ export class MemoryBudget {
     const files = Math.floor(openFiles - Math.min(fileReserve.count, openFiles * fileReserve.share))
     this.#inFiles = { connections: files, streaming: Math.floor(files * fileReserve.streamingShare) }
     this.#heapBytes = Math.min(heapBytes, totalBytes / 2)
-    this.#availableBytes = totalBytes * usableShare - Math.min(runtime.bytes, totalBytes * runtime.share)
+    const marginBytes = Math.max(0, smallContainer.bytes - totalBytes) * smallContainer.share
+    this.#availableBytes = totalBytes * usableShare - Math.min(runtime.bytes + marginBytes, totalBytes * runtime.share)
     this.#protectedBytes = Math.min(protectedRetention.bytes, totalBytes * protectedRetention.share)
     this.#userBytes = typical.userBytes + (hasTls ? connectionCosts.tls : connectionCosts.plain)
 
