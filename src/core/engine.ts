@@ -379,10 +379,16 @@ export class Engine {
     for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
   }
 
-  /** At the presence leader, ends the leases of the users who have just been removed from their rooms. */
+  /**
+   * Ends the leases of the users who have just been removed from their rooms. Each node checks the sessions that it
+   * serves, because there may be no presence leader at the moment. The leader also ends those that no node serves.
+   */
   #endRevokedLeases(): void {
     const { leaving } = this.revocations
     if (leaving.size === 0) return
+    for (const user of leaving.keys()) {
+      for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)
+    }
     if (this.#log.presenceTerm !== undefined) {
       for (const [user, version] of leaving) {
         const leases = this.#rooms.leasesOf(user)

@@ -263,8 +263,8 @@ export class Leases {
     const record = lease.ring.at(0)
     if (!record || !this.wasRemoved(publicTenantOf(tenant), room, member, checkedVersion)) return
     const isServedHere = this.#localSessions.has(`${tenant}\0${name}`)
-    if (isServedHere) this.onLeaseChanged(lease)
-    else this.#getOrCreateSession(tenant, name, detachString(record.tail.toString()), 0).checkedVersion = checkedVersion
+    if (isServedHere) return
+    this.#getOrCreateSession(tenant, name, detachString(record.tail.toString()), 0).checkedVersion = checkedVersion
   }
 
   #recordEvent(localSession: LocalSession, news: LocalSession['pendingEvent']): void {

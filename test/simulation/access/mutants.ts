@@ -114,6 +114,12 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     edits: [['{ ...each, ...times }', '{ ...each, ...times, iat: Date.now() / 1000 }']],
     seed: 1,
   },
+  /** A node ends the presence of its own removed members, also while there is no presence leader. */
+  ownSessions: {
+    file: 'core/engine.ts',
+    edits: [['for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)', '']],
+    seed: 60_636,
+  },
 
   // The client
 
