@@ -143,6 +143,15 @@ const openTab = async (t: Test, user: string, transport: string) => {
   }
 }
 
+type Tab = Awaited<ReturnType<typeof openTab>>
+
+/** Typing is ephemeral, so a reader that is between two polls or subscriptions misses a keystroke. */
+const typeUntilSeen = (writer: Tab, reader: Tab, id: string, expected: RegExp) =>
+  until('the typing arrives', async () => {
+    await writer.type(id)
+    return expected.test((await reader.page.textContent(`#d${id}`)) ?? '')
+  })
+
 const createDocuments = async (count: number, ...users: readonly string[]): Promise<string[]> => {
   const ids = Array.from({ length: count }, () => randomUUID())
   for (const id of ids) for (const user of users) await addMember(user, id)
@@ -162,8 +171,7 @@ for (const transport of ['ws', 'sse', 'poll']) {
     await bob.show([first, last])
     await ann.shows(last, /bob \(reader\)/)
     await bob.shows(last, /ann \(editor\)/)
-    await ann.type(last)
-    await bob.shows(last, /Typing: ann/)
+    await typeUntilSeen(ann, bob, last, /Typing: ann/)
 
     await unshare('bob', first)
     await bob.shows(first, /^No access\.$/)
@@ -171,8 +179,7 @@ for (const transport of ['ws', 'sse', 'poll']) {
     t.equal(bob.connections.count, 1, "the user's other documents keep their connection")
     await unshare('ann', first)
     await ann.shows(first, /^No access\.$/)
-    await bob.type(last)
-    await ann.shows(last, /Typing: .*bob/)
+    await typeUntilSeen(bob, ann, last, /Typing: .*bob/)
 
     await share('ann', first)
     await ann.shows(first, /Plan.*ann \(editor\)/)
@@ -193,19 +200,14 @@ test('while the backend restarts, open documents go on, a new one waits, and a f
     node.start()
     await cluster.joined()
   }
-  const typesTo = (reader: typeof ann) =>
-    until('the typing arrives', async () => {
-      await ann.type(open)
-      return /Typing: ann/.test((await reader.page.textContent(`#d${open}`)) ?? '')
-    })
-  await typesTo(bob)
+  await typeUntilSeen(ann, bob, open, /Typing: ann/)
   t.equal(tokenRequests, 0)
 
   await bob.shows(open, /Typing: $/)
   await restartBackend(async () => {
     await ann.show([open, added])
     await ann.shows(added, /^Reconnecting…$/)
-    await typesTo(bob)
+    await typeUntilSeen(ann, bob, open, /Typing: ann/)
     await unshare('bob', open)
     await bob.shows(open, /^Reconnecting…Plan/)
   })

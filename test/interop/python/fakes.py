@@ -63,6 +63,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 
+    def log_message(self, *args):
+        """Another test's health checks may reach a reused port. Their log lines would garble unittest's report."""
+
     def do_CONNECT(self):
         self.server.handlers.append(self)
         host, port = self.path.split(':')
