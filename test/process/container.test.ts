@@ -89,7 +89,7 @@ test('without a limit, and in an embedded node, the default is 256 MiB', async (
 
 test('messages yield to users with a gap, but not to one heavy user or to anonymous clients', async (t) => {
   const limits = { http: { ...patient, connectionReserveBytes: 8 * mib } }
-  const node = await ContainerNode.start(t, { mib: 400, hasTls: true, limits, flags: ['--retention-seconds', '3600'] })
+  const node = await ContainerNode.start(t, { mib: 576, hasTls: true, limits, flags: ['--retention-seconds', '3600'] })
   const poll = async (from: object) =>
     JSON.parse((await expectStatus(node.post('backend', 'poll', { channels: ['a'], timeout: 0, ...from }))).text)
   const { cursor } = await poll({})
