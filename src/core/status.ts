@@ -209,7 +209,7 @@ export interface HistogramData {
 
 /** The memory that the core holds, on the heap and outside it, in bytes. */
 export interface CoreMemory {
-  /** What the retained and staged messages are charged against the retention limit. */
+  /** The bytes that count against the retention limit: retained messages, and copies that wait in staging. */
   readonly retainedBytes: number
   /** The tables of all stored and staged records, including their free rows and indexes. */
   readonly tableBytes: number

@@ -14,7 +14,7 @@ export const pageQueueLimits = {
   oldestEvery: 4,
   /** A load's page that takes longer than this halves the number of slots. Each faster page adds one again. */
   slowMs: 1000,
-  /** The slot of a page that gets no response is freed after this time. */
+  /** If NATS has not answered a page request within this time, another reader may request a page in its place. */
   silentMs: 10_000,
 }
 

@@ -120,7 +120,7 @@ export class Eviction implements Retained {
   readonly total = { bytes: 0, heap: 0 }
   /** The copied messages that are about to be retained, and so share the limit. `Staging` sets it. */
   stagedBytes = 0
-  /** The current limit on `total.bytes` and `stagedBytes` together. */
+  /** The current retention limit, in bytes. Retained messages share it with the copies that wait in staging. */
   maxBytes: number
   /** The work that the current step has spent on removals. One unit is the removal of one message from one channel. */
   work = 0

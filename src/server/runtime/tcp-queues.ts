@@ -20,7 +20,7 @@ export interface TcpQueue {
 }
 
 export interface TcpQueues {
-  /** Returns the memory of all TCP buffers of the host, in bytes. It takes microseconds. */
+  /** Returns the memory of all TCP buffers of the host, in bytes. Unlike `list`, it is cheap to call often. */
   measureHost(): number
   /** Returns the sockets of these local ports that hold data. It takes microseconds for each socket of the network. */
   list(ports: ReadonlySet<number>): readonly TcpQueue[]

@@ -13,7 +13,7 @@ export const omissionTexts = {
   output: 'The tool has run, but its output is left out, because it is long and the request with it has failed.',
 }
 
-/** Returns the messages for the model. They have no parts for turns, and no empty answers. */
+/** Returns the chat's history as the model gets it: without the route's own parts about turns, or empty answers. */
 export const toPrompt = (messages: readonly UIMessage[]): UIMessage[] => {
   const rejected = findRejected(messages)
   const toPromptMessage = (message: UIMessage): UIMessage => {

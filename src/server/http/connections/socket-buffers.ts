@@ -66,7 +66,7 @@ export class SocketBuffers {
   bytes = 0
   readonly #ports = new Set<number>()
   readonly #tracked = new Map<Socket, Tracked>()
-  /** The sockets that have ended gracefully, and stay open until their data is known to be acknowledged. */
+  /** Sockets whose close is deferred until the client has acknowledged all data, so that they can still be reset. */
   readonly #closing = new Set<Socket>()
   /** Replaces `destroy` of all tracked sockets. */
   readonly #destroy: (this: Socket, error?: Error) => Socket
@@ -288,7 +288,7 @@ export class SocketBuffers {
   }
 }
 
-/** Orders `holders`, which are sorted by size, so that each is the largest connection of the user who then holds most. */
+/** Orders `holders`, which are sorted by size, so that each is the largest connection of the heaviest remaining user. */
 const rankByUser = (holders: readonly Holder[]): readonly RankedHolder[] => {
   const bytesByUser = new Map<string | undefined, number>()
   const ranked: RankedHolder[] = []
