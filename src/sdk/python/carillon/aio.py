@@ -790,7 +790,8 @@ class _LoopState:
 
     async def _attempt(self, call: Call, pause: float, slots: asyncio.Semaphore) -> JsonObject | None:
         """Wait for `pause` seconds and a free slot, and send the request once. Return None if the attempt fails."""
-        await asyncio.sleep(pause)
+        if pause:
+            await asyncio.sleep(pause)
         must_queue = slots.locked()
         async with slots:
             await self._renew_token(call.token_context)
