@@ -104,11 +104,11 @@ export class Run {
       wasPartitionedSince: (ms) => this.views.wasPartitionedSince(ms),
       mayHaveLostSince: (ms) => this.views.wasPartitionedSince(ms) || this.views.totalLossMs >= ms,
       isOnOtherSide: (observer, origin) => {
-        const find = (wanted: NodeId | undefined) => this.world.members.find(({ id }) => id === wanted)
-        const followed = this.#followed.get(observer)
-        const [source, node] = [find(followed), find(origin)]
-        if (node) return followed !== undefined && !this.views.of(node).members.includes(followed)
-        // The origin has ended. A source that has served alone since its start cannot have committed its records.
+        const [followed, node] = [this.#followed.get(observer), this.world.members.find(({ id }) => id === origin)]
+        return followed !== undefined && node !== undefined && !this.views.of(node).members.includes(followed)
+      },
+      followsLoneMember: (observer) => {
+        const source = this.world.members.find(({ id }) => id === this.#followed.get(observer))
         return source !== undefined && this.views.of(source).text === source.id
       },
       totalLossMs: () => this.views.totalLossMs,

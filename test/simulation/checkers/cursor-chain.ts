@@ -34,8 +34,10 @@ export interface RunFacts {
   readonly wasPartitionedSince: (ms: number) => boolean
   /** True if messages may have been lost since this time, in a partition or because all ready nodes have crashed. */
   readonly mayHaveLostSince: (ms: number) => boolean
-  /** True if the member that this observer last began to follow is on another side than this origin. */
+  /** True if the member that this observer last began to follow is not in a view with this running origin. */
   readonly isOnOtherSide: (observer: NodeId, origin: NodeId) => boolean
+  /** True if the member that this observer last began to follow has served alone since its start. */
+  readonly followsLoneMember: (observer: NodeId) => boolean
   /** True if these attempts have the same dedup key, and the later one must be recognized as a duplicate. */
   readonly mustDeduplicate: (one: Attempt, other: Attempt) => boolean
   /** See `Views.totalLossMs`. */
@@ -154,7 +156,7 @@ export class CursorChain {
     }
     this.#advanceVector(vector, fresh, delivery.gap !== undefined)
     if (this.#hasStart && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
-      this.#checkNoneForgotten(vector, by, atMs)
+      this.#checkNoneForgotten(vector, by, atMs, cursor.includes('~~'))
     this.#reported = reported
     this.#horizon = horizon
     this.cursor = cursor
@@ -367,7 +369,7 @@ export class CursorChain {
    * Checks an empty delivery. The subscriber must have every message that this node has delivered to anyone since the
    * previous cursor, even if the node has forgotten that message's origin.
    */
-  #checkNoneForgotten(vector: Vector, by: NodeId, atMs: number): void {
+  #checkNoneForgotten(vector: Vector, by: NodeId, atMs: number, hasPendingGap: boolean): void {
     for (const attempt of this.#facts.model.deliveredBetween(by, this.#issuedMs, atMs)) {
       const { origin, seq, payload } = attempt
       if (!origin || !this.#channels.has(payload.channel) || this.seen.has(attempt) || this.#mayBeDuplicate(attempt))
@@ -375,7 +377,10 @@ export class CursorChain {
       if (seq <= (vector.get(origin) ?? 0) || seq <= (this.#vector.get(origin) ?? 0)) continue
       // An observer that changes sides in a partition drops its copy. The cursor is still before this message, so
       // `#checkNoneSkipped` and `checkNoneMissed` demand the message or a gap once the partition has healed.
-      if (this.#facts.wasPartitionedSince(attempt.sentMs) && this.#facts.isOnOtherSide(by, origin)) continue
+      const wasPartitioned = this.#facts.wasPartitionedSince(attempt.sentMs)
+      if (wasPartitioned && this.#facts.isOnOtherSide(by, origin)) continue
+      // So does an observer that follows a new founder. Its cursor must then carry a pending gap.
+      if (wasPartitioned && hasPendingGap && this.#facts.followsLoneMember(by)) continue
       this.#fail('unreported gap', `has missed ${attempt}, which ${by} has forgotten`)
     }
   }
