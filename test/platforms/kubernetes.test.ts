@@ -9,6 +9,7 @@ import { createCheckout, earlierRelease } from './checkout.js'
 import { underLoad } from './load.js'
 import { type Outcome, poll, quote, Terminal } from './platforms.js'
 import { guide, type Pod, Release } from './release.js'
+import { startTraefik } from './traefik.js'
 
 const checkout = createCheckout()
 const repository = 'registry.example.org/carillon'
@@ -247,6 +248,24 @@ test('a release by the guide', async (t) => {
       'helm upgrade carillon docs/deploy/helm --reuse-values --set observers.replicaCount=1 --wait --timeout 15m',
     )
     t.match(await release.run(guide('helm test')), 'All 4 nodes are ready')
+  })
+})
+
+test("behind Traefik's Ingress, a rollout loses nothing", async (t) => {
+  const release = new Release(checkout)
+  await release.prepare(t)
+  const url = await startTraefik(t, release)
+  const { ingress, config } = parse(guide('className: nginx'))
+  // This Traefik has no public certificate.
+  release.save({ ingress: { ...ingress, className: 'traefik', host: 'localhost', tlsSecret: '' }, config })
+  await release.run(guide('helm install'))
+  const cluster = await release.connect(t)
+
+  await t.resolves(release.retry(`carillon publish orders {} --server ${url}`))
+  const targets = [...cluster.targets, { name: 'Traefik', url, observes: true }]
+  await underLoad(t, { ...cluster, targets }, async () => {
+    await release.run(restart)
+    await release.settle()
   })
 })
 

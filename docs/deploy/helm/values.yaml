@@ -101,6 +101,7 @@ ingress:
   enabled: false
   className: ""
   # controller defaults to className. If it is empty or contains "nginx", the Ingress gets the annotations of ingress-nginx.
+  # If it contains "traefik", the chart adds a ServersTransport, which needs Traefik 3.4 or later with its CRDs.
   controller: ""
   host: ""
   # tlsSecret names the Secret with the public certificate of the host.

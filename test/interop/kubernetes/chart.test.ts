@@ -289,6 +289,26 @@ test('no proxy is trusted by default, and an Ingress or HTTPRoute needs a choice
   t.end()
 })
 
+test('only Traefik gets a ServersTransport, which the Service names', (t) => {
+  const annotation = 'traefik.ingress.kubernetes.io/service.serverstransport'
+  const renderWith = (ingress: object, more = {}) =>
+    render({ config: guideValues.config, ingress: { ...guideValues.ingress, ...ingress }, ...more }, 'shop')
+
+  for (const ingress of [{ className: 'traefik' }, { className: 'public', controller: 'traefik' }]) {
+    const objects = renderWith(ingress, { service: { annotations: { own: 'kept' } } })
+    const { annotations } = objects['Service/shop-carillon'].metadata
+    t.strictSame(annotations, { own: 'kept', [annotation]: 'default-shop-carillon@kubernetescrd' })
+    const verification = { serverName: 'shop-carillon', rootCAs: [{ secret: 'carillon-tls' }] }
+    t.has(objects['ServersTransport/shop-carillon'].spec, verification)
+  }
+
+  const withoutTls = renderWith({ className: 'traefik' }, { tls: { enabled: false } })
+  t.equal(withoutTls['ServersTransport/shop-carillon'].spec.rootCAs, undefined, 'that Secret may not exist')
+  for (const ingress of [{ className: 'nginx' }, { className: 'traefik', enabled: false }])
+    t.notMatch(JSON.stringify(renderWith(ingress)), /serverstransport/i)
+  t.end()
+})
+
 test('only ingress-nginx gets the annotations of nginx', (t) => {
   const alb = findValues('className: alb')
   const annotationsOf = (ingress: object) =>

@@ -37,6 +37,7 @@ nodes: [{ role: control-plane }, $worker, $worker, $worker]
 END
   address=$(docker inspect --format '{{.NetworkSettings.Networks.kind.IPAddress}}' carillon-control-plane)
   sudo ip route add 10.96.0.0/16 via "$address"
+  sudo ip route add 10.244.0.0/16 via "$address"
 
   # kind's own volumes tie a pod to its worker.
   kubectl delete storageclass standard
@@ -63,7 +64,12 @@ ENTRYPOINT ["/usr/lib/systemd/systemd"]
 END
 }
 
+install_traefik() {
+  sudo --preserve-env=DOCKER_HOST docker cp "$(docker create traefik:v3.7.1):/usr/local/bin/traefik" /usr/local/bin/
+}
+
 start_engines
+install_traefik
 start_cluster
 start_registry
 prepare_machines

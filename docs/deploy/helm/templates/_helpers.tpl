@@ -53,6 +53,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 
+{{/* The name of the ingress controller, or nothing if there is no Ingress. */}}
+{{- define "carillon.ingressController" -}}
+{{ if .Values.ingress.enabled }}{{ coalesce .Values.ingress.controller .Values.ingress.className "nginx" }}{{ end }}
+{{- end }}
+
 {{/* Not empty if members have a state file. */}}
 {{- define "carillon.hasState" -}}
 {{ if and .Values.persistence.enabled (not .Values.jetstream.servers) }}true{{ end }}

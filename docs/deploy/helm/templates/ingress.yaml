@@ -13,7 +13,7 @@ nginx.ingress.kubernetes.io/default-backend: {{ include "carillon.fullname" . }}
 {{- if .Values.ingress.enabled }}
 {{- $host := required "set ingress.host, such as push.example.org" .Values.ingress.host }}
 {{- include "carillon.requireTrustedProxy" . }}
-{{- $isNginx := coalesce .Values.ingress.controller .Values.ingress.className "nginx" | contains "nginx" }}
+{{- $isNginx := include "carillon.ingressController" . | contains "nginx" }}
 {{- $annotations := $isNginx | ternary (include "carillon.ingressAnnotations" . | fromYaml) dict }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress

@@ -1,3 +1,8 @@
+{{- $annotations := dict }}
+{{- if include "carillon.ingressController" . | contains "traefik" }}
+{{- $transport := printf "%s-%s@kubernetescrd" .Release.Namespace (include "carillon.fullname" .) }}
+{{- $annotations = dict "traefik.ingress.kubernetes.io/service.serverstransport" $transport }}
+{{- end -}}
 # The Service for clients, which routes only to nodes that are ready.
 apiVersion: v1
 kind: Service
@@ -5,7 +10,7 @@ metadata:
   name: {{ include "carillon.fullname" . }}
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
+  {{- with mergeOverwrite $annotations .Values.service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
