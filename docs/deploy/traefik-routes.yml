@@ -27,9 +27,9 @@ http:
     # A message with an idempotency key is published only once, however often Traefik retries the request.
     keyed:
       priority: 2
-      rule: HeaderRegexp(`Idempotency-Key`, `.`)
+      rule: HeaderRegexp(`Idempotency-Key`, `.`) && PathRegexp(`/bus/(publish|notify)$`)
       middlewares: [compress, shed, repeat-publish]
-      service: carillon
+      service: keyed
     rest:
       priority: 1
       rule: PathPrefix(`/`)
@@ -87,6 +87,10 @@ http:
         serversTransport: nodes
         # Without this setting, a 503 can reach the client as 200. SSE events are still flushed immediately.
         responseForwarding: { flushInterval: 1h }
+    keyed:
+      loadBalancer:
+        <<: *nodes
+        serversTransport: keyed
     # When no node is ready, as after a lost quorum, any running node tells the doctor and the status page why.
     status:
       failover: { service: carillon, fallback: running }
@@ -96,16 +100,22 @@ http:
         healthCheck: { path: /livez, interval: 1s }
 
   serversTransports:
-    nodes:
+    nodes: &transport
       # The default of 2 would make Traefik open a new connection for almost every long poll.
       maxIdleConnsPerHost: 200
-      forwardingTimeouts:
+      forwardingTimeouts: &timeouts
         # A request to an unreachable node is delayed by this timeout before the next node is tried.
         dialTimeout: 1s
         # A node closes idle connections after 65 s. Traefik must close them first.
         idleConnTimeout: 60s
         # Longer than --long-poll-timeout (300 s).
         responseHeaderTimeout: 330s
+    keyed:
+      <<: *transport
+      forwardingTimeouts:
+        <<: *timeouts
+        # A hung node delays a publish with a key by this timeout before the next node is tried.
+        responseHeaderTimeout: 5s
 
 # For HTTPS:
 #tls:

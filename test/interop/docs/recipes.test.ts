@@ -79,14 +79,10 @@ const startApplication = async (t: Test): Promise<{ readonly url: string; readon
   const cluster = await ProcessCluster.launch(3, flags)
   t.teardown(() => cluster.stop())
   const configuration = readText('docs/deploy/nginx.conf')
-    .replace('location / {', 'location /push/ {')
-    .replaceAll(
-      /location [^@\n]*\{\n/g,
-      (line) => `${line}${blockWith('docs/operations/load-balancing.md', 'rewrite ^/push')}`,
-    )
+    .replace('    location / {\n', blockWith('docs/operations/load-balancing.md', 'location /push/'))
+    .replace('127.0.0.1:3000', `127.0.0.1:${port}`)
     // Its workers may not write to the folder of the test.
     .replace('proxy_buffering', 'client_body_buffer_size 1m;\nproxy_buffering')
-    .replace('location /push/', (line) => `location / { proxy_pass http://127.0.0.1:${port}; }\n${line}`)
   return { url: await Site.bare(t).nginx(cluster.urls, cluster.urls[0] ?? '', configuration), cluster }
 }
 

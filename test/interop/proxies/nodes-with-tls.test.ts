@@ -20,7 +20,7 @@ const edits: { readonly [proxy in ProxyName]: Edit } = {
   haproxy: (text) => text.replace('\ndefaults\n', (line) => line + linesFor('haproxy')),
   caddy: (text) => text.replace('\ttransport http {\n', linesFor('caddyfile')),
   traefik: (text) =>
-    text.replaceAll('url: http:', 'url: https:').replace('    nodes:\n', (line) => line + linesFor('yaml')),
+    text.replaceAll('url: http:', 'url: https:').replace('    nodes: &transport\n', (line) => line + linesFor('yaml')),
 }
 
 const serve = async (t: Test, proxy: ProxyName, ca: Authority, name: string): Promise<string> => {
@@ -34,14 +34,15 @@ const serve = async (t: Test, proxy: ProxyName, ca: Authority, name: string): Pr
 for (const proxy of proxies) {
   test(`${proxy} checks the certificates of the nodes`, async (t) => {
     const ca = new Authority(t.testdir(), 'ca')
-    const statusAt = async (url: string): Promise<number | undefined> =>
+    const statusAt = async (url: string, headers = {}): Promise<number | undefined> =>
       fetch(`${url}/main/bus/publish`, {
         method: 'POST',
-        headers: { 'Content-Type': 'application/json' },
+        headers: { 'Content-Type': 'application/json', ...headers },
         body: '{"channel":"a","message":{}}',
       }).then(({ status }) => status)
     const url = await serve(t, proxy, ca, 'carillon')
     await until('the node is reached', async () => (await statusAt(url)) === 200)
+    await until('also with a key', async () => (await statusAt(url, { 'Idempotency-Key': 'a' })) === 200)
     const socket = new WebSocket(`${url.replace('http', 'ws')}/main/bus/socket`, 'carillon.v1', { origin: url })
     await t.resolves(once(socket, 'open'), 'the Host header reaches the node, so a page may open a WebSocket')
     socket.terminate()

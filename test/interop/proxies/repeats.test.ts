@@ -109,6 +109,28 @@ for (const proxy of proxies) {
     t.strictSame(received.map(({ body }) => body).sort(), bodies, 'each arrives once')
   })
 
+  test(`${proxy} retries a publish with a key at another node if the first one hangs`, async (t) => {
+    // The health checks pass, as they are assumed to do after a reload of the proxy.
+    const hung: Script[] = []
+    const nodes = await Promise.all(
+      [1, 2, 3].map(() => {
+        const script: Script = ({ method }) => {
+          if (method !== 'POST') return {}
+          hung[0] ??= script
+          return hung[0] === script ? 'hang' : {}
+        }
+        return FakeServer.listen(script)
+      }),
+    )
+    t.teardown(() => Promise.all(nodes.map((node) => node.close())))
+    const urls = nodes.map(({ url }) => url)
+    const url = await startProxy(Site.bare(t), proxy, urls)
+
+    const sent = { method: 'POST', body: 'message', headers: { 'Idempotency-Key': 'a' } }
+    t.equal((await fetch(`${url}/main/bus/publish`, sent)).status, 200)
+    t.equal(nodes.filter(({ asked }) => asked.some(({ body }) => body === 'message')).length, 2)
+  })
+
   test(`${proxy} passes on a batch of 7 MiB, with a key and without`, async (t) => {
     const node = await FakeServer.listen(() => ({}))
     t.teardown(() => node.close())
