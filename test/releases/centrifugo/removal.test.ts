@@ -13,8 +13,11 @@ for (const sdk of ['javascript', 'java'] as const)
     const [ann, bob] = [await stage.connect('ann'), await stage.connect('bob')]
     await ann.subscribe('private:doc', { getToken: true })
     await ann.subscribe('private:other', { getToken: true })
-    await ann.subscribe('presence:private:doc')
     await bob.subscribe('presence:private:doc', { joinLeave: true })
+    await bob.waitFor(/join.*user=bob/)
+    await ann.subscribe('presence:private:doc')
+    // A join takes effect after its reply. A member that is removed before then causes no event.
+    await bob.waitFor(/join.*user=ann/)
     await stage.deliver(ann, 'private:doc', 1)
 
     await cluster.remove('ann', 'private:doc')
