@@ -91,6 +91,7 @@ declare module '@/permissions' {
 }
 declare module '@/backend' {
   export const bus: import('carillon/client').Bus
+  export const db: import('pg').Pool
 }
 declare module '@/payments' {
   export function refundOrder(order: string): Promise<string>
@@ -113,6 +114,9 @@ const chatModules = {
 /** The modules that the blocks of other guides import. */
 const guideModules = {
   'cursor-sender.ts': blockWith('docs/guides/live-cursors.md', 'export function createCursorSender'),
+  'sync-document.ts': blockWith('docs/guides/co-editing.md', 'function syncDocument'),
+  'share-carets.ts': blockWith('docs/guides/co-editing.md', 'function shareCarets'),
+  'use-board.ts': blockWith('docs/guides/tanstack-query.md', 'function useBoard'),
   'orders.ts': blockWith('docs/guides/testing.md', 'function announceShipment'),
   'start-node.ts': blockWith('docs/guides/testing.md', 'function startNode'),
 }
