@@ -45,7 +45,7 @@ def append_field(json_object: bytes, name: bytes, json_value: bytes) -> bytes:
 def decode(data: bytes) -> JsonObject:
     """Return the JSON object in `data`, or an empty dict if `data` is anything else."""
     try:
-        value = json.loads(data, parse_int=_parse_integer)
+        value = _decoder.decode(data.decode(errors='surrogatepass'))
     except ValueError:
         return {}
     return value if isinstance(value, dict) else {}
@@ -70,6 +70,10 @@ def _parse_integer(digits: str) -> int | float:
     if len(digits) > _MAX_INTEGER_DIGITS:
         return float(digits)
     return int(digits)
+
+
+# json.loads() would create a decoder for each response.
+_decoder = json.JSONDecoder(parse_int=_parse_integer)
 
 
 def expand_frames(frames: list[JsonObject]) -> None:

@@ -794,7 +794,8 @@ class _LoopState:
             await asyncio.sleep(pause)
         must_queue = slots.locked()
         async with slots:
-            await self._renew_token(call.token_context)
+            if self.client._tokens.is_due():
+                await self._renew_token(call.token_context)
             if must_queue and not call.wait and call.drop_if_late():
                 return None
             if not call.prepare_attempt():
@@ -859,9 +860,14 @@ class _LoopState:
         # Bypass the loop's task factory. An eager task would run before its creator has recorded what it needs.
         task = asyncio.Task(work, loop=self.loop, context=context)
         self.tasks.add(task)
-        task.add_done_callback(self.tasks.discard)
-        task.add_done_callback(_retrieve_exception)
+        task.add_done_callback(self._forget_task)
         return task
+
+    def _forget_task(self, task: asyncio.Task[Any]) -> None:
+        """Release a finished task, and keep asyncio from logging "Task exception was never retrieved" for it."""
+        self.tasks.discard(task)
+        if not task.cancelled():
+            task.exception()
 
 
 def _create_session(client: AsyncClient) -> aiohttp.ClientSession:
@@ -873,12 +879,6 @@ def _create_session(client: AsyncClient) -> aiohttp.ClientSession:
     if client._ssl_context:
         options['ssl'] = client._ssl_context
     return aiohttp.ClientSession(connector=aiohttp.TCPConnector(**options))
-
-
-def _retrieve_exception(task: asyncio.Task[Any]) -> None:
-    """Keep asyncio from logging "Task exception was never retrieved" for a finished task."""
-    if not task.cancelled():
-        task.exception()
 
 
 class _Multiplexer:
