@@ -127,46 +127,105 @@ const bundleForBrowsers = async () => {
   await emit({ ...pageOptions, entryPoints: names.map((name) => join(pages, name)) })
 }
 
-const declareTypes = () => {
-  const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
-  const { status } = spawnSync(process.execPath, [tsc, '-p', 'tsconfig.build.json'], { stdio: 'inherit' })
-  if (status !== 0) process.exit(status ?? 1)
+/** Loads the compiler only when it is needed, because it takes long to load and the tests' build does without it. */
+const loadCompiler = () => createRequire(import.meta.url)('typescript')
+
+/** Parses the declarations in `folder`, without the packages that they import. */
+const parseDeclarations = (folder, options) => {
+  const ts = loadCompiler()
+  const paths = filesIn(join(folder, 'src')).filter((path) => path.endsWith('.d.ts'))
+  const common = { module: ts.ModuleKind.NodeNext, noResolve: true, types: [], strict: true }
+  const program = ts.createProgram(paths, { ...common, ...options })
+  return { ts, paths, program, checker: program.getTypeChecker() }
 }
 
-/** Removes the declarations that no entry point imports. The compiler writes one for each module of the server. */
-const removePrivateTypes = () => {
-  const entries = [
-    'index',
-    'sdk/token/index',
-    'sdk/client/browser',
-    'sdk/client/opentelemetry',
-    'sdk/socket-io/index',
-    'sdk/streams/index',
-    'sdk/react/index',
-    'sdk/ai-sdk/index',
-    'sdk/ai-sdk/react',
-    'sdk/ai-sdk/vue',
-  ]
-  const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
-  for (const path of reached)
-    for (const [, name] of readFileSync(path, 'utf8').matchAll(/(?:from |import\()['"](\.[^'"]+)\.js['"]/g))
-      reached.add(join(dirname(path), `${name}.d.ts`))
-  for (const path of filesIn('dist/src')) if (path.endsWith('.d.ts') && !reached.has(path)) rmSync(path)
-}
+/**
+ * Replaces the type `Options`, which the sources derive from the table of options, with a plain interface. Each option
+ * gets its help text, so that an editor shows it for `createNode`.
+ */
+const flattenOptions = async (folder) => {
+  const { specOf } = await import('./dist/src/server/config/options.js')
+  const { ts, program, checker } = parseDeclarations(folder, { lib: ['lib.es5.d.ts'] })
+  const path = join(folder, 'src/server/config/options.d.ts')
+  const file = program.getSourceFile(path)
+  const derived = file.statements.find((statement) => statement.name?.text === 'Options')
 
-/** Copies the help of each option of a node into its type declaration, so that an editor shows it for `createNode`. */
-const documentOptions = async () => {
-  const { optionNames, specOf } = await import('./dist/src/server/config/options.js')
-  const path = 'dist/src/server/config/options.d.ts'
   const toCamelCase = (flag) => flag.slice(2).replace(/-(\w)/g, (_, letter) => letter.toUpperCase())
-  const document = (line, indent, name) => {
-    if (!optionNames.includes(name)) return line
-    const { help, kind, default: value } = specOf(name)
+  const declareOption = (option) => {
+    const { help, kind, default: value } = specOf(option.name)
     const text = help.replace(/--[a-z][\w-]*/g, (flag) => `\`${toCamelCase(flag)}\``).replaceAll('*/', '*\\/')
     const unit = kind === 'seconds' || kind === 'bytes' ? ` In ${kind}.` : ''
-    return `${indent}/** ${text}${unit}${`${value}` === '' ? '' : ` Default: ${JSON.stringify(value)}.`} */\n${line}`
+    const defaultText = `${value}` === '' ? '' : ` Default: ${JSON.stringify(value)}.`
+    const type = checker.typeToString(checker.getTypeOfSymbol(option), undefined, ts.TypeFormatFlags.NoTruncation)
+    return `    /** ${text}${unit}${defaultText} */\n    readonly ${option.name}: ${type};\n`
   }
-  replace(path, readFileSync(path, 'utf8').replace(/^( +)(?:readonly )?(\w+): \{$/gm, document))
+  const members = checker.getTypeAtLocation(derived).getProperties().map(declareOption)
+  const flat = `export interface Options {\n${members.join('')}}`
+  replace(path, file.text.slice(0, derived.getStart()) + flat + file.text.slice(derived.end))
+}
+
+/** Returns the top-level statements and the imported names that the entry points need, directly or indirectly. */
+const findPublicNodes = ({ ts, program, checker }, entryPaths) => {
+  const nodes = new Set(entryPaths.flatMap((path) => [...program.getSourceFile(path).statements]))
+  const addSymbol = (symbol) => {
+    for (const declaration of symbol?.declarations ?? []) {
+      nodes.add(ts.findAncestor(declaration, ({ parent }) => parent && ts.isSourceFile(parent)))
+      if (ts.isImportSpecifier(declaration)) nodes.add(declaration)
+    }
+    if (symbol && symbol.flags & ts.SymbolFlags.Alias) addSymbol(checker.getImmediateAliasedSymbol(symbol))
+  }
+  const visit = (node) => {
+    if (ts.isIdentifier(node)) addSymbol(checker.getSymbolAtLocation(node))
+    const isExportOfAll = ts.isExportDeclaration(node) && !node.exportClause
+    if (isExportOfAll) {
+      const [file] = checker.getSymbolAtLocation(node.moduleSpecifier).declarations
+      for (const statement of file.statements) nodes.add(statement)
+    }
+    ts.forEachChild(node, visit)
+  }
+  // The loop also reaches the nodes that it adds.
+  for (const node of nodes) if (node && !ts.isImportDeclaration(node)) visit(node)
+  return nodes
+}
+
+/**
+ * Removes every declaration that the entry points do not need. The compiler declares all that a module exports, also
+ * to its neighbors, and such internals would look like API.
+ */
+const removePrivateTypes = (folder) => {
+  const parsed = parseDeclarations(folder, { noLib: true })
+  const { ts, paths, program } = parsed
+  const { exports } = JSON.parse(readFileSync('package.json', 'utf8'))
+  const entries = Object.values(exports).flatMap(({ types }) => types?.replace('./dist/', '') ?? [])
+  const entryPaths = [...entries, 'src/sdk/client/browser.d.ts'].map((entry) => join(folder, entry))
+  const publicNodes = findPublicNodes(parsed, entryPaths)
+
+  const printStatement = (statement, file) => {
+    const bindings = statement.importClause?.namedBindings
+    if (!bindings?.elements) return file.text.slice(statement.getStart(file, true), statement.end)
+    const names = bindings.elements.filter((name) => publicNodes.has(name)).map((name) => name.getText())
+    return statement.getText().replace(bindings.getText(), `{ ${names.join(', ')} }`)
+  }
+  for (const path of paths.filter((each) => !entryPaths.includes(each))) {
+    const file = program.getSourceFile(path)
+    const kept = file.statements.filter((statement) => publicNodes.has(statement))
+    const references = file.text.match(/^\/\/\/ <reference .*/gm) ?? []
+    const lines = [...references, ...kept.map((statement) => printStatement(statement, file))]
+    // Without an export statement, a declaration file exports even what has no `export` keyword.
+    if (!kept.some(ts.isExportDeclaration)) lines.push('export {};')
+    if (kept.length === 0) rmSync(path)
+    else replace(path, `${lines.join('\n')}\n`)
+  }
+}
+
+/** Writes the published type declarations into `folder`, which is dist/ except in a test. */
+export const buildTypes = async (folder) => {
+  const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
+  const args = [tsc, '-p', 'tsconfig.build.json', '--outDir', folder]
+  const { status } = spawnSync(process.execPath, args, { stdio: 'inherit' })
+  if (status !== 0) process.exit(status ?? 1)
+  await flattenOptions(folder)
+  removePrivateTypes(folder)
 }
 
 /** Makes the React hooks of the package `carillon-client` import that package's own client. */
@@ -216,9 +275,7 @@ const buildAll = async () => {
   await compile(['src', 'bench'], false)
   await bundleExecutable()
   await bundleForBrowsers()
-  declareTypes()
-  removePrivateTypes()
-  await documentOptions()
+  await buildTypes('dist')
   await packageClient()
 }
 

@@ -30,7 +30,17 @@ export const cancelPrefix = 'cancel:'
  */
 export const maxStreamSize = 16 * 2 ** 20
 
-const descriptions = {
+export type StreamErrorCode =
+  | 'stream_aborted'
+  | 'stream_cancelled'
+  | 'stream_abandoned'
+  | 'stream_incomplete'
+  | 'stream_not_found'
+  | 'stream_too_large'
+  | 'stream_malformed'
+  | 'stream_channel_used'
+
+const descriptions: Readonly<Record<StreamErrorCode, string>> = {
   stream_aborted: 'was aborted by its writer',
   stream_cancelled: 'was cancelled',
   stream_abandoned: 'has no writer any more: the writer has died, or cannot reach the cluster',
@@ -40,13 +50,11 @@ const descriptions = {
   stream_too_large: 'is larger than 16 MiB: store large files elsewhere, and send their URLs',
   stream_malformed: 'has fragments that do not form a JSON object: its writer does not follow the stream format',
   stream_channel_used: 'cannot be read, because its channel was used before: give each attempt a new channel',
-} as const
+}
 
 /** Replaces the description of `stream_incomplete` if a node has reported that it removed messages. */
 const removedDescription =
   'was evicted or purged, at least in part: load the stored result, and check --channel-retention'
-
-export type StreamErrorCode = keyof typeof descriptions
 
 /** A stream has not reached its end, and never will. Applications can rely on `code`. */
 export class StreamError extends Error {

@@ -1,7 +1,7 @@
 // Compares the public surface with the listings in this folder, so that each change of it shows in a diff.
-import { execFileSync } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { Extractor, ExtractorConfig } from '@microsoft/api-extractor'
 import type { Command } from 'commander'
 import { type Test, test } from 'tap'
@@ -9,7 +9,7 @@ import { families } from '../../../src/server/admin/metrics.js'
 import { optionNames, specOf } from '../../../src/server/config/options.js'
 import { toVariableName } from '../../../src/server/config/sources.js'
 import { errorTable } from '../../../src/shared/errors.js'
-import { readText, root } from '../../support/paths.js'
+import { fromRoot, readText } from '../../support/paths.js'
 import { wholeProgram } from '../../support/program.js'
 import { expectGenerated } from '../../support/recorded.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -46,54 +46,80 @@ test('routes, commands, options, error codes, metrics and Python names are as li
   checkListing(t, 'names.txt', texts.join('\n'))
 })
 
-const entries = {
-  carillon: 'index',
-  client: 'sdk/client/index',
-  react: 'sdk/react/index',
-  'socket-io': 'sdk/socket-io/index',
-  token: 'sdk/token/index',
-  streams: 'sdk/streams/index',
-  'ai-sdk': 'sdk/ai-sdk/index',
-  'ai-sdk-react': 'sdk/ai-sdk/react',
-  'ai-sdk-vue': 'sdk/ai-sdk/vue',
+/** The declaration file of each entry point, by the name of its report. */
+const entries = Object.entries<{ types?: string }>(JSON.parse(readText('package.json')).exports).flatMap(
+  ([path, { types }]) => (types ? [[path.slice(2).replace(/\W/g, '-') || 'carillon', types] as const] : []),
+)
+
+/** Returns API Extractor's report of an entry point: its exports, and the declarations that they refer to. */
+const createReport = (folder: string, name: string, path: string): string => {
+  const config = ExtractorConfig.prepare({
+    configObjectFullPath: undefined,
+    packageJsonFullPath: join(folder, 'package.json'),
+    configObject: {
+      projectFolder: folder,
+      mainEntryPointFilePath: path,
+      newlineKind: 'lf',
+      compiler: { overrideTsconfig: { files: [path], compilerOptions: { module: 'nodenext', types: [] } } },
+      apiReport: {
+        enabled: true,
+        reportFileName: name,
+        reportFolder: folder,
+        reportTempFolder: join(folder, 'reports'),
+        includeForgottenExports: true,
+      },
+    },
+  })
+  Extractor.invoke(config, {
+    localBuild: true,
+    messageCallback: (message) => Object.assign(message, { handled: true }),
+  })
+  // The report's comments say only what is documented, which is no change of the surface.
+  return readFileSync(join(folder, `${name}.api.md`), 'utf8').replace(/^ *\/\/.*\n/gm, '')
 }
 
-test('the exports and their types are as listed', (t) => {
-  const folder = t.testdir({ 'package.json': readText('package.json') })
-  const tsc = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json', '--outDir', folder]
-  execFileSync(process.execPath, tsc, { cwd: root })
-  // names.txt lists the options. Their table would add every help text to the report.
-  writeFileSync(
-    join(folder, 'src/server/config/options.d.ts'),
-    "export type Options = Record<string, 'see names.txt'>\nexport declare const defaults: Options\n",
+/** Lists the top-level declarations, such as `class Client`. A report adds `_2` to a name that is also a global. */
+const listDeclarations = (text: string): readonly string[] =>
+  Array.from(
+    text.matchAll(/^(?:export |declare |abstract )*(class|const|let|function|enum|namespace|interface|type) (\w+)/gm),
+    ([, kind, name = '']) => `${kind} ${name.replace(/_\d$/, '')}`,
   )
-  for (const [name, entry] of Object.entries(entries)) {
-    const path = join(folder, `src/${entry}.d.ts`)
-    const config = ExtractorConfig.prepare({
-      configObjectFullPath: undefined,
-      packageJsonFullPath: join(folder, 'package.json'),
-      configObject: {
-        projectFolder: folder,
-        mainEntryPointFilePath: path,
-        newlineKind: 'lf',
-        compiler: { overrideTsconfig: { files: [path], compilerOptions: { module: 'nodenext', types: [] } } },
-        apiReport: {
-          enabled: true,
-          reportFileName: name,
-          reportFolder: folder,
-          reportTempFolder: join(folder, 'reports'),
-          // The root entry has the whole client, so only its report needs the types that exports refer to.
-          includeForgottenExports: name === 'carillon',
-        },
-      },
-    })
-    Extractor.invoke(config, {
-      localBuild: true,
-      messageCallback: (message) => Object.assign(message, { handled: true }),
-    })
-    const report = readFileSync(join(folder, `${name}.api.md`), 'utf8')
-    // The report's comments say only what is documented, which is no change of the surface.
-    checkListing(t, `${name}.api.md`, report.replace(/^ *\/\/.*\n/gm, ''))
+
+/** Splits a report into its declarations. Each begins in the first column, after an empty line. */
+const splitReport = (report: string): readonly string[] => report.split(/(?<=\n\n)(?=\S)/)
+
+/** A renamed declaration has its `export` on a line of its own. */
+const isExport = (part: string): boolean => /^export /m.test(part)
+
+test('the published types are as listed, and have nothing else', async (t) => {
+  const folder = t.testdir({ 'package.json': readText('package.json') })
+  const dist = join(folder, 'dist')
+  const { buildTypes } = await import(pathToFileURL(fromRoot('build.mjs')).href)
+  await buildTypes(dist)
+
+  const reports = new Map(entries.map(([name, types]) => [name, createReport(folder, name, join(folder, types))]))
+  const parts = [...reports.values()].flatMap(splitReport)
+  const exported = new Set(parts.filter(isExport).flatMap(listDeclarations))
+  const ofRoot = new Set(listDeclarations(reports.get('carillon') ?? ''))
+  for (const [name, report] of reports) {
+    // The root entry has the whole client, so the other listings leave out the client's types that they only refer to.
+    const isOwn = (part: string): boolean =>
+      name === 'carillon' || isExport(part) || !listDeclarations(part).some((each) => ofRoot.has(each))
+    checkListing(t, `${name}.api.md`, splitReport(report).filter(isOwn).join(''))
   }
-  t.end()
+
+  const files = readdirSync(dist, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.d.ts'))
+  const declared = files.flatMap((file) => listDeclarations(readFileSync(join(dist, file), 'utf8')))
+  const reported = new Set(parts.flatMap(listDeclarations))
+  const isType = (declaration: string): boolean => /^(interface|type) /.test(declaration)
+  t.strictSame(
+    declared.filter((each) => !reported.has(each)),
+    [],
+    'the API needs every declaration',
+  )
+  t.strictSame(
+    declared.filter((each) => !isType(each) && !exported.has(each)),
+    [],
+    'every class, function and constant is an export of an entry point',
+  )
 })

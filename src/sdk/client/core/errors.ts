@@ -61,7 +61,7 @@ export class UnreachableError extends CarillonError {
   override readonly name = 'UnreachableError'
   constructor(
     readonly reason: string,
-    override readonly code: keyof typeof notDone = 'unreachable',
+    override readonly code: 'unreachable' | 'too_few_replicas' = 'unreachable',
   ) {
     super(code, `${notDone[code]}: ${reason}`)
   }
