@@ -26,7 +26,9 @@ test('the example page stops a node, and its chat continues', async (t) => {
     await view.page.getByLabel(`Message from ${name}`).press('Enter')
     for (const each of ['Ann', 'Ben']) await person(each).locator('li', { hasText: text }).waitFor()
   }
-  await person('Ann').getByText('Connected to node-1').waitFor()
+  await person('Ann')
+    .getByText(/^Connected to node-[23]$/)
+    .waitFor()
   for (const each of ['Ann', 'Ben']) await person(each).getByText('Online: Ann, Ben').waitFor()
   await typeUntilShown(view.page.getByLabel('Message from Ann'), 'b', person('Ben').getByText('Ann is typing…'))
   await say('Ann', 'before')
@@ -54,6 +56,24 @@ test('the example page stops a node, and its chat continues', async (t) => {
   t.strictSame([...view.errors, ...copy.errors], [])
 })
 
+test('the example page can be reloaded after any of its buttons has stopped a node', async (t) => {
+  const cluster = await ClusterCommand.start(t, 3)
+  const view = await View.open(await launch(t), `${cluster.urls[0]}/example`)
+  const ann = view.page.getByRole('region', { name: 'Ann', exact: true })
+  await ann.getByLabel('Message from Ann').fill('before')
+  await ann.getByLabel('Message from Ann').press('Enter')
+  await ann.locator('li', { hasText: 'before' }).waitFor()
+  await ann.locator('.stop').click()
+  await cluster.cli.shows(/was stopped from the demo page/, 'stderr')
+  t.notMatch(cluster.cli.stderr, /node-1 was stopped/)
+
+  await view.page.reload()
+  await ann.locator('li', { hasText: 'before' }).waitFor()
+  // With one node down, Ann uses the node that serves the page. On a slow machine, that node may be back already.
+  await view.page.locator('.stop:enabled').first().waitFor()
+  t.strictSame(await view.page.locator('.stop:enabled', { hasText: 'node-1' }).allTextContents(), [])
+})
+
 test("the example page's response survives a reload and a stopped node, and only one node stops at a time", async (t) => {
   const cluster = await ClusterCommand.start(t, 3)
   const [one = ''] = cluster.urls
@@ -75,6 +95,8 @@ test("the example page's response survives a reload and a stopped node, and only
   t.equal(await view.overhang(), 0)
   t.strictSame([view.errors, await view.flaws()], [[], []])
 
+  // Ben may have moved to the node that serves the page, which no button stops. A reload gives him another node.
+  await page.reload()
   await page.getByRole('region', { name: 'Ben', exact: true }).locator('.stop').click()
   await page.locator('#nodes li', { hasText: /down|suspect/ }).waitFor()
   t.equal(await page.locator('.stop:enabled').count(), 0)

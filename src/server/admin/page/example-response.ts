@@ -3,7 +3,7 @@
 import { type Client, type ConnectionStatus, connect } from '../../../sdk/client/browser.js'
 import { readStream } from '../../../sdk/streams/read.js'
 import { elementById, setMessage, setText } from './dom.js'
-import { home, type StopButton, type StopButtons, sendTrialRequest } from './example-trial.js'
+import { type StopButton, type StopButtons, sendTrialRequest } from './example-trial.js'
 import type { Poller } from './poller.js'
 import { readStoredToken } from './token.js'
 
@@ -35,7 +35,7 @@ export class ResponseDemo {
 
     this.#requestButton.disabled = false
     this.#requestButton.addEventListener('click', () => void this.#request())
-    this.#reload.addEventListener('click', () => this.#reloadPage())
+    this.#reload.addEventListener('click', () => location.reload())
   }
 
   /** Shows the response that the page was reading before it was reloaded, if there is one. */
@@ -100,13 +100,5 @@ export class ResponseDemo {
     const verb = this.#survived.size > 0 ? 'Resumed' : 'Streaming'
     setMessage(this.#state, `${verb} from ${name}`, 'good')
     this.#stop.setTarget(name)
-  }
-
-  /** Loads the page again. If the node that served it is stopped, another node serves it. */
-  #reloadPage(): void {
-    const { status } = this.#client
-    const isHomeDown = this.poller.sources.some(({ url, silence }) => url === home && silence !== undefined)
-    if (!isHomeDown || status.type !== 'connected') location.reload()
-    else location.assign(`${status.server}/example${location.search}${location.hash}`)
   }
 }

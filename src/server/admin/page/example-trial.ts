@@ -24,17 +24,23 @@ export interface StopButton {
   setTarget(node: string): void
 }
 
-/** All buttons that stop a node. They are disabled while a node is down, because the cluster needs its quorum. */
+/**
+ * All buttons that stop a node. They are disabled while a node is down, because the cluster needs its quorum. They
+ * never stop the node that serves the page, because a reload would then fail.
+ */
 export class StopButtons {
   readonly #buttons: HTMLButtonElement[] = []
   #clickedMs = Number.NEGATIVE_INFINITY
+  #isWaiting = false
+  #homeNode: string | undefined
 
   /** Creates a hidden button. `report` shows the user why a node was not stopped. */
   create(report: (problem: string) => void): StopButton {
     const root = el('button', { type: 'button', class: 'stop', hidden: '' })
     root.addEventListener('click', () => {
       this.#clickedMs = performance.now()
-      this.#disable(true)
+      this.#isWaiting = true
+      this.#show()
       sendTrialRequest('stop', { node: root.value }).catch((error) => report(error.message))
     })
     this.#buttons.push(root)
@@ -43,19 +49,30 @@ export class StopButtons {
       root.value = node
       root.hidden = !isTrial
       setText(root, `Stop ${node}`)
+      this.#show()
     }
     return { root, setTarget }
   }
 
-  update(nodes: readonly NodeModel[]): void {
+  /** `homeNode` is the name of the node that serves the page. */
+  update(nodes: readonly NodeModel[], homeNode: string): void {
     const isNodeDown = nodes.some(({ phase }) => phase !== 'ready' && phase !== 'left')
-    this.#disable(isNodeDown || performance.now() < this.#clickedMs + noticeMs)
+    this.#isWaiting = isNodeDown || performance.now() < this.#clickedMs + noticeMs
+    this.#homeNode = homeNode
+    this.#show()
   }
 
-  #disable(isDisabled: boolean): void {
+  #show(): void {
     for (const button of this.#buttons) {
-      button.disabled = isDisabled
-      button.title = isDisabled ? 'One node at a time: wait until all nodes are ready.' : ''
+      button.title = this.#findObstacle(button.value)
+      button.disabled = button.title !== ''
     }
+  }
+
+  /** Returns why a node cannot be stopped now, or an empty string. */
+  #findObstacle(node: string): string {
+    if (this.#isWaiting) return 'One node at a time: wait until all nodes are ready.'
+    if (node === this.#homeNode) return 'This node serves the page. Reload the page to connect to another node.'
+    return ''
   }
 }

@@ -224,18 +224,20 @@ const drawNode = ({ name, phase }: NodeModel): Element =>
 const startMs = performance.now()
 
 /**
- * Creates the two chat users once their nodes are known. Ann uses the node that served the page, and Ben the first
- * other node that is ready.
+ * Creates the two chat users once their nodes are known. Ben uses the first other node that is ready, and Ann the node
+ * that served the page. In a trial cluster, Ann prefers a third node, because the page's node cannot be stopped.
  */
 const addPeople = (): void => {
   const [first, ...others] = poller.sources
   if (people.length > 0 || !first?.report) return
-  const second = others.find(({ report }) => report?.status.ready)
+  const [second, third] = others.filter(({ report, silence }) => report?.status.ready && silence === undefined)
   const isPending = others.some(({ refused, silence }) => !refused && silence !== unreachable)
   const waitMs = isPending ? slowNodeMs : secondNodeMs
   if (!second && performance.now() - startMs < waitMs) return
+  const isAnyUnknown = others.some(({ report, refused, silence }) => !report && !refused && silence !== unreachable)
+  if (isTrial && !third && isAnyUnknown && performance.now() - startMs < slowNodeMs) return
 
-  invite('Ann', home)
+  invite('Ann', isTrial && third ? third.url : home)
   invite('Ben', second?.url ?? home)
   if (isTrial) new ResponseDemo(second?.url ?? home, poller, stopButtons).resume()
   elementById('apart').hidden = !second
@@ -249,7 +251,7 @@ const poller: Poller = new Poller(
     addPeople()
     const { nodes } = createModel(poller)
     showChildren(elementById('nodes'), nodes.map(drawNode))
-    stopButtons.update(nodes)
+    stopButtons.update(nodes, poller.nameOf(home))
     if (people.length > 0 || !poller.primarySource.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'
     setMessage(elementById('summary'), advice, 'warn')
