@@ -1,9 +1,8 @@
 // Measures the CPU time per message of Carillon and of other servers. Requires Linux and the Debian packages
 // libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
+// centrifugo.ts has the comparison with Centrifugo, which uses the client libraries.
 
-import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -13,21 +12,25 @@ import { fileURLToPath } from 'node:url'
 import { Argument, Command } from 'commander'
 import { freePort } from '../../src/server/runtime/listening.js'
 import type { ByteString } from '../../src/shared/byte-string.js'
-import { secondsParser } from '../../src/tools/cli/flags.js'
+import { missing } from '../../src/shared/missing.js'
+import { numberParser, secondsParser } from '../../src/tools/cli/flags.js'
 import { host, startCluster } from '../../src/tools/cli/local-nodes.js'
 import { formatTable } from '../../src/tools/cli/terminal.js'
-import { type Settings, sum } from '../plan.js'
+import { median } from '../histogram.js'
+import type { Settings } from '../plan.js'
 import { describeMachine } from '../report.js'
 import { readMachine } from '../result.js'
 import { createToken } from '../subscriber.js'
-import { readProcess } from '../usage.js'
-
-interface RunningServer {
-  /** The port for clients. */
-  readonly port: number
-  readonly pids: readonly number[]
-  stop(): Promise<unknown>
-}
+import { compareWithCentrifugo } from './centrifugo.js'
+import {
+  type Figures,
+  findThreePorts,
+  type RunningServer,
+  readCpuMs,
+  type Seconds,
+  spawnAll,
+  waitForResponse,
+} from './processes.js'
 
 type ComparedTransport = 'poll' | 'sse' | 'ws'
 
@@ -65,38 +68,6 @@ const pushHeaders = {
   sse: 'Accept: text/event-stream\r\n',
   ws: `Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n`,
 }
-
-/** Repeats the request, each time on a new connection, until the response matches `wanted`. */
-const waitForResponse = async (port: number, request: string, wanted: RegExp): Promise<void> => {
-  for (let attempt = 0; attempt < 200; attempt++) {
-    let response = ''
-    const socket = connect(port, host).on('error', () => {})
-    socket.on('data', (chunk) => {
-      response += chunk
-    })
-    socket.write(request)
-    await sleep(300)
-    socket.destroy()
-    if (wanted.test(response)) return
-  }
-  throw new Error(`the server at port ${port} did not start`)
-}
-
-/** Starts one process of a program for each list of arguments. Resolves when the `ready` callback has resolved. */
-const spawnAll = async (program: string, args: string[][], port: number, ready: () => Promise<void>) => {
-  const children = args.map((each) => spawn(program, each, { stdio: 'ignore' }))
-  const stopChild = async (child: ChildProcess): Promise<void> => {
-    const wasRunning = child.kill()
-    if (wasRunning) await once(child, 'exit')
-  }
-  const stop = () => Promise.all(children.map(stopChild))
-  process.once('exit', stop)
-  await Promise.all(children.map((child) => once(child, 'spawn')))
-  await ready()
-  return { port, pids: children.map(({ pid = 0 }) => pid), stop }
-}
-
-const findThreePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
 
 const secret = randomBytes(32).toString('hex')
 const apiKey = randomBytes(32).toString('hex')
@@ -291,11 +262,6 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   return { count: () => (subscribers > 0 ? counts.delivered : counts.published), end }
 }
 
-interface Seconds {
-  readonly warmup: number
-  readonly duration: number
-}
-
 /**
  * Returns the CPU time of all server processes in microseconds per delivery, or per publish if there are no
  * subscribers. If there are no publishers, returns the CPU time that the server needed to start.
@@ -305,7 +271,7 @@ const measure = async (server: ComparedServer, load: ComparedLoad, { warmup, dur
   const { port, pids, stop } = await server.start(folder)
   const { count, end } = generate(server, port, load)
   try {
-    const cpuMs = (): number => sum(pids.map((pid) => readProcess(pid)?.cpuMs ?? Number.NaN))
+    const cpuMs = (): number => readCpuMs(pids)
     if (load.publishers === 0) return cpuMs() * 1000
     await sleep(warmup * 1000)
     const before = { cpuMs: cpuMs(), count: count() }
@@ -361,25 +327,35 @@ const comparisons = {
   },
 }
 
-/** Measures every load of the named comparison on each of its servers, and prints the CPU times as a table. */
-const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promise<void> => {
+/** Measures every load of the named comparison on each of its servers. */
+const measureLoads = async (name: keyof typeof comparisons, seconds: Seconds): Promise<Figures> => {
   const { servers, loads } = comparisons[name]
-  const rows: string[][] = []
+  const rows = new Map<string, number[]>()
   for (const load of loads) {
-    const row = [load.name]
-    for (const server of servers) {
-      const microseconds = await measure(server, load, seconds)
-      row.push(microseconds.toFixed(1))
-    }
-    rows.push(row)
+    const row: number[] = []
+    for (const server of servers) row.push(await measure(server, load, seconds))
+    rows.set(load.name, row)
   }
-  const head = ['CPU µs per message', ...servers.map((server) => server.name)]
-  console.log([describeMachine(readMachine()), '', ...formatTable(head, rows)].join('\n'))
+  return { head: ['CPU µs per message', ...servers.map((server) => server.name)], rows }
+}
+
+/** Runs the named comparison `repeat` times, and prints a table with the median of each figure. */
+const compare = async (name: keyof typeof comparisons | 'centrifugo', options: Seconds & { repeat: number }) => {
+  const runs: Figures[] = []
+  for (let i = 0; i < options.repeat; i++)
+    runs.push(name === 'centrifugo' ? await compareWithCentrifugo(options) : await measureLoads(name, options))
+
+  const { head, rows } = runs[0] ?? missing()
+  const formatMedian = (label: string, column: number): string =>
+    median(runs.map((run) => run.rows.get(label)?.[column] ?? Number.NaN)).toFixed(1)
+  const lines = Array.from(rows, ([label, row]) => [label, ...row.map((_, column) => formatMedian(label, column))])
+  console.log([describeMachine(readMachine()), '', ...formatTable(head, lines)].join('\n'))
 }
 
 await new Command('compare')
-  .addArgument(new Argument('<comparison>').choices(Object.keys(comparisons)))
+  .addArgument(new Argument('<comparison>').choices([...Object.keys(comparisons), 'centrifugo']))
   .option('--duration <seconds>', 'length of each run', secondsParser(0.5, 3600), 10)
   .option('--warmup <seconds>', 'unmeasured load before each run', secondsParser(0, 3600), 10)
+  .option('--repeat <count>', 'number of runs, whose medians are printed', numberParser(1, 100, true), 1)
   .action(compare)
   .parseAsync()

@@ -1,0 +1,13 @@
+// Runs `npm run compare -- centrifugo` briefly. docs/getting-started/comparison.md quotes its results.
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import { test } from 'tap'
+import { fromRoot } from '../../support/paths.js'
+
+test('the comparison with Centrifugo measures both servers, and neither loses its messages', async (t) => {
+  const args = [fromRoot('dist/bench/compare/servers.js'), 'centrifugo', '--warmup', '1', '--duration', '1']
+  const { stdout } = await promisify(execFile)(process.execPath, args)
+  t.comment(stdout)
+  t.match(stdout, /^500 notifications a second: CPU µs per message +\d+\.\d +\d+\.\d$/m)
+  t.notMatch(stdout, /NaN|Infinity/)
+})
