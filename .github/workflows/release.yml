@@ -1,5 +1,4 @@
-# Builds the files of a release from a tag, and publishes the image and the Helm chart. See "Make a release" in
-# CONTRIBUTING.md.
+# Builds the files of a release from a tag, and publishes the image and the Helm chart. See RELEASING.md.
 name: Release
 
 on:
@@ -93,7 +92,7 @@ jobs:
           REGISTRY_USER: ${{ vars.REGISTRY_USER }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
         run: |
-          : "${REGISTRY:?set this repository variable: see CONTRIBUTING.md}"
+          : "${REGISTRY:?set this repository variable: see RELEASING.md}"
           version=${GITHUB_REF_NAME#v}
           docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<< "$REGISTRY_PASSWORD"
           helm registry login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<< "$REGISTRY_PASSWORD"

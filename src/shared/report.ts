@@ -14,7 +14,7 @@ export const reportLevels = {
   view_proposed: 'debug',
   /** A user's ban was lifted. */
   ban_lifted: 'info',
-  /** How many users, and how many messages of 200 bytes, fit into the node, and which setting raises each number. */
+  /** How many streaming connections (the field `users`), and how many messages of 200 bytes, fit into the node, and which setting raises each number. */
   capacity: 'info',
   /** A client has sent a bad request, or was disconnected. `unreported` counts repeats that were not logged. */
   http_client_error: 'info',

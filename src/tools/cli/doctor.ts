@@ -275,9 +275,9 @@ const describeCapacities = (reports: readonly DoctorReport[]): readonly DoctorFi
   for (const { name, capacity } of reports) {
     if (!capacity) continue
     const { users, messages, messages_with_all_users: fewest, raise_users, raise_messages } = capacity
-    const withUsers = fewest < messages ? ` (${format(fewest)} with all users connected)` : ''
-    const figures = `${format(users)} users and ${format(messages)} messages of 200 bytes${withUsers}.`
-    const text = `${figures} For more users, raise ${raise_users}. For more messages, raise ${raise_messages}.`
+    const withUsers = fewest < messages ? ` (${format(fewest)} with all connections open)` : ''
+    const figures = `${format(users)} connections and ${format(messages)} messages of 200 bytes${withUsers}.`
+    const text = `${figures} For more connections, raise ${raise_users}. For more messages, raise ${raise_messages}.`
     namesByText.set(text, [...(namesByText.get(text) ?? []), name])
   }
   return [...namesByText].map(([text, names]) => ok(`Capacity per node (${names.toSorted().join(', ')}): ${text}`))

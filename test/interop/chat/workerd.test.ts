@@ -11,7 +11,7 @@ import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { projectWith } from '../docs/project.js'
 import { Site } from '../tryton/site.js'
-import { guide, openTab, storeIn, summaryOf } from './chats.js'
+import { frameworksGuide, openTab, storeIn, summaryOf } from './chats.js'
 import { startModel } from './model.js'
 
 /** The functions that the guide leaves to the application. Only the route logs the model's errors. */
@@ -42,7 +42,7 @@ const configuration = (compatibilityDate: string, port: number, nodeUrl: string)
 const startWorker = async (t: Test, compatibilityDate: string, nodeUrl: string, modelUrl: string) => {
   const port = await freePort()
   const folder = projectWith(t, {
-    'worker.js': guide('keepOpen: true'),
+    'worker.js': frameworksGuide('keepOpen: true'),
     'chat.js': application(modelUrl),
     'provider.ts': readText('test/interop/chat/provider.ts'),
     'config.capnp': configuration(compatibilityDate, port, nodeUrl),

@@ -65,7 +65,7 @@ process.env['CARILLON_JWT_SECRET'] = jwtSecret
 
 const folder = reactProjectWith(tap, {
   'route.js': toJavaScript(printed('createTokenRoute')),
-  'sharing.js': toJavaScript(printed('function unshare')),
+  'sharing.js': toJavaScript(blockWith('docs/guides/revoking-access.md', 'function unshare')),
   'express.js': toJavaScript(printed('express.Router')),
   'permissions.js': 'export const authorize = ({ channels }) => channels',
   'server.js': `import express from 'express'

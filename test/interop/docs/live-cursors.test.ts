@@ -15,6 +15,7 @@ import { blockWith } from './markdown.js'
 import { reactProjectWith } from './project.js'
 
 const printed = (text: string): string => blockWith('docs/guides/live-cursors.md', text)
+const printedPlain = (text: string): string => blockWith('docs/integrations/live-cursors-without-react.md', text)
 
 /** The user `ann` gets the version for React, and all others the plain one. */
 const main = `
@@ -34,8 +35,8 @@ test('each user sees the cursors of the others', async (t) => {
   const folder = reactProjectWith(t, {
     'carillon.toml': printed('publish-rate'),
     'board.tsx': printed('function Board'),
-    'cursor-sender.ts': printed('export function createCursorSender'),
-    'cursors.ts': printed('function shareCursors'),
+    'cursor-sender.ts': printedPlain('export function createCursorSender'),
+    'cursors.ts': printedPlain('function shareCursors'),
     'main.jsx': main,
   })
   // The small burst makes the rate apply immediately.

@@ -8,7 +8,13 @@ export { root }
 export const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 
 /** Every document for users and contributors, relative to the root. */
-export const documents: readonly string[] = ['README.md', 'ARCHITECTURE.md', 'CONTRIBUTING.md', ...docsPages]
+export const documents: readonly string[] = [
+  'README.md',
+  'ARCHITECTURE.md',
+  'CONTRIBUTING.md',
+  'RELEASING.md',
+  ...docsPages,
+]
 
 /** The design notes that are kept beside the code, relative to the root. */
 export const designNotes: readonly string[] = ['src', 'bench'].flatMap((folder) =>

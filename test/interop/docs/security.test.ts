@@ -29,7 +29,10 @@ until curl -sf http://127.0.0.1:7400/readyz || curl -skf https://127.0.0.1:7400/
 test('the commands for tokens, other origins and TLS work as they stand', (t) => {
   const folder = t.testdir({})
   writeFileSync(join(folder, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${built}" "$@"\n`, { mode: 0o755 })
-  const blocks = codeBlocks(read('docs/operations/security.md')).filter(({ language }) => language === 'sh')
+  const readCommands = (page: string) => codeBlocks(read(page)).filter(({ language }) => language === 'sh')
+  const blocks = readCommands('docs/operations/security.md')
+  // The commands that revoke a user need the cluster that the first three blocks start and try.
+  blocks.splice(3, 0, ...readCommands('docs/guides/revoking-access.md'))
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
   // Not the variables of the test: they would also load its modules.
   const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }

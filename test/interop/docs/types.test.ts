@@ -1,6 +1,7 @@
-import { execFile, execFileSync, spawnSync } from 'node:child_process'
+import { execFile, spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import { build } from 'esbuild'
 import tap, { test } from 'tap'
@@ -22,6 +23,7 @@ const completed = (code: string): string => {
 }
 
 const chatGuide = 'docs/guides/ai-chat.md'
+const chatPages = [chatGuide, 'docs/integrations/ai-chat-frameworks.md']
 
 /** The chat guide's blocks without imports are options of its route. */
 const completedOption = (code: string): string => {
@@ -48,7 +50,7 @@ const snippets = documents
         ? [
             [
               `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
-              document === chatGuide ? completedOption(code) : completed(script ?? ''),
+              chatPages.includes(document) ? completedOption(code) : completed(script ?? ''),
             ] as const,
           ]
         : []
@@ -113,16 +115,20 @@ const chatModules = {
 
 /** The modules that the blocks of other guides import. */
 const guideModules = {
-  'cursor-sender.ts': blockWith('docs/guides/live-cursors.md', 'export function createCursorSender'),
   'sync-document.ts': blockWith('docs/guides/co-editing.md', 'function syncDocument'),
   'share-carets.ts': blockWith('docs/guides/co-editing.md', 'function shareCarets'),
   'use-board.ts': blockWith('docs/guides/tanstack-query.md', 'function useBoard'),
+  'cursor-sender.ts': blockWith(
+    'docs/integrations/live-cursors-without-react.md',
+    'export function createCursorSender',
+  ),
   'orders.ts': blockWith('docs/guides/testing.md', 'function announceShipment'),
   'start-node.ts': blockWith('docs/guides/testing.md', 'function startNode'),
 }
 
-tap.before(() => {
-  execFileSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { cwd: root })
+tap.before(async () => {
+  const { buildTypes } = await import(pathToFileURL(join(root, 'build.mjs')).href)
+  await buildTypes('dist')
 })
 
 test('the application of the tutorial compiles', (t) => {

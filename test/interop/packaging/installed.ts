@@ -20,6 +20,7 @@ const papers = [
   'README.md',
   'ARCHITECTURE.md',
   'CONTRIBUTING.md',
+  'RELEASING.md',
   'test/README.md',
   'test/simulation/README.md',
   'CHANGELOG.md',

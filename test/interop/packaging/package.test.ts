@@ -35,7 +35,7 @@ const allowed = [
   /^docs\/deploy\/helm\/(files\/test\.mjs|templates\/tests\/pod\.yaml)$/,
   /^docs\/deploy\/helm\/templates\/[\w-]+\.(yaml|tpl|txt)$/,
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
-  /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
+  /^(README|ARCHITECTURE|CONTRIBUTING|RELEASING|CHANGELOG|SECURITY)\.md$/,
   /^(src|bench)\/([\w-]+\/)*README\.md$/,
   /^test\/(simulation\/)?README\.md$/,
   /^docs\/(README\.md|openapi\.yaml)$/,

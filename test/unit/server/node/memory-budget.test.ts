@@ -176,7 +176,7 @@ test('the sizing guide has the figures that a node logs', (t) => {
 
 test('the open files that the sizing guide asks for suffice for its users', (t) => {
   const guide = readFileSync('docs/operations/sizing.md', 'utf8')
-  const [, perUser = '0', reserve = '0'] = /([\d.]+) open files for each user, plus ([\d,]+)/.exec(guide) ?? []
+  const [, perUser = '0', reserve = '0'] = /([\d.]+) open files for each connection, plus ([\d,]+)/.exec(guide) ?? []
   for (const gib of [0.5, 1, 2, 3, 4]) {
     const { users } = budgetOf(gib).capacity
     const openFiles = users * Number(perUser) + Number(reserve.replace(',', ''))
