@@ -9,7 +9,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   podSelector:
     matchLabels:
@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   maxUnavailable: 1
   # unhealthyPodEvictionPolicy must keep its default. A member without a quorum is not ready, but may hold the only
@@ -52,7 +52,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -74,7 +74,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -92,7 +92,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   type: ClusterIP
   selector:
@@ -110,7 +110,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.4"
+    app.kubernetes.io/version: "1.0.0"
 spec:
   serviceName: carillon-peers
   replicas: 3
@@ -126,7 +126,7 @@ spec:
       labels:
         app.kubernetes.io/name: carillon
         app.kubernetes.io/instance: "carillon"
-        app.kubernetes.io/version: "1.0.0-rc.4"
+        app.kubernetes.io/version: "1.0.0"
         app.kubernetes.io/component: member
     spec:
       # Otherwise Kubernetes sets variables such as CARILLON_PORT for the Service.
@@ -163,7 +163,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: carillon
-          image: "registry.example.org/carillon:1.0.0-rc.4"
+          image: "registry.example.org/carillon:1.0.0"
           imagePullPolicy: IfNotPresent
           args: [start]
           env:

@@ -49,7 +49,7 @@ const buildCommit = (commit: string): string => {
 const from = process.env['CARILLON_UPGRADE_FROM'] ?? findDefaultCommit()
 const folder = existsSync(join(from, 'dist')) ? resolve(from) : buildCommit(from)
 const earlier = join(folder, 'dist/bin/carillon.js')
-// Builds up to 1.0.0-rc.4 have this module in another folder.
+// Commits before 1.0.0 may have this module in another folder.
 const candidates = ['server/cluster', 'backend'].map((each) => join(folder, 'dist/src', each, 'wire/versions.js'))
 const versions = pathToFileURL(candidates.find((path) => existsSync(path)) ?? missing())
 const earlierProtocols: Protocols = (await import(versions.href)).protocols

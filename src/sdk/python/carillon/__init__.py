@@ -27,7 +27,7 @@ from ._types import (
     UnreachableError,
 )
 
-__version__ = '1.0.0rc4'
+__version__ = '1.0.0'
 
 __all__ = [
     'CarillonError',
