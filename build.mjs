@@ -242,7 +242,7 @@ const packageClient = async () => {
   const manifest = {
     name: 'carillon-client',
     version,
-    description: 'Client of Carillon for browsers and Node.js, with React hooks and without dependencies',
+    description: 'Client of Carillon for browsers, React Native and Node.js, with React hooks and without dependencies',
     license,
     author,
     type: 'module',
@@ -251,6 +251,7 @@ const packageClient = async () => {
     exports: {
       '.': { types: './types/client/browser.d.ts', default: './carillon.js' },
       './react': { types: './types/react/index.d.ts', default: './react.js' },
+      './streams': { types: './types/streams/index.d.ts', default: './streams.js' },
     },
     peerDependencies: { react: '*' },
     peerDependenciesMeta: { react: { optional: true } },
@@ -259,10 +260,12 @@ const packageClient = async () => {
 
   const hooks = { entryPoints: ['src/sdk/react/index.ts'], outfile: 'dist/client/react.js', external: ['react'] }
   await emit({ ...hooks, bundle: true, format: 'esm', target: 'es2022', plugins: [withBundledClient] })
+  const streams = { entryPoints: ['src/sdk/streams/index.ts'], outfile: 'dist/client/streams.js' }
+  await emit({ ...streams, bundle: true, format: 'esm', target: 'es2022' })
 
   rmSync('dist/client/types', { recursive: true, force: true })
   const types = join('dist', 'src', 'sdk')
-  const paths = ['client', 'react'].flatMap((folder) => filesIn(join(types, folder)))
+  const paths = ['client', 'react', 'streams'].flatMap((folder) => filesIn(join(types, folder)))
   for (const path of paths.filter((each) => each.endsWith('.d.ts'))) {
     // The package `carillon` need not be installed.
     const text = readFileSync(path, 'utf8').replaceAll("from 'carillon/client'", "from '../client/browser.js'")

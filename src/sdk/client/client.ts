@@ -15,6 +15,7 @@ import type { SubscriptionTarget } from './core/multiplexer-entry.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, encodeMessage, PublishCall, type Published, type PublishOptions } from './core/outbox.js'
+import { checkNames, parseSelection, selectionKeys } from './core/selection.js'
 import type { Io, OpenIo } from './io.js'
 import {
   type ChannelEvent,
@@ -25,6 +26,7 @@ import {
   type Watcher,
   type WatchOptions,
 } from './occupancy.js'
+import { createRandomNumbers, getAbortReason, throwIfAborted } from './portable.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
@@ -135,7 +137,6 @@ const knownOptions = {
   subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', 'onRemoved', ...sharedOptions],
   history: ['from', 'text', 'connectTimeoutMs', 'signal'],
   presence: ['member', 'info', 'onJoin', 'onLeave', 'onUpdate', 'onChange', ...sharedOptions],
-  selection: ['channels', 'patterns'],
 }
 
 /**
@@ -303,11 +304,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const published = new Promise<Published>((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
       this.#beginUse()
-      signal?.throwIfAborted()
+      throwIfAborted(signal)
       checkOptions('publish', options, knownOptions.publish)
       checkEphemeral(options)
       const publish = new PublishCall(channel, json(), options, resolve, reject, presence)
-      cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
+      cancel = () => this.#step({ type: 'cancel', publish, reason: signal && getAbortReason(signal) })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
     })
@@ -412,7 +413,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #waitForLookup(signal: AbortSignal | undefined): Promise<number> {
     const startMs = performance.now()
     return new Promise((resolve, reject) => {
-      signal?.throwIfAborted()
+      throwIfAborted(signal)
       const start = (): void => {
         this.#waitingLookups.delete(start)
         signal?.removeEventListener('abort', abort)
@@ -420,7 +421,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       }
       const abort = (): void => {
         this.#waitingLookups.delete(start)
-        reject(signal?.reason)
+        reject(signal && getAbortReason(signal))
       }
       this.#waitingLookups.add(start)
       signal?.addEventListener('abort', abort)
@@ -452,7 +453,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     }
 
     // Without a cursor, the subscription was closed before it had caught up.
-    if (cursor === undefined) throw signal?.aborted ? signal.reason : new ClosedError()
+    if (cursor === undefined) throw signal?.aborted ? getAbortReason(signal) : new ClosedError()
     return { messages, cursor, ...(gap && { gap }) }
   }
 
@@ -525,7 +526,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * safe to retry after any error. `timeoutMs` is how long the request is retried (default: 30 s).
    */
   async purge(selection: Selection, options: { readonly timeoutMs?: number | undefined } = {}): Promise<Purged> {
-    checkOptions('purge', selection, knownOptions.selection)
+    checkOptions('purge', selection, selectionKeys)
     checkOptions('purge', options, ['timeoutMs'])
     const { channels = [], patterns = [] } = selection
     const fields = { channels: checkNames('channel', channels), patterns: checkNames('pattern', patterns) }
@@ -765,14 +766,6 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 /** The API that a network client and an embedded node have in common. Code that accepts a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
 
-/** Turns a name or a list of names into a list without duplicates. Throws TypeError for any other value. */
-const checkNames = (what: 'channel' | 'pattern', value: unknown): readonly string[] => {
-  const all: readonly unknown[] = Array.isArray(value) ? value : [value]
-  if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
-  const expected = what === 'channel' ? 'name or a list of names' : 'string or a list of strings'
-  throw new TypeError(`${what}s must be a ${expected}`)
-}
-
 /**
  * Returns a deep copy of a room member's `info`. The info is sent again on every reconnect, so later changes to the
  * caller's object must not affect it. Throws TypeError if the info is not a JSON object.
@@ -785,24 +778,10 @@ const copyInfo = (value: unknown): unknown => {
   return info
 }
 
-/**
- * Normalizes the first argument of `subscribe` to lists of channels and patterns. Throws TypeError if the argument is
- * invalid.
- */
-const parseSelection = (value: Names<string> | Selection): SubscriptionTarget => {
-  const { channels, patterns } = (value ?? {}) as Selection
-  if (channels === undefined && patterns === undefined) return { channels: checkNames('channel', value) }
-  checkOptions('a selection', value as Selection, knownOptions.selection)
-  return {
-    channels: checkNames('channel', channels ?? []),
-    patterns: patterns === undefined ? undefined : checkNames('pattern', patterns),
-  }
-}
-
-const toHex = (byte: number): string => byte.toString(16).padStart(2, '0')
+const toHex = (number: number): string => number.toString(16).padStart(8, '0')
 
 /** Returns a random id. `crypto.randomUUID` is not used, because browsers omit it on pages loaded over plain HTTP. */
-const createRandomId = (): string => [...crypto.getRandomValues(new Uint8Array(12))].map(toHex).join('')
+const createRandomId = (): string => createRandomNumbers(3).map(toHex).join('')
 
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 

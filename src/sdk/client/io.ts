@@ -86,7 +86,11 @@ const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, em
 
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, listSubprotocols(token))
-    socket.onopen = () => emit({ type: 'opened', io })
+    socket.onopen = () => {
+      // React Native on Android ignores `close` until the socket has opened, and the user would stay online.
+      if (isAborted) abort()
+      else emit({ type: 'opened', io })
+    }
     // Collect all frames that arrive in one read from the socket, so that the client's state machine gets them as one
     // input.
     socket.onmessage = ({ data }: { data: unknown }) => {

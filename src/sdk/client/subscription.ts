@@ -8,6 +8,9 @@ import { getErrorMessage } from './core/failure.js'
 import type { ClientInput } from './core/machine.js'
 import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/multiplexer-entry.js'
 
+// The Hermes engine lacks this symbol, without which no loop can read a subscription. Expo defines it in the same way.
+if (!Symbol.asyncIterator) Reflect.set(Symbol, 'asyncIterator', Symbol.for('Symbol.asyncIterator'))
+
 /**
  * Persistent storage for a subscription's cursor, so that the subscription resumes where it stopped when the
  * application restarts.

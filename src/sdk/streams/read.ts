@@ -1,5 +1,6 @@
 // The reading end of a resumable stream: a subscription from the channel's first message, and a timer that tells a
 // silent writer from a dead one.
+import { abortWith, getAbortReason, throwIfAborted } from '../client/portable.js'
 import type { Bus, BusEvent, History, Subscription, SubscriptionStatus } from '../client/public.js'
 import { type Chunk, Sequence, type StreamMessage } from './format.js'
 
@@ -54,22 +55,22 @@ class Source<Item extends Chunk> {
     private readonly startTimeoutMs: number,
     signal: AbortSignal | undefined,
   ) {
-    signal?.addEventListener('abort', () => this.cancel(signal.reason), { signal: this.#stopped.signal })
-    if (signal?.aborted) this.cancel(signal.reason)
+    signal?.addEventListener('abort', () => this.cancel(getAbortReason(signal)), { signal: this.#stopped.signal })
+    if (signal?.aborted) this.cancel(getAbortReason(signal))
   }
 
   /** Waits for the next message that has chunks or ends the stream, and passes its content to the controller. */
   async pull(controller: { enqueue(chunk: Item): void; close(): void }): Promise<void> {
     const { signal } = this.#stopped
     const sequence = this.#sequence
-    signal.throwIfAborted()
+    throwIfAborted(signal)
     this.#events ??= this.#subscribe()
 
     let chunks: readonly Chunk[] = []
     this.#waitingSinceMs = performance.now()
     while (chunks.length === 0 && !sequence.outcome) {
       const { done, value: event } = await this.#events.next()
-      signal.throwIfAborted()
+      throwIfAborted(signal)
       if (done) throw Object.assign(new Error('the client is closed'), { code: 'closed' })
       chunks = this.#handleEvent(event)
     }
@@ -82,7 +83,7 @@ class Source<Item extends Chunk> {
     } else if (sequence.outcome) {
       this.cancel(sequence.createError(sequence.outcome, this.channel))
       // If chunks were just queued, the next `pull` throws instead, after the application has read those chunks.
-      if (chunks.length === 0) signal.throwIfAborted()
+      if (chunks.length === 0) throwIfAborted(signal)
     }
   }
 
@@ -100,7 +101,7 @@ class Source<Item extends Chunk> {
   }
 
   cancel(reason: unknown): void {
-    this.#stopped.abort(reason)
+    abortWith(this.#stopped, reason)
   }
 
   /** Called at the first read, so that a stream that nobody reads holds no subscription and no timer. */

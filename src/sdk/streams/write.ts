@@ -1,5 +1,6 @@
 // The writing end of a resumable stream. It merges chunks into numbered messages, and publishes them without waiting
 // for confirmations. The client keeps them in order, and retries them at other nodes.
+import { abortWith, createRandomNumbers, getAbortReason, throwIfAborted } from '../client/portable.js'
 import type { Bus } from '../client/public.js'
 import { type Chunk, cancelPrefix, findObstacle, maxStreamSize, StreamError, type StreamMessage } from './format.js'
 import { PendingChunks } from './pending.js'
@@ -42,8 +43,8 @@ export const writerLimits = {
 
 /** Returns a random id of up to 14 characters. */
 const createWriterId = (): string => {
-  const numbers = crypto.getRandomValues(new Uint32Array(2))
-  return [...numbers].map((number) => number.toString(36)).join('')
+  const numbers = createRandomNumbers(2)
+  return numbers.map((number) => number.toString(36)).join('')
 }
 
 const isWorkerd = (): boolean => {
@@ -78,7 +79,7 @@ class Sink implements Writer {
     const { signal } = this.aborter
     // In workerd before the compatibility date 2026-11-17, `controller.error` makes `pipeTo` resolve as if everything
     // were stored. So in workerd, a failure shows in the next `write` or `close`, which does reject the pipe.
-    if (!isWorkerd()) signal.addEventListener('abort', () => controller.error(signal.reason))
+    if (!isWorkerd()) signal.addEventListener('abort', () => controller.error(getAbortReason(signal)))
     this.group.add(this)
   }
 
@@ -98,7 +99,7 @@ class Sink implements Writer {
 
   /** Adds a chunk to the pending ones. Throws if the stream has failed, or if the chunk is invalid or too large. */
   #add(chunk: Chunk): void {
-    this.aborter.signal.throwIfAborted()
+    throwIfAborted(this.aborter.signal)
     const sizeBefore = this.#pending.size
     this.#pending.add(chunk)
     this.#size += this.#pending.size - sizeBefore
@@ -139,7 +140,7 @@ class Sink implements Writer {
     if (refusedSeq === undefined) this.#send('aborted')
     else this.#publish(refusedSeq, '', 'aborted')
     this.group.remove(this)
-    this.aborter.abort(reason)
+    abortWith(this.aborter, reason)
     this.#wake()
   }
 
@@ -158,7 +159,7 @@ class Sink implements Writer {
   async #waitUntil(condition: () => boolean): Promise<void> {
     const { signal } = this.aborter
     while (!signal.aborted && !condition()) await this.#waitForChange()
-    signal.throwIfAborted()
+    throwIfAborted(signal)
   }
 
   /** Resolves when a message is confirmed, the lookup ends, or the stream fails. */

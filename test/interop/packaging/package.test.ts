@@ -118,10 +118,11 @@ export const wrong = createNode({ listen: 1 })
 const withHooks = `
 import { Client } from 'carillon-client'
 import { CarillonProvider, useBus } from 'carillon-client/react'
+import { readStream } from 'carillon-client/streams'
 import { createElement } from 'react'
 // @ts-expect-error The types of react-dom are not installed.
 import { renderToString } from 'react-dom/server'
-const Child = () => String(useBus() instanceof Client)
+const Child = () => String(useBus() instanceof Client && readStream(useBus(), 'a') instanceof ReadableStream)
 console.log(renderToString(createElement(CarillonProvider, { servers: ['/push'], user: 'ann' }, createElement(Child))))
 `
 

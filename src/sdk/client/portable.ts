@@ -1,0 +1,47 @@
+// Replacements for web APIs that React Native lacks. It has no `crypto`, and up to version 0.86 its `AbortSignal` has
+// no `reason`, `throwIfAborted` or `timeout`. The client, the hooks and the streams use these functions instead.
+
+/** Returns why a signal was aborted. */
+export const getAbortReason = (signal: AbortSignal): unknown => {
+  if (signal.reason !== undefined) return signal.reason
+  return Object.assign(new Error('the operation was aborted'), { name: 'AbortError' })
+}
+
+export const throwIfAborted = (signal: AbortSignal | undefined): void => {
+  if (signal?.aborted) throw getAbortReason(signal)
+}
+
+/** Like `controller.abort(reason)`, but the signal has the reason in every runtime. */
+export const abortWith = (controller: AbortController, reason: unknown): void => {
+  const signal: object = controller.signal
+  if (!('reason' in signal)) Object.assign(signal, { reason })
+  controller.abort(reason)
+}
+
+/** Runs `work` with a signal that aborts if the work takes longer than `timeoutMs`. */
+export const withTimeout = async <Result>(
+  timeoutMs: number,
+  work: (signal: AbortSignal) => Promise<Result>,
+): Promise<Result> => {
+  const controller = new AbortController()
+  const abort = (): void => {
+    const error = Object.assign(new Error(`no response within ${timeoutMs} ms`), { name: 'TimeoutError' })
+    abortWith(controller, error)
+  }
+  const timer = setTimeout(abort, timeoutMs)
+  try {
+    return await work(controller.signal)
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/**
+ * Returns random 32-bit numbers for an id, which must be unique but need not be secret. Without `crypto`, the time is
+ * mixed in, because two devices may have the same seed for `Math.random`.
+ */
+export const createRandomNumbers = (count: number): number[] => {
+  const numbers = new Uint32Array(count)
+  if (typeof globalThis.crypto?.getRandomValues === 'function') return [...crypto.getRandomValues(numbers)]
+  return [...numbers.map(() => (Math.random() * 2 ** 32) ^ Date.now())]
+}
