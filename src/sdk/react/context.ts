@@ -2,13 +2,25 @@
 import { createContext, useCallback, useContext, useSyncExternalStore } from 'react'
 import type { Bus, CarillonError, ConnectionStatus } from '../client/public.js'
 import type { Channels } from './channels.js'
+import type { Feeds } from './feeds.js'
+import type { Rooms } from './rooms.js'
 
-export interface Provided {
+/** A client, and the subscriptions that the hooks share on it. */
+export interface Shared {
   readonly bus: Bus
-  /** The id of the signed-in user. */
-  readonly user: string | undefined
+  readonly feeds: Feeds
+  readonly rooms: Rooms
   /** Passes a background error to the application. */
   readonly report: (error: CarillonError) => void
+}
+
+export interface Provided extends Shared {
+  /** The id of the signed-in user. */
+  readonly user: string | undefined
+  /** True until the provider knows who the user is. */
+  readonly isUserLoading: boolean
+  /** The client that the application has passed to the provider, if any. Another one may belong to another tenant. */
+  readonly givenBus: Bus | undefined
 }
 
 export const CarillonContext = createContext<Provided | undefined>(undefined)

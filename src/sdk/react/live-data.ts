@@ -1,14 +1,24 @@
 // `useLiveData`, which loads JSON from the application's API, and loads it again whenever it may have changed.
 import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
-import type { Bus, CarillonError, RefusedError } from '../client/public.js'
+import { withTimeout } from '../client/portable.js'
+import type { BusEvent, CarillonError, RefusedError, SubscriptionStatus } from '../client/public.js'
 import type { Target } from './channels.js'
-import { useProvided } from './context.js'
+import { type Shared, useProvided } from './context.js'
+import { Loader, loadLimits } from './loader.js'
+import { type Names, parseTarget } from './names.js'
 import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
 export interface LiveDataOptions {
   /** Sends the requests. Wrap the global `fetch` to add headers or credentials. */
   readonly fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined
+  /** The least time between the starts of two requests, in milliseconds. Default: 1,000. */
+  readonly intervalMs?: number | undefined
+  /**
+   * The longest random delay between a message and its request, in milliseconds. It spreads the requests of all tabs
+   * that receive the message. Default: 1,000.
+   */
+  readonly jitterMs?: number | undefined
 }
 
 export interface LiveDataResult<Data> extends HookStatus {
@@ -21,17 +31,16 @@ export interface LiveDataResult<Data> extends HookStatus {
   readonly error: Error | undefined
 }
 
-export const loadLimits = {
-  /** A request that hangs is aborted after this time, because the next one waits for it. */
-  timeoutMs: 30_000,
-  /** The upper bound of the random delay before a failed request is repeated. It doubles with each failure. */
-  retryMs: { first: 1000, max: 30_000 },
-}
-
 /**
- * Returns the JSON at `url`. The hook loads it when the component mounts, whenever the subscription to `target`
- * connects, and after each message and gap. So the data is right after a closed tab or an outage, even if a publish has
- * failed. With null as the target, the hook loads nothing.
+ * Returns the JSON at `url`, and loads it again after each message on `target`. With null as the target, the hook loads
+ * nothing. Throws TypeError for an invalid target or option.
+ *
+ * The hook sends one request at a time, and at most one in `intervalMs`. It loads:
+ * - when the component mounts, and when the target or the URL changes;
+ * - once more when its subscription is established, unless it has joined that of another hook;
+ * - after a message, within `jitterMs`;
+ * - after a gap, or after more than 10 s without a connection, in which a publish may have failed. All tabs notice
+ *   those together, so the jitter is then at least 5 s. A shorter failover causes no request.
  *
  * @example
  * ```tsx
@@ -48,48 +57,84 @@ export const useLiveData = <Data = unknown>(
   url: string,
   options: LiveDataOptions = {},
 ): LiveDataResult<Data> => {
-  const { bus } = useProvided()
-  checkOptions('useLiveData', options, ['fetch'])
-  // biome-ignore lint/correctness/useExhaustiveDependencies: the target is compared by value
-  const source = useMemo(() => new LiveDataSource<Data>(bus, target, url), [bus, JSON.stringify(target), url])
+  const provided = useProvided()
+  checkOptions('useLiveData', options, ['fetch', 'intervalMs', 'jitterMs'])
+  const names = parseTarget(target)
+  const identity = JSON.stringify([names, url])
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
+  const source = useMemo(() => new LiveDataSource<Data>(provided, names, url), [provided.bus, identity])
   return useSource(source, options)
 }
 
 export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions> {
   #endedBy: CarillonError | undefined
-  #reload = (): void => {}
+  #loader: Loader | undefined
   /** Counts the removals. A response to a request from before the latest one may have data that the user has lost. */
   #removals = 0
+  /** False while the data can change without a message, because the subscription has not begun. */
+  #isEstablished = false
+  #waitingSinceMs: number | undefined
 
   constructor(
-    bus: Bus,
-    target: Target,
+    shared: Shared,
+    names: Names | undefined,
     private readonly url: string,
   ) {
-    super(bus, { data: undefined, error: undefined }, target)
+    super(shared, { data: undefined, error: undefined }, names)
   }
 
   protected subscribe(signal: AbortSignal): void {
     if (!this.target) return
-    this.#endedBy = undefined
-    const reload = this.#createLoader(signal)
-    this.#reload = reload
-    this.bus.subscribe(this.target, reload, {
-      signal,
-      onRemoved: (error) => this.onRemoved(error),
-      onStatus: (status) => {
-        if (status.type === 'connected') reload()
-        this.onStatus(status, signal)
+    const membership = this.shared.feeds.join(
+      { names: this.target, from: 'now' },
+      {
+        onEvent: (event) => this.#onEvent(event),
+        onRemoved: (error) => this.onRemoved(error),
+        onStatus: (status) => {
+          this.#trackConnection(status)
+          this.onStatus(status, signal)
+        },
       },
-    })
-    reload()
+    )
+    signal.addEventListener('abort', () => membership.leave())
+
+    this.#endedBy = undefined
+    this.#isEstablished = membership.position !== undefined
+    this.#waitingSinceMs = undefined
+    const getIntervalMs = (): number => this.callbacks?.intervalMs ?? loadLimits.intervalMs
+    this.#loader = new Loader(() => this.#load(signal), getIntervalMs, signal)
+  }
+
+  get #jitterMs(): number {
+    return this.callbacks?.jitterMs ?? loadLimits.jitterMs
+  }
+
+  get #recoveryJitterMs(): number {
+    return Math.max(this.#jitterMs, loadLimits.recoveryJitterMs)
+  }
+
+  #onEvent({ type }: BusEvent): void {
+    this.#loader?.schedule(type === 'gap' ? this.#recoveryJitterMs : this.#jitterMs)
+  }
+
+  /** A reconnect alone needs no request, because the subscription then delivers what it has missed, or a gap. */
+  #trackConnection({ type }: SubscriptionStatus): void {
+    const nowMs = performance.now()
+    if (type === 'waiting') this.#waitingSinceMs ??= nowMs
+    if (type !== 'connected') return
+
+    const waitedMs = nowMs - (this.#waitingSinceMs ?? nowMs)
+    if (waitedMs >= loadLimits.outageMs) this.#loader?.schedule(this.#recoveryJitterMs)
+    else if (!this.#isEstablished) this.#loader?.schedule(this.#jitterMs)
+    this.#isEstablished = true
+    this.#waitingSinceMs = undefined
   }
 
   /** The subscription continues with its other channels, and the API returns what the user may still see. */
   protected override dropRemoved(error: RefusedError): void {
     this.#removals++
     this.end(error)
-    this.#reload()
+    this.#loader?.schedule(this.#jitterMs)
   }
 
   protected end(error: CarillonError): void {
@@ -97,45 +142,24 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
     this.set(isAccessLost(error) ? { error, data: undefined } : { error })
   }
 
-  /**
-   * Returns a function that loads the data. It sends one request at a time, so an older response cannot replace a newer
-   * one, and a burst of messages causes two requests.
-   */
-  #createLoader(signal: AbortSignal): () => void {
-    let isStale = false
-    let isLoading = false
-    let retryMs = loadLimits.retryMs.first
-    let timer: ReturnType<typeof setTimeout> | undefined
-    signal.addEventListener('abort', () => clearTimeout(timer))
-
-    const load = async (): Promise<void> => {
-      clearTimeout(timer)
-      isStale = false
-      isLoading = true
-      const removals = this.#removals
-      const result = await this.#request()
-      isLoading = false
-      if (signal.aborted) return
-
-      if (removals === this.#removals) this.set({ ...result, error: this.#endedBy ?? result.error })
-      if (isStale) void load()
-      else if (result.error) timer = setTimeout(load, retryMs * Math.random())
-      retryMs = result.error ? Math.min(2 * retryMs, loadLimits.retryMs.max) : loadLimits.retryMs.first
-    }
-
-    return () => {
-      isStale = true
-      if (!isLoading) void load()
-    }
+  /** Loads and shows the data. Resolves with true if the request has succeeded. */
+  async #load(signal: AbortSignal): Promise<boolean> {
+    const removals = this.#removals
+    const result = await this.#request()
+    const isCurrent = !signal.aborted && removals === this.#removals
+    if (isCurrent) this.set({ ...result, error: this.#endedBy ?? result.error })
+    return !result.error
   }
 
   async #request(): Promise<{ readonly data: Data; readonly error?: undefined } | { readonly error: Error }> {
     const send = this.callbacks?.fetch ?? fetch
-    const request = { cache: 'no-cache', signal: AbortSignal.timeout(loadLimits.timeoutMs) } as const
     try {
-      const response = await send(this.url, request)
-      if (!response.ok) throw new Error(`${this.url} responded with status ${response.status}`)
-      return { data: (await response.json()) as Data }
+      return await withTimeout(loadLimits.timeoutMs, async (signal) => {
+        const request = { cache: 'no-cache', signal } as const
+        const response = await send(this.url, request)
+        if (!response.ok) throw new Error(`${this.url} responded with status ${response.status}`)
+        return { data: (await response.json()) as Data }
+      })
     } catch (error) {
       return { error: error as Error }
     }

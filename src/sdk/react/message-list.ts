@@ -58,7 +58,19 @@ export class MessageList {
       if (!isLost(channel)) continue
       this.#messages.delete(key)
       this.#arrivals.delete(key)
+      this.#ephemeralKeys.delete(key)
     }
+  }
+
+  /** Returns a list with other options, and without the messages for which `narrow` returns undefined. */
+  copy(options: ListOptions, narrow: (message: Message) => Message | undefined): MessageList {
+    const list = new MessageList(options)
+    // Add the messages in the order of their arrival, on which expiry and the limit depend.
+    for (const [key, arrivalMs] of this.#arrivals) {
+      const message = narrow(this.#messages.get(key) as Message)
+      if (message) list.add(message, arrivalMs)
+    }
+    return list
   }
 
   clear(): void {

@@ -2,8 +2,8 @@
 import { ClosedError } from 'carillon/client'
 import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
-import type { Bus, CarillonError, Content, Presence, PresenceOptions, Room } from '../client/public.js'
-import { useProvided } from './context.js'
+import type { CarillonError, Content, Presence, PresenceOptions, Room } from '../client/public.js'
+import { type Shared, useProvided } from './context.js'
 import { type HookStatus, Source, useSource } from './source.js'
 
 export interface UsePresenceOptions<Info = Content> extends Pick<PresenceOptions<Info>, 'info'> {
@@ -40,38 +40,41 @@ export const usePresence = <Info extends object = Content>(
   room: string | null | undefined,
   options: UsePresenceOptions<Info> = {},
 ): PresenceResult<Info> => {
-  const { bus, user } = useProvided()
+  const provided = useProvided()
+  const { bus, user } = provided
   checkOptions('usePresence', options, ['join', 'info'])
   const { join = true, info } = options
   const membership = join && user !== undefined ? { member: user, info } : {}
 
   const identity = JSON.stringify([room, membership])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
-  const source = useMemo(() => new PresenceSource<Info>(bus, room, membership), [bus, identity])
+  const source = useMemo(() => new PresenceSource<Info>(provided, room, membership), [bus, identity])
   return useSource(source, {})
 }
 
 const emptyRoom = { members: [], count: 0 }
 
 class PresenceSource<Info extends object> extends Source<PresenceResult<Info>> {
-  #presence: Presence<Info> | undefined
+  #presence: Presence<object> | undefined
 
   constructor(
-    bus: Bus,
+    shared: Shared,
     private readonly room: string | null | undefined,
     private readonly membership: Pick<PresenceOptions<Info>, 'member' | 'info'>,
   ) {
     const update = (state: object): Promise<void> => this.#update(state)
-    super(bus, { ...emptyRoom, isLoading: Boolean(room), error: undefined, update })
+    super(shared, { ...emptyRoom, isLoading: Boolean(room), error: undefined, update })
   }
 
   protected subscribe(signal: AbortSignal): void {
     if (!this.room) return
     if (this.state.members.length === 0) this.set({ isLoading: true })
-    this.#presence = this.bus.presence(this.room, {
-      ...this.membership,
+    signal.addEventListener('abort', () => {
+      this.#presence = undefined
+    })
+    this.#presence = this.shared.rooms.join(this.room, this.membership, {
       signal,
-      onChange: (room) => this.set({ ...room, isLoading: false, error: undefined }),
+      onChange: (room) => this.set({ ...(room as Room<Info>), isLoading: false, error: undefined }),
       onStatus: (status) => this.onStatus(status, signal),
     })
   }

@@ -1,8 +1,10 @@
 // `CarillonProvider`, which owns one client for each signed-in user.
-import { createElement, type ReactElement, type ReactNode, useInsertionEffect, useMemo } from 'react'
+import { createElement, type ReactElement, type ReactNode, useInsertionEffect, useMemo, useState } from 'react'
 import type { Bus } from '../client/public.js'
 import type { Channels } from './channels.js'
 import { CarillonContext, type Provided } from './context.js'
+import { Feeds } from './feeds.js'
+import { Rooms } from './rooms.js'
 import { logError, Session, type SessionOptions } from './session.js'
 
 export type CarillonProviderProps = {
@@ -11,6 +13,12 @@ export type CarillonProviderProps = {
    * When the id changes, the provider closes the client, and mounts its children anew with a new client.
    */
   readonly user: string | number | null | undefined
+  /**
+   * True while your login library does not know yet who the user is. The children are rendered, but their hooks neither
+   * subscribe nor load, and no token is requested. The first user that is known does not remount them. If this becomes
+   * true again later, the provider continues with the previous user and tenant.
+   */
+  readonly isUserLoading?: boolean | undefined
   readonly children?: ReactNode
 } & (
   | (SessionOptions & { readonly bus?: undefined })
@@ -40,35 +48,57 @@ export type CarillonProviderProps = {
  * ```
  */
 export const CarillonProvider = (props: CarillonProviderProps): ReactElement => {
-  const { children, user: id, bus, ...rest } = props
-  const options = rest as SessionOptions
-  const user = id?.toString()
+  const { children, user: id, isUserLoading: isLoading, bus, ...rest } = props
+  const given = rest as SessionOptions
+  const { account, key } = useAccount(isLoading ? undefined : { user: id?.toString(), tenant: given.tenant })
   // A new key discards all state below the provider, including what the application has copied out of messages.
-  const key = JSON.stringify([options.tenant, user])
+  const common = { key, user: account?.user, isUserLoading: !account }
 
-  if (bus) return createElement(Provide, { key, user, bus: bus as Bus, report: logError }, children)
-  return createElement(ProvideSession, { key, user, options }, children)
+  if (bus)
+    return createElement(Provide, { ...common, bus: bus as Bus, givenBus: bus as Bus, report: logError }, children)
+  const options = { ...given, tenant: (account ?? given).tenant }
+  return createElement(ProvideSession, { ...common, options }, children)
 }
 
-interface InnerProps {
+interface Account {
   readonly user: string | undefined
+  readonly tenant: string | undefined
+}
+
+/** Returns the latest account that was known, and a key that changes whenever one account replaces another. */
+const useAccount = (account: Account | undefined): { readonly account: Account | undefined; readonly key: number } => {
+  const [latest, setLatest] = useState({ account, key: 0 })
+  const isUnchanged = !account || JSON.stringify(account) === JSON.stringify(latest.account)
+  if (isUnchanged) return latest
+
+  const next = { account, key: latest.account ? latest.key + 1 : latest.key }
+  setLatest(next)
+  return next
+}
+
+interface InnerProps extends Pick<Provided, 'user' | 'isUserLoading'> {
   readonly children?: ReactNode
 }
 
-const Provide = ({ user, bus, report, children }: InnerProps & Provided): ReactElement => {
-  const value = useMemo(() => ({ user, bus, report }), [user, bus, report])
+const Provide = (props: InnerProps & Pick<Provided, 'bus' | 'givenBus' | 'report'>): ReactElement => {
+  const { user, isUserLoading, bus, givenBus, report, children } = props
+  const shared = useMemo(() => ({ bus, report, feeds: new Feeds(bus), rooms: new Rooms(bus) }), [bus, report])
+  const value = useMemo(() => ({ ...shared, user, isUserLoading, givenBus }), [shared, user, isUserLoading, givenBus])
   return createElement(CarillonContext.Provider, { value }, children)
 }
 
-const ProvideSession = ({ user, options, children }: InnerProps & { readonly options: SessionOptions }) => {
+const ProvideSession = (props: InnerProps & { readonly options: SessionOptions }): ReactElement => {
+  const { user, isUserLoading, options, children } = props
   // biome-ignore lint/correctness/useExhaustiveDependencies: props are compared by value, because they are often literals
-  const session = useMemo(() => new Session(user, options), [Session.identify(options)])
+  const session = useMemo(() => new Session(options), [Session.identify(options)])
   useInsertionEffect(() => {
     session.options = options
+    if (!isUserLoading) session.setUser(user)
   })
   // Closing is final, so it needs an insertion effect. React also cleans up the other effects of a component that
   // stays, in StrictMode and inside a hidden Activity.
   useInsertionEffect(() => () => session.close(), [session])
 
-  return createElement(Provide, { user, bus: session.bus, report: session.report }, children)
+  const { bus, report } = session
+  return createElement(Provide, { user, isUserLoading, bus, report, givenBus: undefined }, children)
 }

@@ -3,6 +3,7 @@
 // The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
 import { connect } from 'carillon/client'
 import { decodeClaims } from '../client/core/claims.js'
+import { withTimeout } from '../client/portable.js'
 import type { Bus, CarillonError, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
 
 type TokenResult = TokenResponse | null | undefined
@@ -32,6 +33,12 @@ export class Session {
   readonly report = (error: CarillonError): void => (this.options.onError ?? logError)(error)
   #isClosed = false
   #isSignedOut = false
+  #user: string | undefined
+  #onUserKnown = (): void => {}
+  /** Resolves at the first call of `setUser`. Until then, the session could not tell whose token it has got. */
+  readonly #userKnown = new Promise<void>((resolve) => {
+    this.#onUserKnown = resolve
+  })
 
   /**
    * Returns a text that changes with each option that needs a new client. A session reads the others when it uses them.
@@ -41,7 +48,6 @@ export class Session {
   }
 
   constructor(
-    private readonly user: string | undefined,
     /** The provider's latest props. */
     public options: SessionOptions,
   ) {
@@ -55,6 +61,12 @@ export class Session {
     })
   }
 
+  /** Lets the session request tokens. It serves one user, so each call has the same id. */
+  setUser(user: string | undefined): void {
+    this.#user = user
+    this.#onUserKnown()
+  }
+
   close(): void {
     this.#isClosed = true
     // React allows no update of state during the insertion effect that calls this.
@@ -66,14 +78,15 @@ export class Session {
    * if the user signs in again, also in another tab.
    */
   async #getToken(request: TokenRequest): Promise<TokenResponse> {
+    await this.#userKnown
     const token = this.#isClosed ? undefined : await this.#requestToken(request)
     // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
     if (this.#isClosed) return new Promise(() => {})
     if (token === null || token === undefined) throw this.#signOut('the user is signed out')
 
     const subject = decodeClaims(typeof token === 'string' ? token : token.token).sub?.toString()
-    const isOtherUser = this.user !== undefined && subject !== undefined && subject !== this.user
-    if (isOtherUser) throw this.#signOut(`the token's sub is "${subject}", but the provider's user is "${this.user}"`)
+    const isOtherUser = this.#user !== undefined && subject !== undefined && subject !== this.#user
+    if (isOtherUser) throw this.#signOut(`the token's sub is "${subject}", but the provider's user is "${this.#user}"`)
     this.#isSignedOut = false
     return token
   }
@@ -81,13 +94,13 @@ export class Session {
   #requestToken(request: TokenRequest): TokenResult | PromiseLike<TokenResult> {
     const { token, tokenUrl = '' } = this.options
     if (typeof token === 'function') return token(request)
-    return token ?? fetchToken(tokenUrl, request)
+    return token ?? withTimeout(tokenTimeoutMs, (signal) => fetchToken(tokenUrl, request, signal))
   }
 
   /** Tells the application once that the user is signed out, and returns an error with this reason. */
   #signOut(reason: string): Error {
     // A visitor has no session that could end. Otherwise a login page would redirect to itself.
-    const isNews = this.user !== undefined && !this.#isSignedOut
+    const isNews = this.#user !== undefined && !this.#isSignedOut
     if (isNews) queueMicrotask(() => this.options.onSignedOut?.())
     this.#isSignedOut = true
     return new Error(reason)
@@ -97,12 +110,16 @@ export class Session {
 export const logError = (error: unknown): void => console.error('carillon:', error)
 
 /** Requests a token from the application's route. Returns null if the user is signed out. */
-const fetchToken = async (url: string, { channels }: TokenRequest): Promise<TokenResponse | null> => {
+const fetchToken = async (
+  url: string,
+  { channels }: TokenRequest,
+  signal: AbortSignal,
+): Promise<TokenResponse | null> => {
   const response = await fetch(url, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify({ channels }),
-    signal: AbortSignal.timeout(tokenTimeoutMs),
+    signal,
   })
   const type = response.headers.get('content-type') ?? ''
   const isLoginPage = response.ok && response.redirected && type.includes('html')

@@ -1,8 +1,9 @@
 // `Source`, the state of one hook for one channel or room, and `useSource`, which renders that state.
 import { ClosedError, RefusedError } from 'carillon/client'
 import { useEffect, useInsertionEffect, useState } from 'react'
-import type { Bus, CarillonError, SubscriptionStatus } from '../client/public.js'
-import type { Target } from './channels.js'
+import type { CarillonError, SubscriptionStatus } from '../client/public.js'
+import { type Shared, useProvided } from './context.js'
+import { type Names, omit } from './names.js'
 
 /** What every hook that subscribes says about its subscription. */
 export interface HookStatus {
@@ -21,18 +22,12 @@ type SourceState = HookStatus & { readonly error: Error | undefined }
 export const isAccessLost = (error: unknown): boolean =>
   error instanceof RefusedError && (error.code === 'forbidden' || error.code === 'unauthorized')
 
-/** Returns a target without these channels and patterns, or null if it has no others. */
-const omitNames = (target: Target, names: readonly string[]): Target => {
-  if (!target || typeof target === 'string') return null
-  const { channels = [], patterns = [] } = 'length' in target ? { channels: target } : target
-  const isKept = (name: string): boolean => !names.includes(name)
-  const rest = { channels: [channels].flat().filter(isKept), patterns: [patterns].flat().filter(isKept) }
-  return rest.channels.length + rest.patterns.length > 0 ? rest : null
-}
+/** The longest delay that `setTimeout` supports, about 24 days. */
+export const maxTimerMs = 2 ** 31 - 1
 
 /**
  * A hook creates a new source for each client and channel, and renders only the state of its current source. So the
- * first rendering for a new channel already shows nothing of the old one.
+ * first rendering for a new channel already shows nothing of a channel that the hook has left.
  *
  * React may open a source again after closing it, in StrictMode or when a hidden Activity is shown. The state remains.
  */
@@ -50,15 +45,16 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
    * not be the last word.
    */
   #isRetryPending = false
-  #wasServed = false
+  /** True once a node has accepted the hook's subscription, or some of its channels before they changed. */
+  protected wasServed = false
   /** What the source subscribes to: the hook's target, except what the latest attempt was refused. */
-  protected target: Target
+  protected target: Names | undefined
   #render: ((state: State) => void) | undefined
 
   constructor(
-    protected readonly bus: Bus,
+    protected readonly shared: Shared,
     initial: Omit<State, keyof HookStatus>,
-    private readonly wholeTarget?: Target,
+    private readonly wholeTarget?: Names,
   ) {
     this.initial = { ...initial, isWaiting: false, retry: () => this.#retry() } as State
     this.#state = this.initial
@@ -80,11 +76,11 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
     this.#start(this.wholeTarget)
   }
 
-  #start(target: Target): void {
+  #start(target: Names | undefined): void {
     this.#opened?.abort()
     this.#opened = new AbortController()
     this.target = target
-    if (this.bus.status.type === 'closed') this.end(new ClosedError())
+    if (this.shared.bus.status.type === 'closed') this.end(new ClosedError())
     else this.subscribe(this.#opened.signal)
   }
 
@@ -112,8 +108,8 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
    * other channels nevertheless. Returns true if it continues with those.
    */
   #tryRemove(error: CarillonError | undefined): boolean {
-    if (!this.#wasServed || !(error instanceof RefusedError) || error.channels.length === 0) return false
-    const rest = omitNames(this.target, error.channels)
+    if (!this.wasServed || !(error instanceof RefusedError) || error.channels.length === 0) return false
+    const rest = this.target && omit(this.target, error.channels)
     if (!rest) return false
     this.#start(rest)
     this.onRemoved(error)
@@ -139,7 +135,7 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   protected onStatus(status: SubscriptionStatus, signal: AbortSignal): void {
     if (signal.aborted) return
     this.set({ isWaiting: status.type === 'waiting' } as Partial<State>)
-    if (status.type === 'connected') this.#wasServed = true
+    if (status.type === 'connected') this.wasServed = true
     if (status.type !== 'ended' || this.#tryRemove(status.error)) return
     this.end(status.error ?? new ClosedError())
     if (!isAccessLost(status.error)) return
@@ -158,13 +154,15 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
 }
 
 /**
- * Keeps a source open while the component is mounted, and returns its state. This uses `useState` rather than
- * `useSyncExternalStore`, which would render synchronously for each message, and keep interrupting transitions.
+ * Keeps a source open while the component is mounted and the user is known, and returns its state. This uses `useState`
+ * rather than `useSyncExternalStore`, which would render synchronously for each message, and keep interrupting
+ * transitions.
  */
 export const useSource = <State extends SourceState, Callbacks>(
   source: Source<State, Callbacks>,
   callbacks: Callbacks,
 ): State => {
+  const { isUserLoading } = useProvided()
   const [latest, setLatest] = useState({ source, state: source.initial })
   useInsertionEffect(() => {
     source.callbacks = callbacks
@@ -172,7 +170,10 @@ export const useSource = <State extends SourceState, Callbacks>(
       source.callbacks = undefined
     }
   })
-  useEffect(() => source.open((state) => setLatest({ source, state })), [source])
+  useEffect(() => {
+    if (isUserLoading) return undefined
+    return source.open((state) => setLatest({ source, state }))
+  }, [source, isUserLoading])
   return latest.source === source ? latest.state : source.initial
 }
 

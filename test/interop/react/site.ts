@@ -40,21 +40,32 @@ export interface Bundles {
   renderOnServer(props: object): string
 }
 
-/** Bundles the page with React's development build, in which StrictMode acts and React reports every misuse. */
-export const bundle = async (version: Version): Promise<Bundles> => {
+const resolveDir = fromRoot('test/interop/react')
+
+const createBuildOptions = (version: Version) => {
   requireFile(join(modules[version], 'react-dom'), 'react-dom')
   const alias = Object.fromEntries(['react', 'react-dom'].map((name) => [name, join(modules[version], name)]))
-  const options = { bundle: true, alias, jsx: 'automatic' } as const
-  const resolveDir = fromRoot('test/interop/react')
+  return { bundle: true, alias, jsx: 'automatic' } as const
+}
+
+/** Bundles a file of this folder for the browser. */
+export const bundleScript = async (version: Version, file: string): Promise<string> => {
+  const entryPoints = [join(resolveDir, file)]
+  const { outputFiles } = await build({ ...createBuildOptions(version), entryPoints, write: false })
+  return outputFiles[0]?.text ?? ''
+}
+
+/** Bundles the page with React's development build, in which StrictMode acts and React reports every misuse. */
+export const bundle = async (version: Version): Promise<Bundles> => {
+  const options = createBuildOptions(version)
   const contents = `
     import { renderToString } from 'react-dom/server'
     import { App } from './app.jsx'
     export const renderOnServer = (props) => renderToString(<App {...props} />)`
   const outfile = join(scratchFolder(), 'server.cjs')
   await build({ ...options, stdin: { contents, resolveDir, loader: 'jsx' }, platform: 'node', outfile })
-  const { outputFiles } = await build({ ...options, entryPoints: [join(resolveDir, 'app.jsx')], write: false })
   const { renderOnServer } = (await import(pathToFileURL(outfile).href)).default
-  return { script: outputFiles[0]?.text ?? '', renderOnServer }
+  return { script: await bundleScript(version, 'app.jsx'), renderOnServer }
 }
 
 /** Nobody may use the board `secret`. */

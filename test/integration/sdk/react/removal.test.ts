@@ -2,8 +2,10 @@
 import { connect } from 'carillon/client'
 import { type Test, test } from 'tap'
 import type { Bus } from '../../../../src/sdk/client/public.js'
+import { Feeds } from '../../../../src/sdk/react/feeds.js'
 import { LiveDataSource } from '../../../../src/sdk/react/live-data.js'
-import { SubscriptionSource } from '../../../../src/sdk/react/subscription.js'
+import { Rooms } from '../../../../src/sdk/react/rooms.js'
+import { Progress, SubscriptionSource } from '../../../../src/sdk/react/subscription-source.js'
 import { createTokenRoute } from '../../../../src/sdk/token/index.js'
 import { secret } from '../../../support/auth-server.js'
 import { startNode } from '../../../support/test-nodes.js'
@@ -11,6 +13,7 @@ import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 
 const apiKey = 'k'.repeat(32)
+const names = { channels: ['a', 'b'], patterns: [] }
 
 /** Starts a node and the tab of Ann, who may use the channels `a` and `b`. */
 const start = async (t: Test) => {
@@ -31,12 +34,14 @@ const start = async (t: Test) => {
     permitted.delete(channels)
     await backend.revoke('ann', { channels })
   }
-  return { bus: bus as unknown as Bus, backend, permitted, remove }
+  const hooksBus = bus as unknown as Bus
+  const shared = { bus: hooksBus, feeds: new Feeds(hooksBus), rooms: new Rooms(hooksBus), report: t.error }
+  return { bus, shared, backend, permitted, remove }
 }
 
 test('a retry keeps the other channels while one is still forbidden', async (t) => {
-  const { bus, backend, permitted, remove } = await start(t)
-  const source = new SubscriptionSource(bus, ['a', 'b'], {}, false)
+  const { shared, backend, permitted, remove } = await start(t)
+  const source = new SubscriptionSource(shared, { names, options: {}, hasHandler: false }, new Progress())
   let state = source.initial
   t.teardown(
     source.open((next) => {
@@ -64,10 +69,32 @@ test('a retry keeps the other channels while one is still forbidden', async (t) 
   t.equal(state.error, undefined)
 })
 
+test('adding a forbidden channel costs the others no message', async (t) => {
+  const { shared, backend } = await start(t)
+  const progress = new Progress()
+  const createSource = (channels: string[]) =>
+    new SubscriptionSource(shared, { names: { channels, patterns: [] }, options: {}, hasHandler: false }, progress)
+  const first = createSource(['a'])
+  let state = first.initial
+  const render = (next: typeof state): void => {
+    state = next
+  }
+  const closeFirst = first.open(render)
+  await until('the hook has loaded', () => !state.isLoading)
+  closeFirst()
+  await backend.publish('a', {})
+
+  t.teardown(createSource(['a', 'secret']).open(render))
+  await until('the hook shows the message and an error', () => state.messages.length === 1 && Boolean(state.error))
+  t.match(state.error, { code: 'forbidden', channels: ['secret'] })
+  await backend.publish('a', {})
+  await until('the hook continues', () => state.messages.length === 2)
+})
+
 test('a response that was requested before a removal does not bring the data back', async (t) => {
-  const { bus, remove } = await start(t)
+  const { bus, shared, remove } = await start(t)
   const responders: ((response: Response) => void)[] = []
-  const source = new LiveDataSource(bus, ['a', 'b'], '/data')
+  const source = new LiveDataSource(shared, names, '/data')
   source.callbacks = { fetch: () => new Promise((resolve) => responders.push(resolve)) }
   let state = source.initial
   t.teardown(

@@ -33,6 +33,8 @@ test('a wrong option is named', (t) => {
     [() => hooks.useSubscription('a', { latestBy: 'user' as never }), /latestBy must be/],
     [() => hooks.usePresence('a', { member: 'bo' } as never), /usePresence has no option member/],
     [() => hooks.useLiveData('a', '/api', { from: 'last' } as never), /useLiveData has no option from/],
+    [() => hooks.useLiveData('a', '/api', { jitterMs: -1 }), /jitterMs must be/],
+    [() => hooks.useSubscription(['a', undefined] as never), /channels must be a name or a list of names/],
     [() => hooks.useThrottledPublish('a', { ttlMs: 0 }), /ttlMs must be a number above 0/],
   ]
   for (const [useHook, error] of cases) t.throws(() => render(useHook), error)

@@ -1,0 +1,52 @@
+// Moves a hook from one list of channels to a longer one. A subscription has one cursor for all its channels, but the
+// channels that stay must resume where they were, while the added ones must start at the hook's `from`. So lookups first
+// bring both groups to a common cursor.
+import type { Bus, BusEvent, History, Message } from '../client/public.js'
+import { createMatcher, type Names, narrowMessage } from './names.js'
+
+/** How far a hook has got: it has received everything on `names` up to `cursor`. */
+export interface Position {
+  readonly names: Names
+  readonly cursor: string
+}
+
+export interface Handover {
+  /** The position of the channels that stay. */
+  readonly position: Position
+  readonly added: Names
+  readonly from: string
+}
+
+/** Returns a cursor from which all channels continue, and the events that the hook must receive before that. */
+export const prepareHandover = async (
+  bus: Bus,
+  { position, added, from }: Handover,
+  signal: AbortSignal,
+): Promise<{ readonly events: readonly BusEvent[]; readonly cursor: string }> => {
+  const lookUp = (names: Names, start: string): Promise<History> =>
+    bus.history(names, { from: start, signal, connectTimeoutMs: Number.POSITIVE_INFINITY })
+
+  // The hook's own cursor may be old, and would replay old messages of the added channels.
+  const missed = await lookUp(position.names, position.cursor)
+  const { cursor } = missed
+  if (from === 'now') return { events: listEvents(missed), cursor }
+
+  // The replay ends after `cursor`. Cursors are opaque, so a third lookup shows which messages the subscription repeats.
+  const replay = await lookUp(added, from)
+  const later = await lookUp(added, cursor)
+  const repeated = new Set(later.messages.map(identifyMessage))
+  // An added pattern may cover a channel that stays.
+  const isStaying = createMatcher(position.names)
+  const isNew = (message: Message): boolean =>
+    !repeated.has(identifyMessage(message)) && !narrowMessage(message, isStaying)
+  const events = [...listEvents({ ...replay, messages: replay.messages.filter(isNew) }), ...listEvents(missed)]
+  return { events, cursor }
+}
+
+const listEvents = ({ gap, messages }: History): readonly BusEvent[] => (gap ? [gap, ...messages] : messages)
+
+/** Returns the same text for each read of a message. The id of a last value may have a suffix that differs. */
+export const identifyMessage = ({ id, channel }: Message): string => {
+  const suffixAt = id.indexOf('..')
+  return `${suffixAt < 0 ? id : id.slice(0, suffixAt)} ${channel}`
+}

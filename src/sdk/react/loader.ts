@@ -1,0 +1,75 @@
+// `Loader` decides when `useLiveData` sends its requests, so that neither a burst of messages nor a message to many tabs
+// floods the application's API.
+import { maxTimerMs } from './source.js'
+
+export const loadLimits = {
+  /** The defaults of the options with these names. */
+  intervalMs: 1000,
+  jitterMs: 1000,
+  /** The least jitter after a gap or an outage, which all tabs notice together. */
+  recoveryJitterMs: 5000,
+  /** A subscription that was disconnected for this long reloads, because the backend's publishes may have failed too. */
+  outageMs: 10_000,
+  /** A request that hangs is aborted after this time, because the next one waits for it. */
+  timeoutMs: 30_000,
+  /** The upper bound of the random delay before a failed request is repeated. It doubles with each failure. */
+  retryMs: { first: 1000, max: 30_000 },
+}
+
+/**
+ * Sends one request at a time, so an older response cannot replace a newer one. Each call of `schedule` is followed by a
+ * request that starts after it.
+ */
+export class Loader {
+  /** When the next request is wanted. Undefined if the data is up to date, or the running request will make it so. */
+  #dueMs: number | undefined
+  #startedMs = Number.NEGATIVE_INFINITY
+  #isLoading = false
+  #retryMs = loadLimits.retryMs.first
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(
+    /** Sends a request, and resolves with true if it has succeeded. */
+    private readonly load: () => Promise<boolean>,
+    private readonly getIntervalMs: () => number,
+    private readonly signal: AbortSignal,
+  ) {
+    signal.addEventListener('abort', () => clearTimeout(this.#timer))
+    // StrictMode aborts its first run immediately, which then costs no request.
+    this.#dueMs = performance.now()
+    queueMicrotask(() => void this.#run())
+  }
+
+  /**
+   * Asks for a request after a random delay of up to `jitterMs`. A request that is already waiting keeps its time.
+   * Otherwise the shortest delay of a burst would win, and all tabs would load together.
+   */
+  schedule(jitterMs: number): void {
+    if (this.#dueMs !== undefined) return
+    this.#dueMs = performance.now() + jitterMs * Math.random()
+    if (!this.#isLoading) this.#setTimer()
+  }
+
+  #setTimer(): void {
+    if (this.#dueMs === undefined || this.signal.aborted) return
+    const startMs = Math.max(this.#dueMs, this.#startedMs + this.getIntervalMs())
+    this.#timer = setTimeout(() => void this.#run(), Math.min(maxTimerMs, startMs - performance.now()))
+  }
+
+  async #run(): Promise<void> {
+    if (this.signal.aborted) return
+    this.#dueMs = undefined
+    this.#startedMs = performance.now()
+    this.#isLoading = true
+    const hasSucceeded = await this.load()
+    this.#isLoading = false
+
+    if (hasSucceeded) this.#retryMs = loadLimits.retryMs.first
+    else {
+      // The back-off also holds while messages keep arriving.
+      this.#dueMs = performance.now() + this.#retryMs * Math.random()
+      this.#retryMs = Math.min(2 * this.#retryMs, loadLimits.retryMs.max)
+    }
+    this.#setTimer()
+  }
+}

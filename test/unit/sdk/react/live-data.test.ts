@@ -1,0 +1,166 @@
+// When `useLiveData` sends its requests, in virtual time. The test plays the client.
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { type Test, test } from 'tap'
+import type { Bus, BusEvent, SubscribeOptions } from '../../../../src/sdk/client/public.js'
+import { Feeds } from '../../../../src/sdk/react/feeds.js'
+import { type LiveDataOptions, LiveDataSource } from '../../../../src/sdk/react/live-data.js'
+import { loadLimits } from '../../../../src/sdk/react/loader.js'
+import { Rooms } from '../../../../src/sdk/react/rooms.js'
+import { stopClock } from '../../../support/clock.js'
+
+/** Replaces the clock, the timers and the dice. Each random delay is half of its upper bound. */
+const useVirtualTime = (t: Test) => {
+  const clock = stopClock(t)
+  const startMs = clock.ms
+  const timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()
+  const real = { setTimeout, clearTimeout }
+  const { random } = Math
+  Object.assign(globalThis, {
+    setTimeout: (callback: () => void, ms: number) => {
+      const timer = { atMs: clock.ms + Math.max(0, ms), callback }
+      timers.add(timer)
+      return timer
+    },
+    clearTimeout: (timer: never) => timers.delete(timer),
+  })
+  Math.random = () => 0.5
+  t.teardown(() => {
+    Object.assign(globalThis, real)
+    Math.random = random
+  })
+
+  const pass = async (durationMs: number): Promise<void> => {
+    const endMs = clock.ms + durationMs
+    for (;;) {
+      await nextTurn()
+      const [next] = [...timers].filter(({ atMs }) => atMs <= endMs).sort((a, b) => a.atMs - b.atMs)
+      clock.ms = next?.atMs ?? endMs
+      if (!next) return
+      timers.delete(next)
+      next.callback()
+    }
+  }
+  return { pass, getElapsedMs: () => clock.ms - startMs }
+}
+
+const start = (t: Test, options: LiveDataOptions = {}) => {
+  const { pass, getElapsedMs } = useVirtualTime(t)
+  const subscription = { cursor: 'now' }
+  let client: SubscribeOptions & { handler?: (event: BusEvent) => void } = {}
+  const subscribe = (_names: unknown, handler: (event: BusEvent) => void, given: SubscribeOptions) => {
+    client = { ...given, handler }
+    return subscription
+  }
+  const bus = { status: { type: 'idle' }, subscribe } as unknown as Bus
+  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), report: t.error }
+  const api = { respond: async (_signal: AbortSignal) => new Response('1') }
+
+  /** Mounts a hook. Returns the times of its requests. */
+  const mount = (): number[] => {
+    const times: number[] = []
+    const source = new LiveDataSource(shared, { channels: ['a'], patterns: [] }, '/data')
+    const fetch = (_url: string, { signal }: RequestInit): Promise<Response> => {
+      times.push(getElapsedMs())
+      return api.respond(signal as AbortSignal)
+    }
+    source.callbacks = { ...options, fetch }
+    source.open(() => {})
+    return times
+  }
+  return {
+    pass,
+    api,
+    mount,
+    connect: () => {
+      subscription.cursor = 'cursor'
+      client.onStatus?.({ type: 'connected', server: 'a', transport: 'ws' })
+      client.onCaughtUp?.()
+    },
+    disconnect: () => client.onStatus?.({ type: 'waiting', server: 'a', reason: 'killed', ms: 0 }),
+    sendMessage: () => client.handler?.({ type: 'message', id: '1', channel: 'a' } as BusEvent),
+    sendGap: () => client.handler?.({ type: 'gap', reason: 'evicted' }),
+  }
+}
+
+/** Returns a connected hook at the time 100,000, and the times of its later requests. */
+const startConnected = async (t: Test, options?: LiveDataOptions) => {
+  const world = start(t, options)
+  const times = world.mount()
+  world.connect()
+  await world.pass(100_000)
+  times.length = 0
+  return { ...world, times }
+}
+
+test('a hook loads again when its subscription begins, unless it joins one that has begun', async (t) => {
+  const { mount, connect, pass } = start(t)
+  const first = mount()
+  await pass(100)
+  connect()
+  await pass(5000)
+  const second = mount()
+  await pass(60_000)
+  t.strictSame([first, second], [[0, loadLimits.intervalMs], [5100]])
+})
+
+test('20 messages a second cause one request a second, and the last request follows the last message', async (t) => {
+  const { times, sendMessage, pass } = await startConnected(t)
+  for (let i = 0; i < 60; i++) {
+    sendMessage()
+    await pass(50)
+  }
+  await pass(60_000)
+  t.strictSame(times, [100_500, 101_500, 102_500, 103_500])
+})
+
+test('the options set the interval and the jitter', async (t) => {
+  const { times, sendMessage, pass } = await startConnected(t, { intervalMs: 30_000, jitterMs: 20_000 })
+  sendMessage()
+  await pass(11_000)
+  sendMessage()
+  await pass(60_000)
+  t.strictSame(times, [110_000, 140_000])
+})
+
+test('a failover causes no request, but a gap and a long outage do, with more jitter', async (t) => {
+  const { times, connect, disconnect, sendGap, pass } = await startConnected(t)
+  const { outageMs, recoveryJitterMs } = loadLimits
+  disconnect()
+  await pass(outageMs - 1)
+  connect()
+  await pass(100_001 - outageMs)
+  t.strictSame(times, [])
+
+  sendGap()
+  await pass(100_000)
+  for (const _ of [1, 2]) {
+    disconnect()
+    await pass(outageMs / 2)
+  }
+  connect()
+  await pass(100_000)
+  t.strictSame(times, [200_000 + recoveryJitterMs / 2, 300_000 + outageMs + recoveryJitterMs / 2])
+})
+
+test('messages do not shorten the back-off after failed requests', async (t) => {
+  const { times, api, sendMessage, pass } = await startConnected(t, { jitterMs: 0 })
+  api.respond = async () => new Response(null, { status: 503 })
+  for (let i = 0; i < 100; i++) {
+    sendMessage()
+    await pass(500)
+  }
+  t.strictSame(
+    times.map((ms) => (ms - 100_000) / 1000),
+    [0, 1, 2, 4, 8, 16, 31, 46],
+  )
+})
+
+test('a request that hangs is aborted, and no other is sent meanwhile', async (t) => {
+  const { times, api, sendMessage, pass } = await startConnected(t, { jitterMs: 0 })
+  api.respond = (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
+  sendMessage()
+  await pass(5000)
+  sendMessage()
+  await pass(loadLimits.timeoutMs)
+  t.strictSame(times, [100_000, 100_500 + loadLimits.timeoutMs])
+})
