@@ -80,7 +80,7 @@ install_nats() {
 (install_nats)
 
 # Debian has the web client of Tryton 6.0. The one of Tryton 8 comes from npm.
-for folder in client-programs tryton/sao8; do
+for folder in client-programs react-native/app tryton/sao8; do
   if [ "$folder/node_modules/.package-lock.json" -nt "$folder/package-lock.json" ]; then continue; fi
   npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error
 done

@@ -6,7 +6,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fromRoot } from '../support/paths.js'
 
-const installed = ['conda', 'nats', 'python/installed', 'client-programs/node_modules', 'tryton/sao8/node_modules']
+const installed = [
+  'conda',
+  'nats',
+  'python/installed',
+  'client-programs/node_modules',
+  'react-native/app/node_modules',
+  'tryton/sao8/node_modules',
+]
 
 export class Sandbox {
   readonly root = realpathSync(mkdtempSync(join(tmpdir(), 'carillon-mutation-')))
