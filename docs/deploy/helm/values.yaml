@@ -147,8 +147,8 @@ grafanaDashboard:
   labels:
     grafana_dashboard: "1"
 
-# resources apply to each pod. A node fits its own limits to the memory limit. With TLS, 10,800 users need 3Gi, and
-# without TLS 1Gi. Retained messages may fill the limit, so request as much as you expect to use.
+# resources apply to each pod. A node fits its own limits to the memory limit. With TLS, 10,800 connections need 3Gi,
+# and without TLS 1Gi. Retained messages may fill the limit, so request as much as you expect to use.
 resources:
   requests:
     cpu: 250m
