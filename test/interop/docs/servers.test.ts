@@ -36,7 +36,7 @@ test('the node with workers starts', (t) => serves(t, 'docs/operations/sizing.md
 test('the observer starts', async (t) => {
   const { address } = await startNode(t, { secret })
   const file = join(t.testdir({ secret }), 'secret')
-  await serves(t, 'docs/operations/sizing.md', '--observe', { '--observe': address, '--secret-file': file })
+  await serves(t, 'docs/operations/observers.md', '--observe', { '--observe': address, '--secret-file': file })
 })
 
 test('the node on JetStream starts', async (t) => {
