@@ -31,7 +31,10 @@ test('nodes in unequal containers form a cluster without a warning, and say what
 
   const doctor = new Cli(['doctor', '--server', small.url])
   await doctor.ended
-  t.match(doctor.stdout, /\(small\): 10,800 connections and 1,\d{3},\d{3} messages.*more messages, raise the memory limit/)
+  t.match(
+    doctor.stdout,
+    /\(small\): 10,800 connections and 1,\d{3},\d{3} messages.*more messages, raise the memory limit/,
+  )
   t.match(doctor.stdout, /\(large\): (?!10,800)\d\d,\d{3} connections and 2,\d{3},\d{3} messages/)
   t.notMatch(doctor.stdout, 'differ')
 })
