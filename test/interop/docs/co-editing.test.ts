@@ -256,6 +256,19 @@ test('the editor', async (t) => {
       })
     await moveUntilShown(ann, 'ann')
     await moveUntilShown(bob, 'ann,bob')
+
+    // Each label must follow its caret when the two change places.
+    for (const [first, last, names] of [
+      [ann, bob, 'ann,bob'],
+      [bob, ann, 'bob,ann'],
+      [ann, bob, 'ann,bob'],
+    ] as const) {
+      await until(`the carets are in the order ${names}`, async () => {
+        await first.locator('.cm-content').press('Home')
+        await last.locator('.cm-content').press('End')
+        return (await eve.locator('.cm-ySelectionInfo').allTextContents()).join() === names
+      })
+    }
   })
 
   await t.test('a reader can neither type nor publish, and an editor cannot publish updates', async (t) => {

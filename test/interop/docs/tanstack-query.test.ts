@@ -7,9 +7,10 @@ import type { Page } from 'playwright-core'
 import tap, { type Test, test } from 'tap'
 import { createDeferred } from '../../../src/sdk/client/subscription.js'
 import { createTokenRoute } from '../../../src/sdk/token/index.js'
-import { jwtSecret } from '../../support/kinds-of-nodes.js'
+import { apiKey, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { launch } from '../browser/view.js'
+import { pythons, run, source } from '../python/python.js'
 import { readUser, shows, startServices, startWebServer } from './database-app.js'
 import { blockWith } from './markdown.js'
 import { reactProjectWith, toJavaScript } from './project.js'
@@ -34,15 +35,16 @@ const main = `
   window.readCache = () => client.getQueryData(['board', query.id])
   client.getQueryCache().subscribe(() => readCache() && versions.push(readCache().version))
   function Probe() {
-    const { messages, isLoading } = useSubscription('board:' + query.id)
+    const { messages, isLoading } = useSubscription('board:' + query.id + ':changes')
     window.received = isLoading ? undefined : messages.length
   }
-  createRoot(document.querySelector('main')).render(
+  window.root = createRoot(document.querySelector('main'))
+  root.render(
     <StrictMode><QueryClientProvider client={client}><CarillonProvider servers={servers} user={user} tokenUrl="/api/token">
       <LiveBoard id={query.id} /><Probe />
     </CarillonProvider></QueryClientProvider></StrictMode>)`
 
-const { cluster, bus, db, setRole } = await startServices(tap, printed('CREATE TABLE'))
+const { cluster, bus, databaseUrl, db, setRole } = await startServices(tap, printed('CREATE TABLE'))
 
 /** The tests change these fields. A response or a token waits for its promise. */
 const faults = {
@@ -66,6 +68,10 @@ const folder = reactProjectWith(tap, {
   'use-board.ts': printed('function useBoard').replace('60_000', 'Number(query.refetchMs ?? 0)'),
   'boards.js': toJavaScript(printed('function changeCard')),
   'backend.js': 'export const { db, bus } = globalThis.backend',
+  'boards.py': printed('def change_card'),
+  'backend.py': `import os, carillon, psycopg_pool
+db = psycopg_pool.ConnectionPool(os.environ["DATABASE_URL"], open=True)
+bus = carillon.Client(os.environ["SERVERS"], token=os.environ["API_KEY"])`,
 })
 const { loadBoard, changeCard } = await import(join(folder, 'boards.js'))
 
@@ -269,6 +275,29 @@ test("after a restart of all nodes, the gap brings the outage's changes", async 
   for (const node of cluster.nodes) node.start()
   await cluster.joined()
   await t.resolves(showsCards(other, 'a: done'))
+})
+
+test('the changes of the Python backend need no load, and it loads the same board', async (t) => {
+  const { id, openSettled } = await createBoard(t)
+  const page = await openSettled()
+  hold('response')
+  const script = `import json, boards
+boards.change_card("${id}", "b", {"title": "b", "list": "todo"})
+boards.change_card("${id}", "b", {"title": "b", "list": "done"})
+boards.change_card("${id}", "a", None)
+print(json.dumps(boards.load_board("${id}")))
+boards.db.close()`
+  const env = { DATABASE_URL: databaseUrl, SERVERS: cluster.urls.join(), API_KEY: apiKey, PYTHONPATH: source }
+  const { stdout } = await run(pythons.current(), ['-B', '-c', script], { cwd: folder, env })
+  await showsCards(page, 'b: done')
+  t.strictSame(JSON.parse(stdout), await page.evaluate('readCache()'))
+})
+
+test('a board that is closed leaves the cache, because its user may lose access meanwhile', async (t) => {
+  const { openSettled } = await createBoard(t)
+  const page = await openSettled()
+  await page.evaluate('root.unmount()')
+  await t.resolves(page.waitForFunction('readCache() === undefined'))
 })
 
 test('a removed member loses the board', async (t) => {

@@ -178,6 +178,38 @@ test("the React guide's declaration of channels types its components, and refuse
   t.end()
 })
 
+const recipeChannels = `
+import 'carillon/react'
+import { useSubscription } from 'carillon/react'
+declare module 'carillon/react' {
+  interface Register {
+    channels: {
+      [changes: \`board:\${string}:changes\`]: { version: number }
+      [cursors: \`board:\${string}:cursors\`]: { x: number; y: number }
+      [document: \`doc:\${string}\`]: object
+      [typing: \`doc:\${string}:typing\`]: { field: string }
+    }
+  }
+}
+useSubscription('doc:7:typing').messages[0]?.message.field.length
+`
+
+test('the recipes for a board, cursors and an editor compile together with declared channels', (t) => {
+  const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
+  const cwd = reactProjectWith(t, {
+    'channels.ts': recipeChannels,
+    'use-board.ts': guideModules['use-board.ts'],
+    'sync-document.ts': guideModules['sync-document.ts'],
+    'share-carets.ts': guideModules['share-carets.ts'],
+    'editor.tsx': blockWith('docs/guides/co-editing.md', 'function Editor'),
+    'cursors.tsx': blockWith('docs/guides/live-cursors.md', 'function Board'),
+    'tsconfig.json': JSON.stringify({ compilerOptions: { ...compilerOptions, target: 'es2022', types: [] } }),
+  })
+  const { status, stdout } = spawnSync(process.execPath, ['node_modules/typescript/bin/tsc'], { cwd, encoding: 'utf8' })
+  t.strictSame({ status, stdout }, { status: 0, stdout: '' })
+  t.end()
+})
+
 /** An example in the published types may use a `bus` without connecting it. */
 const withBus = (code: string): string =>
   code.includes('const bus') ? code : `${code}\ndeclare const bus: import('carillon/client').Client\nexport {}`
