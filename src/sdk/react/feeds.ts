@@ -111,10 +111,11 @@ class Feed {
     else void this.#handOver(start)
   }
 
-  /** Undefined while the feed is still at its start, which need not be a cursor. */
+  /** Undefined while the feed has not caught up and is still at its start, which need not be a cursor. */
   get position(): Position | undefined {
     const cursor = this.#subscription?.cursor
-    if (cursor === undefined || cursor === this.#start) return undefined
+    const isAtStart = cursor === this.#start && !this.#isCaughtUp
+    if (cursor === undefined || isAtStart) return undefined
     return { names: this.#names, cursor }
   }
 

@@ -36,9 +36,8 @@ export class MessageList {
   }
 
   add(message: Message, nowMs: number): void {
-    const { latestBy = 'id', limit = defaultLimit } = this.options
-    // An ephemeral message repeats the id of an earlier message, which it must not replace.
-    const key = latestBy === 'id' && message.ephemeral ? message : message[latestBy]
+    const { limit = defaultLimit } = this.options
+    const key = this.#getKey(message)
     this.#messages.set(key, message)
     this.#arrivals.delete(key)
     this.#arrivals.set(key, nowMs)
@@ -52,24 +51,17 @@ export class MessageList {
     while (this.expiresAt <= nowMs) this.#dropOldest(this.#arrivals)
   }
 
-  /** Drops the messages of the channels for which `isLost` returns true. */
-  dropChannels(isLost: (channel: string) => boolean): void {
-    for (const [key, { channel }] of this.#messages) {
-      if (!isLost(channel)) continue
-      this.#messages.delete(key)
-      this.#arrivals.delete(key)
-      this.#ephemeralKeys.delete(key)
-    }
-  }
-
   /** Returns a list with other options, and without the messages for which `narrow` returns undefined. */
   copy(options: ListOptions, narrow: (message: Message) => Message | undefined): MessageList {
     const list = new MessageList(options)
+    const narrowed = new Map([...this.#messages].map(([key, message]) => [key, narrow(message)]))
     // Add the messages in the order of their arrival, on which expiry and the limit depend.
     for (const [key, arrivalMs] of this.#arrivals) {
-      const message = narrow(this.#messages.get(key) as Message)
+      const message = narrowed.get(key)
       if (message) list.add(message, arrivalMs)
     }
+    // Then restore the order in which they were shown. Otherwise the rows of a dashboard would change places.
+    for (const message of narrowed.values()) if (message) list.#moveToEnd(message)
     return list
   }
 
@@ -77,6 +69,20 @@ export class MessageList {
     this.#messages.clear()
     this.#arrivals.clear()
     this.#ephemeralKeys.clear()
+  }
+
+  #getKey(message: Message): unknown {
+    const { latestBy = 'id' } = this.options
+    // An ephemeral message repeats the id of an earlier message, which it must not replace.
+    return latestBy === 'id' && message.ephemeral ? message : message[latestBy]
+  }
+
+  /** Shows a message last, if the list holds it. */
+  #moveToEnd(message: Message): void {
+    const key = this.#getKey(message)
+    if (this.#messages.get(key) !== message) return
+    this.#messages.delete(key)
+    this.#messages.set(key, message)
   }
 
   #dropOldest(among: { keys(): Iterable<unknown> }): void {

@@ -128,10 +128,11 @@ export class SubscriptionSource extends Source<State, Callbacks> {
   }
 
   protected override dropRemoved(error: RefusedError): void {
-    const { list } = this.progress
+    const { progress } = this
+    const isKept = (channel: string): boolean => !covers(error.channels, channel)
     this.#hasLostChannels = true
-    list.dropChannels((channel) => covers(error.channels, channel))
-    this.set({ error, messages: list.toArray() })
+    progress.list = progress.list.copy(this.args.options, (message) => narrowMessage(message, isKept))
+    this.set({ error, messages: progress.list.toArray() })
   }
 
   #join(signal: AbortSignal): void {

@@ -69,6 +69,27 @@ test('a retry keeps the other channels while one is still forbidden', async (t) 
   t.equal(state.error, undefined)
 })
 
+test('a message that was also published to a remaining channel stays', async (t) => {
+  const { shared, backend, remove } = await start(t)
+  const source = new SubscriptionSource(shared, { names, options: {}, hasHandler: false }, new Progress())
+  let state = source.initial
+  t.teardown(
+    source.open((next) => {
+      state = next
+    }),
+  )
+  await until('the hook has loaded', () => !state.isLoading)
+  await backend.publish(['a', 'b'], {})
+  await until('the hook shows the message', () => state.messages.length === 1)
+
+  await remove('a')
+  await until('the hook has lost a channel', () => state.error !== undefined)
+  t.strictSame(
+    state.messages.map(({ channel, channels }) => channels ?? channel),
+    ['b'],
+  )
+})
+
 test('adding a forbidden channel costs the others no message', async (t) => {
   const { shared, backend } = await start(t)
   const progress = new Progress()

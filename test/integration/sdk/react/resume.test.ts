@@ -1,0 +1,75 @@
+// Hooks that leave their subscription and resume, at a real node.
+import { connect } from 'carillon/client'
+import { type Test, test } from 'tap'
+import type { Bus } from '../../../../src/sdk/client/public.js'
+import { Feeds } from '../../../../src/sdk/react/feeds.js'
+import { Rooms } from '../../../../src/sdk/react/rooms.js'
+import type { UseSubscriptionOptions } from '../../../../src/sdk/react/subscription.js'
+import { Progress, SubscriptionSource } from '../../../../src/sdk/react/subscription-source.js'
+import { startNode } from '../../../support/test-nodes.js'
+import { unhurried } from '../../../support/unhurried.js'
+import { until } from '../../../support/until.js'
+
+const start = async (t: Test) => {
+  const node = await startNode(t)
+  const bus = connect({ ...unhurried, servers: [node.url] }) as unknown as Bus
+  t.teardown(() => bus.close())
+  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), report: t.error }
+
+  /** Returns a hook. Each `show` is a rendering with other arguments, and resolves when the hook has loaded. */
+  const createHook = () => {
+    const progress = new Progress()
+    const hook = {
+      texts: '',
+      hide: (): void => {},
+      show: async (channels: string[], options: UseSubscriptionOptions = {}): Promise<void> => {
+        const args = { names: { channels, patterns: [] }, options, hasHandler: false }
+        let isLoading = true
+        hook.hide()
+        hook.hide = new SubscriptionSource(shared, args, progress).open((state) => {
+          isLoading = state.isLoading
+          hook.texts = state.messages.map(({ message }) => message['text']).join()
+        })
+        await until('the hook has loaded', () => !isLoading)
+      },
+    }
+    t.teardown(() => hook.hide())
+    return hook
+  }
+  return { bus, createHook }
+}
+
+test('a hook that has joined a resumed subscription on a quiet channel has a position too', async (t) => {
+  const { bus, createHook } = await start(t)
+  const [first, second] = [createHook(), createHook()]
+  await first.show(['a'])
+  await first.show(['a'], { limit: 10 })
+  await second.show(['a'])
+
+  second.hide()
+  await bus.publish('a', { text: 'missed' })
+  await until('the first hook has the message', () => first.texts === 'missed')
+  await second.show(['a', 'b'])
+  t.equal(second.texts, 'missed')
+})
+
+test('a hook that has started at a cursor resumes there without `from`', async (t) => {
+  const { bus, createHook } = await start(t)
+  const hook = createHook()
+  const { cursor } = await bus.history('a')
+  await hook.show(['a'], { from: cursor })
+  hook.hide()
+  await bus.publish('a', { text: 'missed' })
+  await hook.show(['a'])
+  t.equal(hook.texts, 'missed')
+})
+
+test('a change of the target keeps the order of the latest values', async (t) => {
+  const { bus, createHook } = await start(t)
+  const hook = createHook()
+  await hook.show(['a', 'b'], { latestBy: 'channel' })
+  for (const text of ['a1', 'b1', 'a2']) await bus.publish(text.charAt(0), { text })
+  await until('the hook has all values', () => hook.texts === 'a2,b1')
+  await hook.show(['a', 'b', 'c'], { latestBy: 'channel' })
+  t.equal(hook.texts, 'a2,b1')
+})
