@@ -18,21 +18,25 @@ export const abortWith = (controller: AbortController, reason: unknown): void =>
   controller.abort(reason)
 }
 
-/** Runs `work` with a signal that aborts if the work takes longer than `timeoutMs`. */
+/** Runs `work` with a signal that aborts if the work takes longer than `timeoutMs`, or when `parent` aborts. */
 export const withTimeout = async <Result>(
   timeoutMs: number,
   work: (signal: AbortSignal) => Promise<Result>,
+  parent?: AbortSignal,
 ): Promise<Result> => {
   const controller = new AbortController()
   const abort = (): void => {
     const error = Object.assign(new Error(`no response within ${timeoutMs} ms`), { name: 'TimeoutError' })
     abortWith(controller, error)
   }
+  const cancel = (): void => controller.abort()
   const timer = setTimeout(abort, timeoutMs)
+  parent?.addEventListener('abort', cancel)
   try {
     return await work(controller.signal)
   } finally {
     clearTimeout(timer)
+    parent?.removeEventListener('abort', cancel)
   }
 }
 

@@ -1,11 +1,11 @@
 // `useLiveData`, which loads JSON from the application's API, and loads it again whenever it may have changed.
-import { useMemo } from 'react'
+import { useMemo, useState } from 'react'
 import { checkOptions } from '../client/core/options.js'
 import { withTimeout } from '../client/portable.js'
 import type { BusEvent, CarillonError, RefusedError, SubscriptionStatus } from '../client/public.js'
 import type { Target } from './channels.js'
 import { type Shared, useProvided } from './context.js'
-import { Loader, loadLimits } from './loader.js'
+import { Loader, type LoadHistory, loadLimits } from './loader.js'
 import { type Names, parseTarget } from './names.js'
 import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
@@ -36,7 +36,8 @@ export interface LiveDataResult<Data> extends HookStatus {
  * nothing. Throws TypeError for an invalid target or option.
  *
  * The hook sends one request at a time, and at most one in `intervalMs`. It loads:
- * - when the component mounts, and when the target or the URL changes;
+ * - when the component mounts, and when the target or the URL changes. Such a change aborts the running request, and
+ *   need not wait for `intervalMs`. Changes in quick succession cause one request a second;
  * - once more when its subscription is established, unless it has joined that of another hook;
  * - after a message, within `jitterMs`;
  * - after a gap, or after more than 10 s without a connection, in which a publish may have failed. All tabs notice
@@ -60,13 +61,15 @@ export const useLiveData = <Data = unknown>(
   const provided = useProvided()
   checkOptions('useLiveData', options, ['fetch', 'intervalMs', 'jitterMs'])
   const names = parseTarget(target)
+  const [history] = useState<LoadHistory>({})
   const identity = JSON.stringify([names, url])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
-  const source = useMemo(() => new LiveDataSource<Data>(provided, names, url), [provided.bus, identity])
+  const source = useMemo(() => new LiveDataSource<Data>(provided, { names, url }, history), [provided.bus, identity])
   return useSource(source, options)
 }
 
 export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions> {
+  readonly #url: string
   #endedBy: CarillonError | undefined
   #loader: Loader | undefined
   /** Counts the removals. A response to a request from before the latest one may have data that the user has lost. */
@@ -77,10 +80,11 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
 
   constructor(
     shared: Shared,
-    names: Names | undefined,
-    private readonly url: string,
+    { names, url }: { readonly names: Names | undefined; readonly url: string },
+    private readonly history: LoadHistory,
   ) {
     super(shared, { data: undefined, error: undefined }, names)
+    this.#url = url
   }
 
   protected subscribe(signal: AbortSignal): void {
@@ -102,7 +106,7 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
     this.#isEstablished = membership.position !== undefined
     this.#waitingSinceMs = undefined
     const getIntervalMs = (): number => this.callbacks?.intervalMs ?? loadLimits.intervalMs
-    this.#loader = new Loader(() => this.#load(signal), getIntervalMs, signal)
+    this.#loader = new Loader({ load: () => this.#load(signal), getIntervalMs, history: this.history }, signal)
   }
 
   get #jitterMs(): number {
@@ -145,21 +149,24 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
   /** Loads and shows the data. Resolves with true if the request has succeeded. */
   async #load(signal: AbortSignal): Promise<boolean> {
     const removals = this.#removals
-    const result = await this.#request()
+    const result = await this.#request(signal)
     const isCurrent = !signal.aborted && removals === this.#removals
     if (isCurrent) this.set({ ...result, error: this.#endedBy ?? result.error })
     return !result.error
   }
 
-  async #request(): Promise<{ readonly data: Data; readonly error?: undefined } | { readonly error: Error }> {
+  async #request(
+    closed: AbortSignal,
+  ): Promise<{ readonly data: Data; readonly error?: undefined } | { readonly error: Error }> {
     const send = this.callbacks?.fetch ?? fetch
+    const fetchData = async (signal: AbortSignal): Promise<Data> => {
+      const request = { cache: 'no-cache', signal } as const
+      const response = await send(this.#url, request)
+      if (!response.ok) throw new Error(`${this.#url} responded with status ${response.status}`)
+      return (await response.json()) as Data
+    }
     try {
-      return await withTimeout(loadLimits.timeoutMs, async (signal) => {
-        const request = { cache: 'no-cache', signal } as const
-        const response = await send(this.url, request)
-        if (!response.ok) throw new Error(`${this.url} responded with status ${response.status}`)
-        return { data: (await response.json()) as Data }
-      })
+      return { data: await withTimeout(loadLimits.timeoutMs, fetchData, closed) }
     } catch (error) {
       return { error: error as Error }
     }

@@ -6,6 +6,11 @@ export const loadLimits = {
   /** The defaults of the options with these names. */
   intervalMs: 1000,
   jitterMs: 1000,
+  /**
+   * The least time between the first requests for two URLs, or for two retries, unless `intervalMs` is shorter. A long
+   * `intervalMs` does not apply to those, because the user is waiting for their data.
+   */
+  restartMs: 1000,
   /** The least jitter after a gap or an outage, which all tabs notice together. */
   recoveryJitterMs: 5000,
   /** A subscription that was disconnected for this long reloads, because the backend's publishes may have failed too. */
@@ -16,6 +21,12 @@ export const loadLimits = {
   retryMs: { first: 1000, max: 30_000 },
 }
 
+/** What one loader of a hook passes on to the next. */
+export interface LoadHistory {
+  /** When a loader last sent its first request. */
+  firstStartedMs?: number
+}
+
 /**
  * Sends one request at a time, so an older response cannot replace a newer one. Each call of `schedule` is followed by a
  * request that starts after it.
@@ -23,21 +34,33 @@ export const loadLimits = {
 export class Loader {
   /** When the next request is wanted. Undefined if the data is up to date, or the running request will make it so. */
   #dueMs: number | undefined
-  #startedMs = Number.NEGATIVE_INFINITY
+  #startedMs: number | undefined
   #isLoading = false
   #retryMs = loadLimits.retryMs.first
   #timer: ReturnType<typeof setTimeout> | undefined
 
   constructor(
-    /** Sends a request, and resolves with true if it has succeeded. */
-    private readonly load: () => Promise<boolean>,
-    private readonly getIntervalMs: () => number,
+    private readonly hook: {
+      /** Sends a request, and resolves with true if it has succeeded. */
+      load(): Promise<boolean>
+      getIntervalMs(): number
+      readonly history: LoadHistory
+    },
     private readonly signal: AbortSignal,
   ) {
     signal.addEventListener('abort', () => clearTimeout(this.#timer))
-    // StrictMode aborts its first run immediately, which then costs no request.
     this.#dueMs = performance.now()
-    queueMicrotask(() => void this.#run())
+    if (this.#earliestMs > this.#dueMs) this.#setTimer()
+    // StrictMode aborts its first run immediately, which then costs no request.
+    else queueMicrotask(() => void this.#run())
+  }
+
+  /** When the next request may start. */
+  get #earliestMs(): number {
+    const intervalMs = this.hook.getIntervalMs()
+    if (this.#startedMs !== undefined) return this.#startedMs + intervalMs
+    const { firstStartedMs = Number.NEGATIVE_INFINITY } = this.hook.history
+    return firstStartedMs + Math.min(intervalMs, loadLimits.restartMs)
   }
 
   /**
@@ -52,16 +75,17 @@ export class Loader {
 
   #setTimer(): void {
     if (this.#dueMs === undefined || this.signal.aborted) return
-    const startMs = Math.max(this.#dueMs, this.#startedMs + this.getIntervalMs())
+    const startMs = Math.max(this.#dueMs, this.#earliestMs)
     this.#timer = setTimeout(() => void this.#run(), Math.min(maxTimerMs, startMs - performance.now()))
   }
 
   async #run(): Promise<void> {
     if (this.signal.aborted) return
     this.#dueMs = undefined
+    if (this.#startedMs === undefined) this.hook.history.firstStartedMs = performance.now()
     this.#startedMs = performance.now()
     this.#isLoading = true
-    const hasSucceeded = await this.load()
+    const hasSucceeded = await this.hook.load()
     this.#isLoading = false
 
     if (hasSucceeded) this.#retryMs = loadLimits.retryMs.first

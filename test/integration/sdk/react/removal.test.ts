@@ -115,7 +115,7 @@ test('adding a forbidden channel costs the others no message', async (t) => {
 test('a response that was requested before a removal does not bring the data back', async (t) => {
   const { bus, shared, remove } = await start(t)
   const responders: ((response: Response) => void)[] = []
-  const source = new LiveDataSource(shared, names, '/data')
+  const source = new LiveDataSource(shared, { names, url: '/data' }, {})
   source.callbacks = { fetch: () => new Promise((resolve) => responders.push(resolve)) }
   let state = source.initial
   t.teardown(

@@ -4,7 +4,7 @@ import { type Test, test } from 'tap'
 import type { Bus, BusEvent, SubscribeOptions } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
 import { type LiveDataOptions, LiveDataSource } from '../../../../src/sdk/react/live-data.js'
-import { loadLimits } from '../../../../src/sdk/react/loader.js'
+import { type LoadHistory, loadLimits } from '../../../../src/sdk/react/loader.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import { stopClock } from '../../../support/clock.js'
 
@@ -55,21 +55,27 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
   const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), report: t.error }
   const api = { respond: async (_signal: AbortSignal) => new Response('1') }
 
-  /** Mounts a hook. Returns the times of its requests. */
-  const mount = (): number[] => {
-    const times: number[] = []
-    const source = new LiveDataSource(shared, { channels: ['a'], patterns: [] }, '/data')
+  /** Opens a source, as a hook does for each URL. Returns the function that closes it. */
+  const open = (times: number[], history: LoadHistory): (() => void) => {
+    const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url: '/data' }, history)
     const fetch = (_url: string, { signal }: RequestInit): Promise<Response> => {
       times.push(getElapsedMs())
       return api.respond(signal as AbortSignal)
     }
     source.callbacks = { ...options, fetch }
-    source.open(() => {})
+    return source.open(() => {})
+  }
+
+  /** Mounts a hook. Returns the times of its requests. */
+  const mount = (): number[] => {
+    const times: number[] = []
+    open(times, {})
     return times
   }
   return {
     pass,
     api,
+    open,
     mount,
     connect: () => {
       subscription.cursor = 'cursor'
@@ -163,4 +169,34 @@ test('a request that hangs is aborted, and no other is sent meanwhile', async (t
   sendMessage()
   await pass(loadLimits.timeoutMs)
   t.strictSame(times, [100_000, 100_500 + loadLimits.timeoutMs])
+})
+
+test('a URL that keeps changing causes one request a second, however long the interval is', async (t) => {
+  const { open, pass } = start(t, { intervalMs: 20_000 })
+  const times: number[] = []
+  const history = {}
+  let close = (): void => {}
+  for (let i = 0; i < 50; i++) {
+    close()
+    close = open(times, history)
+    await pass(50)
+  }
+  await pass(60_000)
+  t.strictSame(
+    times,
+    [0, 1, 2, 3].map((count) => count * loadLimits.restartMs),
+  )
+})
+
+test('a change of the URL aborts the running request', async (t) => {
+  const { api, open, pass } = start(t)
+  const signals: AbortSignal[] = []
+  api.respond = (signal) => new Promise(() => signals.push(signal))
+  const close = open([], {})
+  await pass(100)
+  close()
+  t.strictSame(
+    signals.map(({ aborted }) => aborted),
+    [true],
+  )
 })
