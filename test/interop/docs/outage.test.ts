@@ -45,7 +45,7 @@ test('while all nodes are down', async (t) => {
     'feeds.js': toJavaScript(printed('online-status', 'runFeeds')),
     'invalidate.js': `${importBus}${printed('recipes', "publish('cache'")}`,
     'erase.js': printed('deleting-data', 'bus.purge'),
-    'ban.js': `${importBus}${printed('serverless', 'bus.revoke')}`,
+    'ban.js': `${importBus}${printed('revoking-access', "ban: 'forever'")}`,
     'tokens.js': tokenServer,
     'jwt-secret': jwtSecret,
     'bus.py': `import carillon\nSERVERS = ${servers}\nbus = carillon.Client(SERVERS, token='${apiKey}')`,

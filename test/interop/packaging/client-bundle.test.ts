@@ -23,5 +23,5 @@ test('the browser build is one small file without Node.js modules', async (t) =>
   t.throws(() => connect({ servers: [] }), TypeError)
   t.equal(typeof RefusedError, 'function')
   await connect({ servers: ['http://127.0.0.1:2'] }).close()
-  t.strictSame(Object.keys(manifest.exports['./client'] ?? {}), ['types', 'browser', 'default'])
+  t.strictSame(Object.keys(manifest.exports['./client'] ?? {}), ['types', 'browser', 'react-native', 'default'])
 })
