@@ -14,9 +14,9 @@ export interface FeedRequest {
   readonly position?: Position | undefined
 }
 
-/** None of these functions may throw. */
+/** A hook's callbacks for a shared subscription. One that throws would keep the other hooks from being called. */
 export interface Listener {
-  /** Must not call the application, which could make a listener leave while only some have received the event. */
+  /** Must not run application code, which could unmount a hook before all hooks have received the event. */
   onEvent(event: BusEvent): void
   onStatus(status: SubscriptionStatus): void
   onRemoved(error: RefusedError): void

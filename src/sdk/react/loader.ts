@@ -13,7 +13,7 @@ export const loadLimits = {
   restartMs: 1000,
   /** The least jitter after a gap or an outage, which all tabs notice together. */
   recoveryJitterMs: 5000,
-  /** A subscription that was disconnected for this long reloads, because the backend's publishes may have failed too. */
+  /** After this long without a connection, the hook loads again, because a publish may have failed meanwhile. */
   outageMs: 10_000,
   /** A request that hangs is aborted after this time, because the next one waits for it. */
   timeoutMs: 30_000,
@@ -21,9 +21,9 @@ export const loadLimits = {
   retryMs: { first: 1000, max: 30_000 },
 }
 
-/** What one loader of a hook passes on to the next. */
+/** State that a hook keeps when it replaces its loader. */
 export interface LoadHistory {
-  /** When a loader last sent its first request. */
+  /** The `performance.now()` of the first request after the latest change of URL or target, or the latest retry. */
   firstStartedMs?: number
 }
 
@@ -32,7 +32,7 @@ export interface LoadHistory {
  * request that starts after it.
  */
 export class Loader {
-  /** When the next request is wanted. Undefined if the data is up to date, or the running request will make it so. */
+  /** The `performance.now()` at which the next request is due. Undefined if no further request is needed. */
   #dueMs: number | undefined
   #startedMs: number | undefined
   #isLoading = false
@@ -55,7 +55,7 @@ export class Loader {
     else queueMicrotask(() => void this.#run())
   }
 
-  /** When the next request may start. */
+  /** The earliest `performance.now()` at which the hook's interval permits the next request. */
   get #earliestMs(): number {
     const intervalMs = this.hook.getIntervalMs()
     if (this.#startedMs !== undefined) return this.#startedMs + intervalMs

@@ -97,7 +97,7 @@ export function useSubscription(
     throw new TypeError("latestBy must be 'channel' or 'sender'")
   const names = parseTarget(target)
 
-  // The progress outlives a client that the provider replaces for the same user and tenant.
+  // Keep the hook's cursor and messages when the provider creates a new client for the same user and tenant.
   // biome-ignore lint/correctness/useExhaustiveDependencies: another client of the application must start anew
   const progress = useMemo(() => new Progress(), [provided.givenBus])
   const identity = JSON.stringify([names, options, hasHandler])
