@@ -56,6 +56,9 @@ install_conda
 python/create-venv.sh /usr/bin/python3 python/oldest.txt python/installed/oldest
 python/create-venv.sh conda/bin/python python/current.txt python/installed/current
 
+# Go compiles its standard library on first use, which takes a minute of CPU time. The guides' examples share the result.
+GOCACHE=$PWD/docs/installed/go-cache go build crypto/rand encoding/json log net/http
+
 # Debian 12 has NATS 2.9, whose clusters can lose data. This unpacks the server of Debian 13 from the same mirror. It
 # uses package lists of its own, so the system's packages and sources stay as they are.
 install_nats() {

@@ -18,6 +18,9 @@ import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js
 /** Nothing listens there. */
 const nowhere = 'http://127.0.0.1:2'
 
+/** Go's standard library, which `test/interop/install.sh` has compiled. */
+const goCache = fromRoot('test/interop/docs/installed/go-cache')
+
 interface Program {
   readonly extension: string
   readonly command: readonly string[]
@@ -89,6 +92,7 @@ const run = (t: Test, document: string, block: CodeBlock, urls: readonly string[
       // These commands start nodes of their own.
       ...(/carillon (verify|bench)/.test(block.code) ? {} : { CARILLON_SERVER: urls.join(',') }),
       HOME: folder,
+      GOCACHE: goCache,
     },
     // A group of its own, so that nothing of a snippet outlives it.
     detached: true,
