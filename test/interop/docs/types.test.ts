@@ -163,7 +163,7 @@ useBus().publish('chat:1', { text: 1 })
 `
 
 test("the React guide's declaration of channels types its components, and refuses wrong names and messages", (t) => {
-  const blocks = codeBlocks(read('docs/guides/react.md')).filter(({ code }) => !code.includes('useRefresh'))
+  const blocks = codeBlocks(read('docs/guides/react.md'))
   const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
   const cwd = reactProjectWith(t, {
     ...Object.fromEntries(blocks.map(({ line, code }) => [`line-${line}.tsx`, code])),
