@@ -105,6 +105,7 @@ const underAttack = async (t: Test, way: 'directly' | 'over TLS' | 'behind nginx
     const script = fileURLToPath(new URL('./anonymous-attacker.js', import.meta.url))
     const attacker = spawn(process.execPath, [script, title, url], { stdio: ['pipe', 'pipe', 'inherit'] })
     await once(attacker.stdout, 'data')
+    backend.statuses.clear()
     const [batches, faults] = await Promise.all([
       offer(capacity / 5, () => backend.publish(1)),
       offer(usersPerSecond, () => subscribe(url)),
@@ -114,7 +115,11 @@ const underAttack = async (t: Test, way: 'directly' | 'over TLS' | 'behind nginx
     const failed = faults.filter((fault) => fault !== undefined)
     compare(t, waits.length / batches.length, '>=', 0.95, `${title}: batches that are confirmed`)
     compare(t, 1 - failed.length / faults.length, '>=', 0.95, `${title}: users that subscribe`)
-    t.comment(`longest publish: ${Math.round(Math.max(...waits))} ms`, ...new Set(failed))
+    const statuses = JSON.stringify(Object.fromEntries(backend.statuses))
+    t.comment(
+      `${title}: longest publish ${Math.round(Math.max(...waits))} ms, statuses ${statuses}`,
+      ...new Set(failed),
+    )
     await until('the node has released the attacker', async () => {
       const connections = (await node.status())?.counters['http_connections']
       return connections !== undefined && connections < 1000
