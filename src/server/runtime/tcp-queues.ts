@@ -22,10 +22,16 @@ export interface TcpQueue {
 export interface TcpQueues {
   /** Returns the memory of all TCP buffers of the host, in bytes. Unlike `list`, it is cheap to call often. */
   measureHost(): number
-  /** Returns the sockets of these local ports that hold data. It takes microseconds for each socket of the network. */
-  list(ports: ReadonlySet<number>): readonly TcpQueue[]
+  /**
+   * Returns the sockets of these local ports that hold data. That takes microseconds for each socket of the network,
+   * including those in TIME_WAIT, so it yields between time slices. Starting a scan invalidates the previous one.
+   */
+  scan(ports: ReadonlySet<number>): Iterator<void, readonly TcpQueue[]>
   close(): void
 }
+
+/** How long a scan may block the event loop at a time. That suffices for about 15,000 sockets. */
+const scanSliceMs = 50
 
 /** A line of the table, unless both of its queues are empty or its socket is listening (state 0A). */
 const busyLine = /: \w+:(\w{4}) (\w+):(\w{4}) (?!0A)\w\w (?!0{8}:0{8})(\w{8}):(\w{8}) \S+ \S+ +\d+ +\d+ (\d+)/g
@@ -67,6 +73,8 @@ export class LinuxTcpQueues implements TcpQueues {
   readonly #pageBytes = this.#summary === undefined ? 0 : measurePageBytes()
   readonly #buffer = Buffer.allocUnsafeSlow(2 ** 14)
 
+  constructor(private readonly sliceMs = scanSliceMs) {}
+
   measureHost(): number {
     if (this.#summary === undefined) return 0
     const pages = /^TCP: .* mem (\d+)/m.exec(this.#read(this.#summary, 0))?.[1]
@@ -74,8 +82,9 @@ export class LinuxTcpQueues implements TcpQueues {
   }
 
   /** A table has 150 bytes for each socket, so it is parsed in pieces. */
-  list(ports: ReadonlySet<number>): readonly TcpQueue[] {
+  *scan(ports: ReadonlySet<number>): Iterator<void, readonly TcpQueue[]> {
     const queues: TcpQueue[] = []
+    let sliceStartMs = performance.now()
     for (const table of this.#tables) {
       let position = 0
       let incomplete = ''
@@ -85,6 +94,9 @@ export class LinuxTcpQueues implements TcpQueues {
         queues.push(...parseTable(text.slice(0, end), ports))
         incomplete = text.slice(end)
         position += piece.length
+        if (performance.now() - sliceStartMs < this.sliceMs) continue
+        yield
+        sliceStartMs = performance.now()
       }
     }
     return queues

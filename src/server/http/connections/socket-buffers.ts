@@ -31,9 +31,10 @@ export const socketBufferShares = {
 
 /**
  * While the port has connections, the host's TCP memory is read every `sampleMs`. Unless it grows, measuring the sockets
- * takes at most `maxCpuShare` of the time.
+ * takes at most `maxCpuShare` of the time. The periodic check continues a long scan only every `sliceIntervalMs`. A slice
+ * in each turn of the event loop would starve the work queue, which skips turns while connections arrive.
  */
-export const socketBufferPace = { sampleMs: 50, maxCpuShare: 0.05 }
+export const socketBufferPace = { sampleMs: 50, maxCpuShare: 0.05, sliceIntervalMs: 100 }
 
 /** A connection, or its TLS handshake. */
 interface Tracked {
@@ -59,6 +60,21 @@ interface RankedHolder extends Holder {
   readonly withSmaller: number
 }
 
+/** A measurement of the sockets that is in progress. With many sockets, it spans several samples. */
+interface Scan {
+  readonly slices: Iterator<void, readonly TcpQueue[]>
+  /** The sockets that were closing at the start. Any other may have got data after the scan has passed it. */
+  readonly closing: readonly Socket[]
+  /** `#grownBytes` at the start. */
+  readonly grownBytes: number
+  /** What the port has written since the start. */
+  writtenBytes: number
+  /** The total duration of the slices so far. */
+  spentMs: number
+  /** The `performance.now()` from which the periodic check may run the next slice. */
+  nextSliceMs: number
+}
+
 export class SocketBuffers {
   /** The memory that the buffers may take beyond `maxSocketBufferBytes`, because nothing else needs it now. */
   spareBytes = 0
@@ -71,6 +87,7 @@ export class SocketBuffers {
   /** Replaces `destroy` of all tracked sockets. */
   readonly #destroy: (this: Socket, error?: Error) => Socket
   #queues: TcpQueues | undefined
+  #scan: Scan | undefined
   #hostBytes = 0
   #measuredBytes = 0
   /** The sum of all increases of `#hostBytes` since `#measuredBytes` was measured. */
@@ -129,14 +146,16 @@ export class SocketBuffers {
 
   /** Must be called after writing a response or a delivery, because one broadcast can fill the buffers between two checks. */
   onWrite(bytes: number): void {
+    if (this.#scan) this.#scan.writtenBytes += bytes
     this.#unsampledBytes += bytes
     if (this.#unsampledBytes >= this.#limit('sample')) this.#sample(performance.now())
   }
 
   /** The periodic check. */
   check(nowMs: number): void {
-    this.#sample(nowMs)
-    if (!this.isWatched) this.#releaseClosing(new Set())
+    const isBetweenSlices = this.#scan !== undefined && nowMs < this.#scan.nextSliceMs
+    if (!isBetweenSlices) this.#sample(nowMs)
+    if (!this.isWatched) this.#completeClose(this.#closing)
     if (!this.isCrowded) {
       this.#onRelieved?.()
       this.#onRelieved = undefined
@@ -145,6 +164,7 @@ export class SocketBuffers {
     if (this.#tracked.size > 0) return
     clearInterval(this.#timer)
     this.#timer = undefined
+    this.#scan = undefined
   }
 
   /** Closes a socket immediately, even if it has ended gracefully. */
@@ -159,7 +179,7 @@ export class SocketBuffers {
     this.#queues?.close()
     this.#queues = undefined
     this.bytes = 0
-    this.#releaseClosing(new Set())
+    this.#completeClose(this.#closing)
   }
 
   #limit(name: keyof typeof socketBufferShares): number {
@@ -180,19 +200,39 @@ export class SocketBuffers {
     this.#hostBytes = hostBytes
     this.bytes = Math.min(hostBytes, this.#measuredBytes + this.#grownBytes)
     const isDue = nowMs >= this.#nextMeasureMs || this.#grownBytes >= this.#limit('growth')
-    if (!isDue || hostBytes < this.#limit('watched')) return
+    if (isDue && hostBytes >= this.#limit('watched')) this.#scan ??= this.#startScan(queues)
+    if (this.#scan) this.#advanceScan(this.#scan, queues, nowMs)
+  }
 
+  #startScan(queues: TcpQueues): Scan {
+    const slices = queues.scan(this.#ports)
+    const closing = [...this.#closing]
+    return { slices, closing, grownBytes: this.#grownBytes, writtenBytes: 0, spentMs: 0, nextSliceMs: 0 }
+  }
+
+  /** Runs the next slice of a scan. After the last one, the result replaces the estimate. */
+  #advanceScan(scan: Scan, queues: TcpQueues, nowMs: number): void {
     const startMs = performance.now()
-    this.#measure(queues.list(this.#ports), nowMs)
-    const pauseMs = (performance.now() - startMs) / socketBufferPace.maxCpuShare
+    const slice = scan.slices.next()
+    if (slice.done) {
+      this.#scan = undefined
+      this.#measure(slice.value, scan.closing, nowMs)
+    }
+    scan.spentMs += performance.now() - startMs
+    scan.nextSliceMs = nowMs + socketBufferPace.sliceIntervalMs
+    if (!slice.done) return
+
+    const pauseMs = scan.spentMs / socketBufferPace.maxCpuShare
     this.#nextMeasureMs = nowMs + Math.max(socketBufferPace.sampleMs, pauseMs)
     this.#hostBytes = queues.measureHost()
-    this.#grownBytes = 0
     this.#measuredBytes = this.bytes
+    // The scan may have missed what the port wrote meanwhile. The rest of the growth can belong to other programs.
+    this.#grownBytes = Math.min(this.#grownBytes - scan.grownBytes, scan.writtenBytes)
+    this.bytes += this.#grownBytes
   }
 
   /** Sets `bytes` from the sockets' queues, and closes connections if that is too much. */
-  #measure(queues: readonly TcpQueue[], nowMs: number): void {
+  #measure(queues: readonly TcpQueue[], closing: readonly Socket[], nowMs: number): void {
     const holders = this.#findHolders(queues)
     // Nothing can free the data of orphans, which a crashed node may have left. So it must not stop deliveries.
     const orphanBytes = sumOf(queues.filter(({ isOrphan }) => isOrphan).map(bytesOf))
@@ -200,7 +240,8 @@ export class SocketBuffers {
 
     // The kernel counts the end of the stream as one byte.
     const sending = holders.filter(({ sendBytes }) => sendBytes > 1)
-    this.#releaseClosing(new Set(sending.map(({ tracked }) => tracked.socket)))
+    const sendingSockets = new Set(sending.map(({ tracked }) => tracked.socket))
+    this.#completeClose(closing.filter((socket) => !sendingSockets.has(socket)))
     const slow = sending.filter((holder) => this.#isSlow(holder, nowMs))
     if (!this.isCrowded) return
 
@@ -265,10 +306,9 @@ export class SocketBuffers {
     else this.#reset(tracked)
   }
 
-  /** Completes the graceful close of all sockets that are not `sending`. */
-  #releaseClosing(sending: ReadonlySet<Socket>): void {
-    for (const socket of this.#closing) {
-      if (sending.has(socket)) continue
+  /** Completes the graceful close of these sockets. */
+  #completeClose(sockets: Iterable<Socket>): void {
+    for (const socket of sockets) {
       this.remove(socket)
       socket.destroy()
     }

@@ -2,7 +2,8 @@
 import type { Socket } from 'node:net'
 import { test } from 'tap'
 import { trustedUser } from '../../../../src/server/http/connections/memory.js'
-import { SocketBuffers } from '../../../../src/server/http/connections/socket-buffers.js'
+import { SocketBuffers, socketBufferPace } from '../../../../src/server/http/connections/socket-buffers.js'
+import type { TcpQueue } from '../../../../src/server/runtime/tcp-queues.js'
 
 const slowMs = 10_000
 
@@ -31,18 +32,28 @@ class Host {
   /** The TCP memory of other programs. */
   foreignBytes = 0
   scans = 0
+  /** How many slices a scan takes. It sees the sockets as they are at its start. */
+  slices = 1
   #nowMs = 0
   readonly buffers = new SocketBuffers({ maxSocketBufferBytes: 1000, slowMs }, () => ({
     measureHost: () => this.foreignBytes + this.heldBytes,
-    list: () => {
-      this.scans++
-      return this.#holding.map((socket) => ({ ...socket, remoteAddress: 'a', isOrphan: socket.state === 'closed' }))
-    },
+    scan: () => this.#scan(),
     close() {},
   }))
 
   constructor() {
     this.buffers.addPort(80)
+  }
+
+  *#scan(): Iterator<void, readonly TcpQueue[]> {
+    this.scans++
+    const queues = this.#holding.map((socket) => ({
+      ...socket,
+      remoteAddress: 'a',
+      isOrphan: socket.state === 'closed',
+    }))
+    for (let slice = 1; slice < this.slices; slice++) yield
+    return queues
   }
 
   get #holding(): readonly FakeSocket[] {
@@ -205,5 +216,68 @@ test('sockets are measured only if the host holds much, and as soon as a broadca
   socket.sendBytes = 500
   host.buffers.onWrite(400)
   t.equal(socket.state, 'reset')
+  t.end()
+})
+
+test('a long scan leaves time between its slices, and deliveries wait for its result', (t) => {
+  const host = new Host()
+  host.slices = 3
+  const socket = host.connect('eve', 700)
+  host.pass()
+  host.pass()
+  host.pass(socketBufferPace.sampleMs)
+  t.strictSame([socket.state, host.buffers.admits(false, () => {})], ['open', false])
+  host.pass()
+  t.strictSame([socket.state, host.buffers.admits(false, () => {}), host.scans], ['reset', true, 1])
+  t.end()
+})
+
+test('what the port writes during a scan still counts after it, unless the clients have read it', (t) => {
+  const cases = [
+    { written: 350, unread: 350, foreign: 0, expected: 450 },
+    { written: 350, unread: 0, foreign: 0, expected: 100 },
+    { written: 0, unread: 0, foreign: 5000, expected: 100 },
+  ]
+  for (const { written, unread, foreign, expected } of cases) {
+    const host = new Host()
+    host.slices = 2
+    host.foreignBytes = 1000
+    const socket = host.connect('ann', 100)
+    host.pass()
+    socket.sendBytes += unread
+    host.foreignBytes += foreign
+    if (written > 0) host.buffers.onWrite(written)
+    else host.pass()
+    t.equal(host.buffers.bytes, expected)
+  }
+  t.end()
+})
+
+test('a socket that ends during a scan stays open until a later scan has found it empty', (t) => {
+  const host = new Host()
+  host.slices = 2
+  host.connect('ann', 250)
+  const socket = host.connect('bob', 0)
+  host.pass()
+  Object.assign(socket, { sendBytes: 50, writableFinished: true }).destroy()
+  host.pass()
+  t.equal(socket.state, 'open')
+  socket.sendBytes = 0
+  host.pass()
+  host.pass()
+  t.equal(socket.state, 'closed')
+  t.end()
+})
+
+test('a scan is abandoned when the last connection has closed, because its result would be outdated', (t) => {
+  const host = new Host()
+  host.slices = 3
+  const socket = host.connect('ann', 250)
+  host.pass()
+  host.buffers.remove(socket as unknown as Socket)
+  host.pass()
+  host.connect('bob', 0)
+  host.pass()
+  t.equal(host.scans, 2)
   t.end()
 })
