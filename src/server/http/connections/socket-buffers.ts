@@ -210,10 +210,12 @@ export class SocketBuffers {
     return { slices, closing, grownBytes: this.#grownBytes, writtenBytes: 0, spentMs: 0, nextSliceMs: 0 }
   }
 
-  /** Runs the next slice of a scan. After the last one, the result replaces the estimate. */
+  /** Runs the next slice of a scan, or all slices if the buffers seem crowded. After the last one, the result replaces the estimate. */
   #advanceScan(scan: Scan, queues: TcpQueues, nowMs: number): void {
     const startMs = performance.now()
-    const slice = scan.slices.next()
+    let slice = scan.slices.next()
+    // Deliveries must not wait because of an estimate while publishes continue, since their messages could be evicted.
+    while (!slice.done && this.isCrowded) slice = scan.slices.next()
     if (slice.done) {
       this.#scan = undefined
       this.#measure(slice.value, scan.closing, nowMs)

@@ -219,16 +219,29 @@ test('sockets are measured only if the host holds much, and as soon as a broadca
   t.end()
 })
 
-test('a long scan leaves time between its slices, and deliveries wait for its result', (t) => {
+test('a long scan leaves time between its slices', (t) => {
   const host = new Host()
   host.slices = 3
-  const socket = host.connect('eve', 700)
+  host.foreignBytes = 300
+  host.connect('ann', 10)
   host.pass()
   host.pass()
   host.pass(socketBufferPace.sampleMs)
-  t.strictSame([socket.state, host.buffers.admits(false, () => {})], ['open', false])
+  t.equal(host.buffers.bytes, 310)
   host.pass()
-  t.strictSame([socket.state, host.buffers.admits(false, () => {}), host.scans], ['reset', true, 1])
+  t.strictSame([host.buffers.bytes, host.scans], [10, 1])
+  t.end()
+})
+
+test('no delivery waits for the result of a scan', (t) => {
+  const host = new Host()
+  host.slices = 100
+  host.foreignBytes = 300
+  host.connect('ann', 10)
+  host.pass()
+  host.foreignBytes = 5000
+  host.pass()
+  t.strictSame([host.buffers.admits(true, () => {}), host.scans], [true, 1])
   t.end()
 })
 
@@ -241,7 +254,7 @@ test('what the port writes during a scan still counts after it, unless the clien
   for (const { written, unread, foreign, expected } of cases) {
     const host = new Host()
     host.slices = 2
-    host.foreignBytes = 1000
+    host.foreignBytes = 200
     const socket = host.connect('ann', 100)
     host.pass()
     socket.sendBytes += unread
