@@ -118,12 +118,17 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     // The refusal is final only after a second node and a newer token, for which a busy machine may need longer than
     // the 5 s of an ephemeral message.
     const errors: unknown[] = []
+    // A refusal is lost with its WebSocket, so a failure must show whether the client has reconnected.
+    const statuses: unknown[] = []
+    await near.subscribe(at('b'), () => {}, { onStatus: (status) => statuses.push(status) }).ready
     await near.publish(
       'not permitted',
       {},
       { ephemeral: true, timeoutMs: waitLimitMs, onError: (error) => errors.push(error) },
     )
-    await until('the refusal', () => errors.length > 0)
+    await until('the refusal', () => errors.length > 0).catch((error) => {
+      throw new Error(`${error.message}, with the statuses ${JSON.stringify(statuses)}`)
+    })
     t.match(errors, [{ name: 'RefusedError', code: 'forbidden' }])
   },
 
