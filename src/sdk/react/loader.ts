@@ -21,7 +21,7 @@ export const loadLimits = {
   retryMs: { first: 1000, max: 30_000 },
 }
 
-/** State that a hook keeps when it replaces its loader. */
+/** Outlives a `Loader`, so that `useLiveData` limits its requests even if its URL keeps changing. */
 export interface LoadHistory {
   /** The `performance.now()` of the first request after the latest change of URL or target, or the latest retry. */
   firstStartedMs?: number

@@ -30,7 +30,7 @@ export interface TcpQueues {
   close(): void
 }
 
-/** How long a scan may block the event loop at a time. That suffices for about 15,000 sockets. */
+/** How long a scan runs before it yields. That suffices for about 15,000 sockets. */
 const scanSliceMs = 50
 
 /** A line of the table, unless both of its queues are empty or its socket is listening (state 0A). */

@@ -60,16 +60,16 @@ interface RankedHolder extends Holder {
   readonly withSmaller: number
 }
 
-/** A measurement of the sockets that is in progress. With many sockets, it spans several samples. */
+/** An unfinished read of the kernel's table of sockets. A large table is read in several time slices. */
 interface Scan {
   readonly slices: Iterator<void, readonly TcpQueue[]>
-  /** The sockets that were closing at the start. Any other may have got data after the scan has passed it. */
+  /** The sockets whose close was deferred before the scan began. Only these may be closed if it finds them empty. */
   readonly closing: readonly Socket[]
   /** `#grownBytes` at the start. */
   readonly grownBytes: number
   /** What the port has written since the start. */
   writtenBytes: number
-  /** The total duration of the slices so far. */
+  /** How long this scan has blocked the event loop in total. The pause before the next scan grows with it. */
   spentMs: number
   /** The `performance.now()` from which the periodic check may run the next slice. */
   nextSliceMs: number
@@ -210,7 +210,10 @@ export class SocketBuffers {
     return { slices, closing, grownBytes: this.#grownBytes, writtenBytes: 0, spentMs: 0, nextSliceMs: 0 }
   }
 
-  /** Runs the next slice of a scan, or all slices if the buffers seem crowded. After the last one, the result replaces the estimate. */
+  /**
+   * Reads the table of sockets for one time slice, or to its end if `isCrowded`. At its end, sets `bytes` to the measured
+   * size, and closes connections if that is too much.
+   */
   #advanceScan(scan: Scan, queues: TcpQueues, nowMs: number): void {
     const startMs = performance.now()
     let slice = scan.slices.next()
