@@ -435,6 +435,7 @@ export class Multiplexer {
     const { reason, code = '', retryAfterMs = 0 } = failure
     const { server } = connection
     connection.drop(entry)
+    connection.updateIdleTimeout()
     entry.server = undefined
     this.scheduleReview()
 

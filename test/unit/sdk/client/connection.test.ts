@@ -104,6 +104,18 @@ test('a node has attemptTimeoutMs to answer a new subscription, and a later one 
   t.end()
 })
 
+for (const transport of ['ws', 'sse'] as const) {
+  test(`${transport}: a refusal ends the wait for the node's response, as an acceptance does`, (t) => {
+    const script = new Script({ transport })
+    script.together(() => [script.subscribe(), script.subscribe('invalid')])
+    if (transport === 'ws') script.last.open()
+    script.last.send({ type: 'subscribed', subscription: 0, cursor: 'c0' })
+    script.last.send(errorFrame('bad_channel', { subscription: 1 }))
+    t.equal(script.awaitEnd(), 40_000)
+    t.end()
+  })
+}
+
 test('a node that pings is left when a ping is missing, or after idleTimeoutMs if that is sooner', (t) => {
   for (const idleTimeoutMs of [40_000, 7000]) {
     const script = new Script({ idleTimeoutMs })
