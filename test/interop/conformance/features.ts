@@ -118,18 +118,14 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     // The refusal is final only after a second node and a newer token, for which a busy machine may need longer than
     // the 5 s of an ephemeral message.
     const errors: unknown[] = []
-    // A refusal is lost with its WebSocket, so a failure must show whether the client has reconnected.
-    const statuses: unknown[] = []
-    await near.subscribe(at('b'), () => {}, { onStatus: (status) => statuses.push(status) }).ready
-    await near.publish(
-      'not permitted',
-      {},
-      { ephemeral: true, timeoutMs: waitLimitMs, onError: (error) => errors.push(error) },
-    )
-    await until('the refusal', () => errors.length > 0).catch((error) => {
-      throw new Error(`${error.message}, with the statuses ${JSON.stringify(statuses)}`)
+    const forbidden = { ephemeral: true, timeoutMs: waitLimitMs, onError: (error: unknown) => errors.push(error) }
+    // Load balancing may close the WebSocket at any time, and a message on it is then lost without a refusal.
+    await until('the refusal', async () => {
+      await near.publish('not permitted', {}, forbidden)
+      await sleep(200)
+      return errors.length > 0
     })
-    t.match(errors, [{ name: 'RefusedError', code: 'forbidden' }])
+    t.match(errors[0], { name: 'RefusedError', code: 'forbidden' })
   },
 
   'an SDK of Centrifugo publishes, joins a room, and recovers at another node': async (t, place) => {
