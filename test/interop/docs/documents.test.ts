@@ -24,7 +24,10 @@ import { reactProjectWith, toJavaScript } from './project.js'
 
 const printed = (code: string): string => blockWith('docs/guides/channels-and-permissions.md', code)
 
-/** `show(ids)` opens exactly these documents. The page's query has the user and the transport. */
+/**
+ * `show(ids)` opens exactly these documents. The page's query has the user and the transport. Attempts have no time
+ * limit, because the tests count requests, and a busy machine needs more than 5 s to render 100 documents.
+ */
 const main = `
   import { CarillonProvider, useSubscription } from 'carillon/react'
   import { StrictMode } from 'react'
@@ -40,7 +43,8 @@ const main = `
   const root = createRoot(document.querySelector('main'))
   window.bus = bus
   window.show = (ids, feed = []) => flushSync(() => root.render(
-    <StrictMode><CarillonProvider servers={[servers]} user={user} transport={transport} tokenUrl="/api/token" onError={() => {}}>
+    <StrictMode><CarillonProvider servers={[servers]} user={user} transport={transport} tokenUrl="/api/token"
+      attemptTimeoutMs={Infinity} onError={() => {}}>
       {ids.map((id) => <section key={id} id={'d' + id}><Document userId={user} id={id} /></section>)}
       <Feed ids={feed} />
     </CarillonProvider></StrictMode>))`
