@@ -119,7 +119,9 @@ const flagsFor = ({ suite, files }) => [
 const runProcess = ({ suite, files }) =>
   new Promise((resolve) => {
     const child = spawn(process.execPath, [...flagsFor({ suite, files }), scriptFor(files)], {
-      env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env },
+      // Node.js connects a child by sockets. A top-level bash takes that for a remote login, and reads ~/.bashrc, which
+      // may replace the test's PATH. With SHLVL, no bash is top-level.
+      env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env, SHLVL: '2' },
       stdio: ['ignore', 'pipe', 'pipe'],
       // tap ends the process sooner, unless its event loop is blocked.
       timeout: (suite.minutes + 1) * 60_000,
