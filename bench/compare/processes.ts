@@ -50,7 +50,10 @@ export const spawnAll = async (program: string, args: string[][], port: number, 
     const wasRunning = child.kill()
     if (wasRunning) await once(child, 'exit')
   }
-  const stop = () => Promise.all(children.map(stopChild))
+  const stop = async (): Promise<void> => {
+    process.off('exit', stop)
+    await Promise.all(children.map(stopChild))
+  }
   process.once('exit', stop)
   await Promise.all(children.map((child) => once(child, 'spawn')))
   await ready()
