@@ -4,7 +4,7 @@
 // body. The next request is read only when the previous one has its response. So pipelined requests are answered in
 // order, and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
 
-import type { IncomingMessage, Server } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { Identity } from './access/authenticator.js'
@@ -55,6 +55,13 @@ const noBytes = Buffer.alloc(0)
 /** Captures the path in the request line at the start of an unparsed head. */
 const requestPath = /^[A-Z]+ ([^ ?]+)[ ?]/
 
+const headEnd = '\r\n\r\n'
+
+/** Returns the `X-Forwarded-For` of an unparsed head, as its only header. */
+const findForwarded = (head: string): IncomingHttpHeaders => ({
+  'x-forwarded-for': head.match(/(?<=\nx-forwarded-for:).*/gi)?.join(),
+})
+
 const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')
 const incomplete = createErrorResponse('bad_request', notHttp)
 
@@ -67,6 +74,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * parsed.
    */
   #parser: RequestParser | undefined
+  /** Stands in for the head that `#parser` is reading, if node:http refuses it. */
+  #fallbackHead = unreadableHead
   /**
    * The last request head that the fast path has recognized on this connection. Clients usually repeat it byte for
    * byte.
@@ -230,9 +239,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * incomplete, so the result only decides whether the request waits, and nobody is charged on this basis.
    */
   #guessAccount(text: string): string {
-    const [head] = text.split('\r\n\r\n', 1)
-    const forwarded = head?.match(/(?<=\nx-forwarded-for:).*/gi) ?? undefined
-    const origin = { address: this.connection.address, headers: { 'x-forwarded-for': forwarded } }
+    const [head = ''] = text.split(headEnd, 1)
+    const origin = { address: this.connection.address, headers: findForwarded(head) }
     const clientAddress = this.context.requests.trustedProxies.clientOf(origin)
     return anonymousAccount(addressKey(clientAddress))
   }
@@ -334,8 +342,19 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       return at + upgrade.size
     }
 
+    if (this.connection.charges.isOfProxy) this.#rememberForwarded(bytes.subarray(at, size))
     this.#parser = new RequestParser(this.context.parserServer, this.context.requests.options.maxHeaderBytes)
     return this.#parse(this.#parser, bytes, at, size)
+  }
+
+  /**
+   * Notes for whom a proxy has sent the head at the start of `input`. node:http reveals no header of a head that it
+   * refuses, so nobody would be charged for it. An incomplete head is skipped, because the proxy's own entry may be in
+   * the missing part, and the client could then have another address charged.
+   */
+  #rememberForwarded(input: Buffer): void {
+    const end = input.indexOf(headEnd)
+    if (end >= 0) this.#fallbackHead = { ...unreadableHead, headers: findForwarded(input.toString('latin1', 0, end)) }
   }
 
   /**
@@ -391,11 +410,12 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #dropParser(): void {
     this.#parser?.destroy()
     this.#parser = undefined
+    this.#fallbackHead = unreadableHead
   }
 
   /** Refuses a request whose end cannot be found, and reads nothing more from this connection. */
   #abort(refusal: ErrorResponse): void {
-    this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? unreadableHead)
+    this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? this.#fallbackHead)
     this.request.assignConnection()
     this.#dropParser()
     this.connection.pause()

@@ -458,6 +458,30 @@ test('behind a proxy, a head that exceeds a limit is charged to the forwarded ad
   t.ok(isThrottled(hostile))
 })
 
+test('so is a head that node:http refuses, but only if the head is complete', async (t) => {
+  const { connect, workQueue } = setUp(t, { maxHeaders: 10, maxHeaderBytes: 2000 })
+  const charges = t.capture(workQueue, 'charge')
+  /** Returns the statuses of the responses, and which of the two forwarded addresses were charged for the last input. */
+  const send = async (...inputs: readonly string[]) => {
+    const socket = connect(proxy)
+    for (const input of inputs) {
+      charges()
+      await socket.send(input)
+    }
+    const accounts = charges().map(({ args }) => args[0])
+    return [socket.statuses, [other, hostile].filter((address) => accounts.includes(anonymousAccount(address)))]
+  }
+  const tooLong = `X: ${'x'.repeat(3000)}`
+  const requestWith = (...lines: readonly string[]): string => get('/livez', from(other), ...lines, from(hostile))
+
+  t.strictSame(await send(get('/livez', from(hostile), ...times(20, () => 'X: 1'))), [[431], [hostile]])
+  t.strictSame(await send(requestWith(tooLong)), [[431], [hostile]])
+  t.strictSame(await send(requestWith('no colon')), [[400], [hostile]])
+  const incomplete = requestWith(tooLong).slice(0, 2500)
+  t.strictSame(await send(incomplete), [[431], []])
+  t.strictSame(await send(get('/livez', from(other)), incomplete), [[200, 431], []])
+})
+
 test('a waiting subscriber is not charged yet, but large anonymous input and a throttled address always are', async (t) => {
   const { connect, deliver, settle, throttle, workQueue, node } = setUp(t)
   throttle()
