@@ -237,7 +237,7 @@ export class Failover {
 
     // Replace a refused token and retry. Stop doing so once the replacement, still unexpired, is refused too.
     const isAboutToken = status === 401 || code === 'unauthorized'
-    const wasReplacementRefused = this.#hasRenewed && tokens.isLive(token)
+    const wasReplacementRefused = this.#hasRenewed && tokens.isSurelyLive(token)
     // A revocation also covers the tokens of the following second, and may be repeated. So new tokens can still help.
     const isTooEarly = retryAfterMs > 0 && !tokens.wasRefused(token)
     if (isAboutToken && tokens.canRenew && (isTooEarly || !wasReplacementRefused)) {

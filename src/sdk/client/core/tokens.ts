@@ -91,6 +91,10 @@ export class Tokens {
   /** When the current tokens are due for renewal. */
   refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
+  /** When the current token expires if it was issued as soon as it was requested. A slow response uses up its lifetime. */
+  #earliestExpiryMs = Number.POSITIVE_INFINITY
+  /** When the calls of the token function began whose results are still awaited. */
+  #requestedMs: number | undefined
   #isRefused = false
   /**
    * Calls of the application's token function are numbered. This is the number of the call that returned the current
@@ -149,6 +153,11 @@ export class Tokens {
     return token === this.#token && this.network.now.ms < this.#expiresMs
   }
 
+  /** True if the given token is live even if it was issued long before it arrived, so its age explains no refusal. */
+  isSurelyLive(token: string): boolean {
+    return token === this.#token && this.network.now.ms < this.#earliestExpiryMs
+  }
+
   /** True if the token function has returned this token again, although a node had refused it. */
   wasRefused(token: string): boolean {
     return token === this.#discarded
@@ -163,6 +172,7 @@ export class Tokens {
     this.#postponeCall(retryAfterMs)
     this.#discarded = isBanned ? undefined : token
     this.#expiresMs = 0
+    this.#earliestExpiryMs = 0
     this.refreshMs = 0
     this.#token = undefined
     this.#isRefused = true
@@ -252,6 +262,7 @@ export class Tokens {
 
     this.#addQueued()
     this.calls++
+    this.#requestedMs ??= network.now.ms
     this.#callDeadlineMs = network.now.ms + network.options.attemptTimeoutMs
     // This makes the state machine run again at the call's deadline.
     network.isDue(this.#callDeadlineMs)
@@ -295,6 +306,8 @@ export class Tokens {
     this.tokenCall = call
     this.#receivedMs = ms
     this.#expiresMs = ms + lifetimeMs
+    this.#earliestExpiryMs = (this.#requestedMs ?? ms) + lifetimeMs
+    if (call === this.calls) this.#requestedMs = undefined
     this.refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
 
     this.settledCall = Math.max(this.settledCall, call)

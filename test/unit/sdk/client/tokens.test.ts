@@ -158,6 +158,24 @@ test('a replacement that has expired on its way does not count against the node'
   t.end()
 })
 
+test('nor does one that may have expired while a slow token function returned it', (t) => {
+  const script = new Script({ token: () => '' })
+  script.publish()
+  script.giveToken('old')
+  script.last.reply(unauthorized)
+  script.run(3000)
+  script.giveToken(lasting(4))
+  script.run(1000)
+  script.last.reply(unauthorized)
+  script.giveToken(`${lasting(4)}2`)
+  t.match(script.last, { server: a, token: `${lasting(4)}2` })
+
+  script.last.reply(unauthorized)
+  script.awaitRetry()
+  t.match(script.last, { server: b, token: `${lasting(4)}2` }, 'a prompt replacement counts again')
+  t.end()
+})
+
 test('the refusal of a token that was replaced meanwhile does not discard its successor', (t) => {
   const { script } = subscribe({ transport: 'poll' })
   script.publish()
