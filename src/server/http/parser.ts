@@ -139,6 +139,8 @@ const measureChunk = (bytes: Buffer): number => {
 export class RequestParser extends Duplex {
   /** The parsed request head, once it is complete. */
   head: RequestHead | undefined
+  /** Stands in for `head` if node:http refuses it. Its `X-Forwarded-For` decides which address is charged. */
+  fallbackHead: RequestHead | undefined
   /**
    * The error to send if the request is malformed, and otherwise undefined. After such an error, nothing further can be
    * read from the connection.

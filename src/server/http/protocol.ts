@@ -57,10 +57,21 @@ const requestPath = /^[A-Z]+ ([^ ?]+)[ ?]/
 
 const headEnd = '\r\n\r\n'
 
-/** Returns the `X-Forwarded-For` of an unparsed head, as its only header. */
+/** Returns the `X-Forwarded-For` of an unparsed head, as its only header. Behind a trusted proxy, it names the client. */
 const findForwarded = (head: string): IncomingHttpHeaders => ({
   'x-forwarded-for': head.match(/(?<=\nx-forwarded-for:).*/gi)?.join(),
 })
+
+/**
+ * Returns a head that only says for whom a proxy has sent the head at the start of `input`. That address is charged if
+ * node:http refuses the head, because it then reveals no header. Returns undefined for an incomplete head: the proxy's
+ * own entry may be in the missing part, and the client could then have another address charged.
+ */
+const createFallbackHead = (input: Buffer): RequestHead | undefined => {
+  const end = input.indexOf(headEnd)
+  if (end < 0) return undefined
+  return { ...unreadableHead, headers: findForwarded(input.toString('latin1', 0, end)) }
+}
 
 const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')
 const incomplete = createErrorResponse('bad_request', notHttp)
@@ -74,8 +85,6 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * parsed.
    */
   #parser: RequestParser | undefined
-  /** Stands in for the head that `#parser` is reading, if node:http refuses it. */
-  #fallbackHead = unreadableHead
   /**
    * The last request head that the fast path has recognized on this connection. Clients usually repeat it byte for
    * byte.
@@ -342,19 +351,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       return at + upgrade.size
     }
 
-    if (this.connection.charges.isOfProxy) this.#rememberForwarded(bytes.subarray(at, size))
     this.#parser = new RequestParser(this.context.parserServer, this.context.requests.options.maxHeaderBytes)
+    if (this.connection.charges.isOfProxy) this.#parser.fallbackHead = createFallbackHead(bytes.subarray(at, size))
     return this.#parse(this.#parser, bytes, at, size)
-  }
-
-  /**
-   * Notes for whom a proxy has sent the head at the start of `input`. node:http reveals no header of a head that it
-   * refuses, so nobody would be charged for it. An incomplete head is skipped, because the proxy's own entry may be in
-   * the missing part, and the client could then have another address charged.
-   */
-  #rememberForwarded(input: Buffer): void {
-    const end = input.indexOf(headEnd)
-    if (end >= 0) this.#fallbackHead = { ...unreadableHead, headers: findForwarded(input.toString('latin1', 0, end)) }
   }
 
   /**
@@ -410,12 +409,12 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #dropParser(): void {
     this.#parser?.destroy()
     this.#parser = undefined
-    this.#fallbackHead = unreadableHead
   }
 
   /** Refuses a request whose end cannot be found, and reads nothing more from this connection. */
   #abort(refusal: ErrorResponse): void {
-    this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? this.#fallbackHead)
+    const head = this.#parser?.head ?? this.#parser?.fallbackHead ?? unreadableHead
+    this.request ??= new HttpRequest(this.context.requests, this, head)
     this.request.assignConnection()
     this.#dropParser()
     this.connection.pause()
