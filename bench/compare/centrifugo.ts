@@ -61,7 +61,7 @@ class Crowd {
     const cpuUs = ((readCpuMs(this.cluster.pids) - cpuBeforeMs) * 1000) / count
     const sorted = Float64Array.from(this.#latenciesMs).sort()
     const percentile = (share: number): number => sorted[Math.floor(deliveries * share)] ?? Number.POSITIVE_INFINITY
-    return { cpuUs, p50Ms: percentile(0.5), p99Ms: percentile(0.99) }
+    return { cpuUs, p50Ms: percentile(0.5), p99Ms: percentile(0.99), lost: deliveries - sorted.length }
   }
 }
 
@@ -78,12 +78,15 @@ interface Step {
   readonly cpuUs: number
   readonly p50Ms: number
   readonly p99Ms: number
+  /** The number of deliveries that did not arrive within `drainMs`. */
+  readonly lost: number
 }
 
-const labelStep = (name: string, { cpuUs, p50Ms, p99Ms }: Step): Record<string, number> => ({
+const labelStep = (name: string, { cpuUs, p50Ms, p99Ms, lost }: Step): Record<string, number> => ({
   [`${name}: CPU µs per message`]: cpuUs,
   [`${name}: latency p50, ms`]: p50Ms,
   [`${name}: latency p99, ms`]: p99Ms,
+  [`${name}: lost deliveries`]: lost,
 })
 
 /** A backend sends messages of about 200 bytes to 1,000 users, each on a private channel. */

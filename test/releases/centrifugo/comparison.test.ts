@@ -10,6 +10,11 @@ test('the comparison with Centrifugo measures both servers, and neither loses a 
   t.comment(stdout)
   t.match(stdout, /^500 notifications a second: CPU µs per message +\d+\.\d +\d+\.\d$/m)
   t.notMatch(stdout, /NaN/)
-  // A lost message has an infinite latency. Cursor positions are ephemeral, so a busy machine may lose some.
-  t.notMatch(stdout.replace(/^.*cursor positions a second: latency p99.*$/m, ''), /Infinity/)
+  for (const step of ['500 notifications a second', '2,000 notifications a second', 'the same in bursts of 1,000'])
+    t.match(stdout, new RegExp(`^${step}: lost deliveries +0\\.0 +0\\.0$`, 'm'))
+
+  // A busy node may replace a cursor position with a newer one. A lost message has an infinite latency.
+  const cursors = '1,000 cursor positions a second'
+  t.match(stdout, new RegExp(`^${cursors}: latency p50, ms +[\\d.]+ +[\\d.]+$`, 'm'), 'most positions arrive')
+  t.match(stdout, new RegExp(`^${cursors}: lost deliveries +[\\d.]+ +[\\d.]+$`, 'm'), 'the others are counted')
 })
