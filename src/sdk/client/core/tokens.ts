@@ -93,8 +93,8 @@ export class Tokens {
   #expiresMs = Number.POSITIVE_INFINITY
   /** When the current token expires if it was issued as soon as it was requested. A slow response uses up its lifetime. */
   #earliestExpiryMs = Number.POSITIVE_INFINITY
-  /** When the calls of the token function began whose results are still awaited. */
-  #requestedMs: number | undefined
+  /** When the token function was called. A repeated call keeps this time, because an earlier one may still return. */
+  #requestedMs = 0
   #isRefused = false
   /**
    * Calls of the application's token function are numbered. This is the number of the call that returned the current
@@ -261,8 +261,8 @@ export class Tokens {
     if (isCalling || !network.isDue(this.retryMs)) return
 
     this.#addQueued()
+    if (this.tokenCall === this.calls) this.#requestedMs = network.now.ms
     this.calls++
-    this.#requestedMs ??= network.now.ms
     this.#callDeadlineMs = network.now.ms + network.options.attemptTimeoutMs
     // This makes the state machine run again at the call's deadline.
     network.isDue(this.#callDeadlineMs)
@@ -306,8 +306,7 @@ export class Tokens {
     this.tokenCall = call
     this.#receivedMs = ms
     this.#expiresMs = ms + lifetimeMs
-    this.#earliestExpiryMs = (this.#requestedMs ?? ms) + lifetimeMs
-    if (call === this.calls) this.#requestedMs = undefined
+    this.#earliestExpiryMs = this.#requestedMs + lifetimeMs
     this.refreshMs = ms + Math.max(minRefreshMs, lifetimeMs - marginMs)
 
     this.settledCall = Math.max(this.settledCall, call)

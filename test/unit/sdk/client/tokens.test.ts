@@ -158,21 +158,36 @@ test('a replacement that has expired on its way does not count against the node'
   t.end()
 })
 
-test('nor does one that may have expired while a slow token function returned it', (t) => {
-  const script = new Script({ token: () => '' })
-  script.publish()
-  script.giveToken('old')
-  script.last.reply(unauthorized)
-  script.run(3000)
-  script.giveToken(lasting(4))
-  script.run(1000)
-  script.last.reply(unauthorized)
-  script.giveToken(`${lasting(4)}2`)
-  t.match(script.last, { server: a, token: `${lasting(4)}2` })
+test('a replacement that may have expired in a slow token function does not count either', (t) => {
+  // The longer delay lets the call time out, and a further one begin.
+  for (const delayMs of [3000, 5000 + pauseMs]) {
+    const script = new Script({ token: () => '', publishTimeoutMs: 30_000 })
+    script.publish()
+    script.giveToken('old')
+    script.last.reply(unauthorized)
+    script.run(delayMs)
+    // After a timeout, the client tries its old token again.
+    if (script.calls.length > 1) script.last.reply(unauthorized)
+    script.giveToken(lasting(2), 2)
+    script.run(1000)
+    script.last.reply(unauthorized)
+    const prompt = lasting(3)
+    script.giveToken(prompt)
+    t.match(script.last, { server: a, token: prompt }, `${delayMs} ms`)
+  }
+  t.end()
+})
 
-  script.last.reply(unauthorized)
+test('a replacement that arrives promptly counts, however old the client is', (t) => {
+  const script = new Script({ token: () => '' })
+  script.run(60_000)
+  script.publish()
+  for (const token of ['old', lasting(2)]) {
+    script.giveToken(token)
+    script.last.reply(unauthorized)
+  }
   script.awaitRetry()
-  t.match(script.last, { server: b, token: `${lasting(4)}2` }, 'a prompt replacement counts again')
+  t.match(script.last, { server: b, token: lasting(2) })
   t.end()
 })
 
