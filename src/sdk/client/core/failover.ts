@@ -39,6 +39,12 @@ export const maxRefusals = {
 }
 
 /**
+ * After this many replacements without a success, a token counts as invalid even if it may have expired on its way.
+ * Otherwise a token function that is slower than its tokens' lifetime would hide a wrong key for ever.
+ */
+export const maxSlowRenewals = 3
+
+/**
  * The HTTP statuses of refusals that depend on a node's auth configuration, which can differ between nodes during a
  * rolling update.
  */
@@ -89,8 +95,8 @@ export class Failover {
   readonly #retryAfterMs = new Map<string, number>()
   /** The time from which the current connection has lasted long enough to reset the back-off. See `recordConnect`. */
   #steadyFromMs = Number.POSITIVE_INFINITY
-  /** True once a refused token has been replaced, since the last success. */
-  #hasRenewed = false
+  /** How many refused tokens have been replaced since the last success. */
+  #renewals = 0
   /** How many times nodes have denied access since the last success. See `maxRefusals`. */
   #refusals = 0
   /** The value of `Network.pageReturns` at the previous attempt, to detect that it has changed. */
@@ -211,7 +217,7 @@ export class Failover {
   #clearFailures(): void {
     this.isOverloaded = false
     this.#refusals = 0
-    this.#hasRenewed = false
+    this.#renewals = 0
     // `clear` allocates a new table even if the old one is empty, and this runs with every step of an idle client.
     if (this.#tried.size > 0) this.#tried.clear()
     if (this.#failures.size > 0) this.#failures.clear()
@@ -237,11 +243,12 @@ export class Failover {
 
     // Replace a refused token and retry. Stop doing so once the replacement, still unexpired, is refused too.
     const isAboutToken = status === 401 || code === 'unauthorized'
-    const wasReplacementRefused = this.#hasRenewed && tokens.isSurelyLive(token)
+    const mayBeTooOld = tokens.mayHaveExpired && this.#renewals < maxSlowRenewals
+    const wasReplacementRefused = this.#renewals > 0 && tokens.isLive(token) && !mayBeTooOld
     // A revocation also covers the tokens of the following second, and may be repeated. So new tokens can still help.
     const isTooEarly = retryAfterMs > 0 && !tokens.wasRefused(token)
     if (isAboutToken && tokens.canRenew && (isTooEarly || !wasReplacementRefused)) {
-      this.#hasRenewed = true
+      this.#renewals++
       tokens.refuse(token, failure)
       return undefined
     }

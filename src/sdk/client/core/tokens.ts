@@ -153,9 +153,9 @@ export class Tokens {
     return token === this.#token && this.network.now.ms < this.#expiresMs
   }
 
-  /** True if the given token is live even if it was issued long before it arrived, so its age explains no refusal. */
-  isSurelyLive(token: string): boolean {
-    return token === this.#token && this.network.now.ms < this.#earliestExpiryMs
+  /** True if the current token has expired in case it was issued long before it arrived. */
+  get mayHaveExpired(): boolean {
+    return this.network.now.ms >= this.#earliestExpiryMs
   }
 
   /** True if the token function has returned this token again, although a node had refused it. */
@@ -172,7 +172,6 @@ export class Tokens {
     this.#postponeCall(retryAfterMs)
     this.#discarded = isBanned ? undefined : token
     this.#expiresMs = 0
-    this.#earliestExpiryMs = 0
     this.refreshMs = 0
     this.#token = undefined
     this.#isRefused = true

@@ -1,5 +1,6 @@
 // When a client calls the token function, and which of its results it uses.
 import { test } from 'tap'
+import { maxSlowRenewals } from '../../../../src/sdk/client/core/failover.js'
 import type { ConnectOptions } from '../../../../src/sdk/client/index.js'
 import { a, b, errorFrame, notSent, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
@@ -175,6 +176,20 @@ test('a replacement that may have expired in a slow token function does not coun
     script.giveToken(prompt)
     t.match(script.last, { server: a, token: prompt }, `${delayMs} ms`)
   }
+  t.end()
+})
+
+test('a token function that is always too slow does not hide that its tokens are invalid', (t) => {
+  const script = new Script({ token: () => '' })
+  const sent = script.publish()
+  for (let i = 0; i <= maxSlowRenewals; i++) {
+    script.run(3000)
+    script.giveToken(lasting(2))
+    script.last.reply(unauthorized)
+  }
+  script.awaitRetry()
+  script.last.reply(unauthorized)
+  t.match(sent.error, { code: 'unauthorized' })
   t.end()
 })
 
