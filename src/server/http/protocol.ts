@@ -57,6 +57,9 @@ const requestPath = /^[A-Z]+ ([^ ?]+)[ ?]/
 
 const headEnd = '\r\n\r\n'
 
+/** Matches a bare CR, a bare LF, or a folded line (RFC 9112, sections 2.2 and 5.2). */
+const ambiguousLineEnd = /\r(?!\n)|(?<!\r)\n|\r\n[ \t]/
+
 /** Returns the `X-Forwarded-For` of an unparsed head, as its only header. Behind a trusted proxy, it names the client. */
 const findForwarded = (head: string): IncomingHttpHeaders => ({
   'x-forwarded-for': head.match(/(?<=\nx-forwarded-for:).*/gi)?.join(),
@@ -64,13 +67,15 @@ const findForwarded = (head: string): IncomingHttpHeaders => ({
 
 /**
  * Returns a head that only says for whom a proxy has sent the head at the start of `input`. That address is charged if
- * node:http refuses the head, because it then reveals no header. Returns undefined for an incomplete head: the proxy's
- * own entry may be in the missing part, and the client could then have another address charged.
+ * node:http refuses the head, because it then reveals no header. Returns undefined if the head is incomplete, or its
+ * lines are ambiguous. The proxy's own entry could then be missed, and the client could have another address charged.
  */
 const createFallbackHead = (input: Buffer): RequestHead | undefined => {
   const end = input.indexOf(headEnd)
   if (end < 0) return undefined
-  return { ...unreadableHead, headers: findForwarded(input.toString('latin1', 0, end)) }
+  const head = input.toString('latin1', 0, end)
+  if (ambiguousLineEnd.test(head)) return undefined
+  return { ...unreadableHead, headers: findForwarded(head) }
 }
 
 const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')

@@ -458,7 +458,7 @@ test('behind a proxy, a head that exceeds a limit is charged to the forwarded ad
   t.ok(isThrottled(hostile))
 })
 
-test('so is a head that node:http refuses, but only if the head is complete', async (t) => {
+test('so is a head that node:http refuses, but only if the head is complete and its lines are unambiguous', async (t) => {
   const { connect, workQueue } = setUp(t, { maxHeaders: 10, maxHeaderBytes: 2000 })
   const charges = t.capture(workQueue, 'charge')
   /** Returns the statuses of the responses, and which of the two forwarded addresses were charged for the last input. */
@@ -477,6 +477,8 @@ test('so is a head that node:http refuses, but only if the head is complete', as
   t.strictSame(await send(get('/livez', from(hostile), ...times(20, () => 'X: 1'))), [[431], [hostile]])
   t.strictSame(await send(requestWith(tooLong)), [[431], [hostile]])
   t.strictSame(await send(requestWith('no colon')), [[400], [hostile]])
+  for (const lineEnd of ['\r', '\n', '\r\n '])
+    t.strictSame(await send(requestWith(`X: 1${lineEnd}Y: 2`)), [[400], []], JSON.stringify(lineEnd))
   const incomplete = requestWith(tooLong).slice(0, 2500)
   t.strictSame(await send(incomplete), [[431], []])
   t.strictSame(await send(get('/livez', from(other)), incomplete), [[200, 431], []])
