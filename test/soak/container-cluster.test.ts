@@ -78,10 +78,15 @@ for (const { mib, fullSides, messageBytes, values } of merges)
     // The sides learn of each other from a node that joins them all.
     await start(t, 'bridge', 512, sides)
     for (const side of sides) await until('the sides have merged', () => side.joined(4))
+    let total = 0
     for (const side of sides) {
       const after = await gaugeOf(side, 'retained_bytes')
       t.comment(`peak ${peakMibOf(side)} MiB, retains ${after >> 20} of ${before >> 20} MiB`)
       compare(t, peakMibOf(side), '<', 0.9 * mib, 'the peak')
-      compare(t, after, '>', 0.7 * before, 'the retained bytes')
+      // A node evicts half of its messages for staged ones, which it drops if their sender is not in the next view. So it
+      // is sure of only half of its limit, which a merge lowers by up to a tenth.
+      compare(t, after, '>', 0.45 * before, 'the retained bytes')
+      total += after
     }
+    compare(t, total / sides.length, '>', 0.7 * before, 'the mean of the retained bytes')
   })
