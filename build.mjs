@@ -73,9 +73,7 @@ const removeOthers = (folders, built) => {
 /** Strips the types of these folders. `npm run check` checks the types. */
 const compile = async (folders, sourcemap = 'linked') => {
   const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts'))
-  // Node.js has import attributes since 20.10, and cannot import JSON without them.
-  const supported = { 'import-attributes': true }
-  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', supported, sourcemap }
+  const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node26', sourcemap }
   removeOthers(folders, await emit({ ...options, entryPoints: sources, sourcesContent: false }))
 }
 
@@ -109,7 +107,7 @@ const bundleExecutable = async () => {
     packages: 'external',
     platform: 'node',
     format: 'esm',
-    target: 'node20',
+    target: 'node26',
   }
   removeOthers(
     ['bin'],
@@ -127,7 +125,10 @@ const bundleForBrowsers = async () => {
   await emit({ ...pageOptions, entryPoints: names.map((name) => join(pages, name)) })
 }
 
-/** Loads the compiler only when it is needed, because it takes long to load and the tests' build does without it. */
+/**
+ * Loads the API of TypeScript 6, which version 7 has replaced with a different one. It takes long to load, and the
+ * tests' build does without it.
+ */
 const loadCompiler = () => createRequire(import.meta.url)('typescript')
 
 /** Parses the declarations in `folder`, without the packages that they import. */
@@ -220,7 +221,7 @@ const removePrivateTypes = (folder) => {
 
 /** Writes the published type declarations into `folder`, which is dist/ except in a test. */
 export const buildTypes = async (folder) => {
-  const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
+  const tsc = join(dirname(createRequire(import.meta.url).resolve('@typescript/native/package.json')), 'bin/tsc')
   const args = [tsc, '-p', 'tsconfig.build.json', '--outDir', folder]
   const { status } = spawnSync(process.execPath, args, { stdio: 'inherit' })
   if (status !== 0) process.exit(status ?? 1)

@@ -1,5 +1,4 @@
-# Runs the steps of .ci/run as parallel jobs, on each supported release of Node.js. The interop suite needs root and the
-# packages of Debian 12. The step `image` is left out, because the matrix has the image's release.
+# Runs the steps of .ci/run as parallel jobs. The interop suite needs root and the packages of Debian 12.
 name: CI
 
 on:
@@ -17,14 +16,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        node: ['22', '24', '26']
-        step: [quick, integration, process, interop, simulation, fuzz]
-        include:
-          - { node: '24', step: check }
-          - { node: '20.12', step: quick }
-          - { node: '20.12', step: integration }
+        step: [check, quick, integration, process, interop, simulation, fuzz]
     container:
-      image: node:${{ matrix.node }}-bookworm
+      image: node:26-bookworm
       # An init process reaps the nodes that tests kill.
       options: --init
     steps:
@@ -34,4 +28,13 @@ jobs:
         if: matrix.step == 'interop'
         with:
           init-shell: none
+      - uses: actions/setup-go@v6
+        if: matrix.step == 'interop'
+        with:
+          go-version: '1.27'
+      - uses: actions/setup-java@v5
+        if: matrix.step == 'interop'
+        with:
+          distribution: temurin
+          java-version: '25'
       - run: .ci/run ${{ matrix.step }}

@@ -31,7 +31,7 @@ jobs:
               for script in test/releases/*/install.sh; do "$script" || exit; done &&
               npm test -- releases
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       # An init process reaps the nodes that tests kill. The soak creates network namespaces and many connections.
       options: --init --privileged --ulimit nofile=65536
     steps:
@@ -43,6 +43,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: actions/setup-go@v6
+        with:
+          go-version: '1.27'
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: '25'
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - run: ${{ matrix.run }}
 
   # It runs on the machine itself, whose Docker engine it takes over.
@@ -58,7 +68,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
       - uses: azure/setup-helm@v4
         with:
           version: v4.2.0

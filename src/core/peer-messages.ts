@@ -480,18 +480,7 @@ export interface EphemeralBatch {
 }
 
 export type Direct =
-  | EphemeralBatch
-  | Heartbeat
-  | RecordBatch
-  | Propose
-  | Nack
-  | State
-  | Sync
-  | Synced
-  | Install
-  | Fetch
-  | Page
-  | Leave
+  EphemeralBatch | Heartbeat | RecordBatch | Propose | Nack | State | Sync | Synced | Install | Fetch | Page | Leave
 /** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
 /** Any message between two nodes: between cluster members, or between an observer and the node that it copies from. */
@@ -728,16 +717,7 @@ export interface PeerDirectory {
  * included, because members use them too.
  */
 export type ObserverMessage =
-  | Observers
-  | PeerDirectory
-  | Ping
-  | Pong
-  | Unfollow
-  | Following
-  | Committed
-  | Unfollowed
-  | Forward
-  | Forwarded
+  Observers | PeerDirectory | Ping | Pong | Unfollow | Following | Committed | Unfollowed | Forward | Forwarded
 
 const observerTypes: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>([
   'unfollow',

@@ -65,11 +65,7 @@ export type { Outcome } from '../shared/errors.js'
  * (`earliest`), at the last N messages of each channel, or at the messages of the last `recentMs` milliseconds.
  */
 export type From =
-  | { readonly cursor: string }
-  | 'now'
-  | 'earliest'
-  | { readonly last: number }
-  | { readonly recentMs: number }
+  { readonly cursor: string } | 'now' | 'earliest' | { readonly last: number } | { readonly recentMs: number }
 
 /**
  * Makes the subscriber a member of a presence room, identified by its presence channel, for as long as it stays

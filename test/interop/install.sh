@@ -2,6 +2,7 @@
 # Installs what the interop, soak and measure suites need: the Debian packages in the file `packages`, the programs
 # in `conda-packages`, NATS, two Python environments, and the npm packages of other people's clients. It needs root if
 # a Debian package is missing, and micromamba if one of those programs is missing. It fails if it can't install one.
+# Go and a JDK must be in PATH.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
@@ -10,6 +11,9 @@ fail() {
   printf 'install.sh: %s\n' "$*" >&2
   exit 1
 }
+
+[[ $(go env GOVERSION) =~ ^go1\.([0-9]+) && ${BASH_REMATCH[1]} -ge 27 ]] || fail "put Go 1.27 or later in PATH"
+[[ $(javac --version) =~ ^javac\ ([0-9]+) && ${BASH_REMATCH[1]} -ge 25 ]] || fail "put JDK 25 or later in PATH"
 
 missing() {
   grep '^[a-z]' packages | while read -r name path; do [ -e "$path" ] || echo "$name"; done

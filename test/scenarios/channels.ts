@@ -8,7 +8,7 @@ import { scenario } from './support/scenario.js'
 /** Returns the texts up to the end of the log. A gap appears as `gap`. */
 export const readAll = (node: SingleNode, start: From, channels: readonly string[], limit = 100): string => {
   const all: unknown[] = []
-  for (let from = start; ; ) {
+  for (let from = start; ;) {
     const { delivery, texts, cursor, refusal } = node.poll(from, channels, { waitMs: 0, limit })
     all.push(...(delivery?.gap ? ['gap'] : []), ...texts, ...(refusal ? [refusal] : []))
     if (!delivery?.more) return all.join(' ')

@@ -53,7 +53,7 @@ export const buildMutant = async <Exports>(
     packages: 'external',
     platform: 'node',
     format: 'esm',
-    target: 'node20',
+    target: 'node26',
     define: { BUILD_VERSION: '"mutant"' },
     logLevel: 'error',
     plugins: [{ name: 'mutant', setup: ({ onLoad }) => onLoad({ filter }, load) }],

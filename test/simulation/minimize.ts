@@ -21,7 +21,7 @@ export const minimize = (options: Options, rule: Rule): { faults: readonly Fault
     size >= 1 && runs < maxRuns;
     size = size > 1 ? Math.ceil(size / 2) : 0
   ) {
-    for (let from = 0; from < faults.length && runs < maxRuns; ) {
+    for (let from = 0; from < faults.length && runs < maxRuns;) {
       const fewer = faults.filter((_, i) => i < from || i >= from + size)
       const tried = simulate({ ...options, change: { ...options.change, faults: fewer }, verbose: false })
       runs++

@@ -42,7 +42,7 @@ class Load {
     const random = this.#random
     for (let done = 0; done < 4 * mib; done++) {
       const messages: object[] = []
-      for (let bytes = 0; bytes < 2 ** 18 && messages.length < 1000; ) {
+      for (let bytes = 0; bytes < 2 ** 18 && messages.length < 1000;) {
         const other = random.below(10) === 0 ? 'rare' : 'brief'
         const prefix = random.below(5) === 0 ? other : 'user'
         const channel = `${prefix}:${random.below(prefix === 'user' ? channelCount : 100)}`
@@ -69,7 +69,7 @@ class Load {
 
   async resume({ channel, cursor, next }: Offline): Promise<'complete' | 'gap' | 'loss'> {
     let expected = next
-    for (let page = { cursor, more: true }; page.more; ) {
+    for (let page = { cursor, more: true }; page.more;) {
       const { gap, messages, ...rest } = await this.#post('poll', {
         channels: [channel],
         cursor: page.cursor,

@@ -32,7 +32,7 @@ export class NormalClients {
   readonly #acknowledged: number[] = []
   readonly #delivered: number[] = []
   readonly #faults = createFaultCounts()
-  readonly #agent = new Agent({ keepAlive: true, noDelay: true })
+  readonly #agent = new Agent({ keepAlive: true })
   #publishing: readonly Promise<void>[] = []
   #isPublishing = true
   readonly #errors: string[] = []

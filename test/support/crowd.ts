@@ -90,7 +90,7 @@ const poller = (isTryton: boolean) => (url: string, _index: number, start: strin
     return answer.cursor ?? answer.message?.message_id ?? cursor
   }
   const run = async (): Promise<void> => {
-    for (let cursor = start; !isClosed; ) cursor = await poll(cursor).catch(() => sleep(200, cursor))
+    for (let cursor = start; !isClosed;) cursor = await poll(cursor).catch(() => sleep(200, cursor))
   }
   void run()
   client.close = () => {

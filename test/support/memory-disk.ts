@@ -17,7 +17,7 @@ class MemoryFile {
   /** `isKept` decides for each sector of each write whether it reaches the disk. */
   settle(isKept: () => boolean): void {
     for (const { bytes, at } of this.unsynced.splice(0))
-      for (let from = 0; from < bytes.length; ) {
+      for (let from = 0; from < bytes.length;) {
         const end = Math.min(bytes.length, from + sectorBytes - ((at + from) % sectorBytes))
         if (isKept()) this.synced = written(this.synced, bytes.subarray(from, end), at + from)
         from = end

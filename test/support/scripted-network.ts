@@ -263,7 +263,7 @@ export class ScriptedNetwork {
   }
 
   pass(ms: number): void {
-    for (const end = this.ms + ms; this.ms < end; ) this.#advance()
+    for (const end = this.ms + ms; this.ms < end;) this.#advance()
   }
 
   /** Lets time pass until the condition holds. Fails after a minute. */

@@ -50,7 +50,8 @@ export const checkStreams = async (t: Test, nodes: readonly TestProcess[], round
     return bus
   }
   const outcomes = new Set<string>()
-  for (const [number, { streams, cuts, killMs }] of fc.sample(round, { seed, numRuns: rounds }).entries()) {
+  const plans = await fc.sample(round, { seed, numRuns: rounds })
+  for (const [number, { streams, cuts, killMs }] of plans.entries()) {
     const [backend, doomed, clients] = [client(), client(), [client(), client('sse'), client('poll')]]
     const victims = number === rounds - 1 ? nodes : nodes.slice(number % nodes.length).slice(0, 1)
     const cases = streams.map((each, i) => ({ ...each, channel: `${each.retention}:${number}:${i}` }))

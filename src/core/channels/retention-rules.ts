@@ -15,8 +15,7 @@ import { revocationLimits } from './revocations.js'
  * - `presence`: like `newest`, but the message is retained for `lifetimeMs`, and is never evicted to free memory.
  */
 type RetentionKind =
-  | { readonly kind: 'history' | 'newest' }
-  | { readonly kind: 'lastValue' | 'presence'; readonly lifetimeMs: number }
+  { readonly kind: 'history' | 'newest' } | { readonly kind: 'lastValue' | 'presence'; readonly lifetimeMs: number }
 
 /** The retention rule of one channel. All channels that follow the same rule share one such object. */
 export type Retention = RetentionKind & {

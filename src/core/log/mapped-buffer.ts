@@ -3,7 +3,6 @@
 // An ordinary Buffer comes from malloc, which keeps freed memory for later calls of malloc. The JavaScript heap cannot
 // use that memory, so evicting messages would make no room for subscribers. V8 maps the pages of a resizable
 // ArrayBuffer itself, and releases them when the buffer shrinks.
-/// <reference lib="es2024.arraybuffer" />
 
 export const allocateMapped = (length: number): Buffer =>
   Buffer.from(new ArrayBuffer(length, { maxByteLength: length }), 0, length)

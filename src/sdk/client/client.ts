@@ -44,8 +44,7 @@ type Names<Name> = Name | readonly Name[]
  * narrows the type of `event.message`.
  */
 export type EventOf<Channels, Name extends NameOf<Channels>> =
-  | Gap
-  | (Name extends unknown ? Message<Channels[Name], Name> : never)
+  Gap | (Name extends unknown ? Message<Channels[Name], Name> : never)
 
 /**
  * Selects channels by name and by pattern. In a pattern, `*` matches any sequence of characters. In a channel name, `*`

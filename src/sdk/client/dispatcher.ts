@@ -209,7 +209,7 @@ const trackConnection = (message: unknown): void => {
  * while a process is frozen, as between invocations of an AWS Lambda function.
  */
 const prepareConnections = (origin: string): void => {
-  // `getBuiltinModule` is invisible to bundlers that build for another runtime. It exists since Node.js 20.16.
+  // `getBuiltinModule` is invisible to bundlers that build for another runtime.
   if (usableUntilMs.size === 0)
     process.getBuiltinModule?.('node:diagnostics_channel').subscribe('undici:client:sendHeaders', trackConnection)
   const untilMs = usableUntilMs.get(origin)

@@ -30,8 +30,7 @@ let socketClass: Promise<SocketClass | undefined> | undefined
 
 /**
  * Opens a WebSocket without compression, which would cost a lot of memory for each connection. If `ws` is unusable or
- * would bypass the application's dispatcher, the built-in WebSocket of Node.js 22 is used. On Node.js 20 this function
- * then rejects, and the client falls back to another transport.
+ * would bypass the application's dispatcher, the built-in WebSocket is used.
  */
 const openSocket: Platform['openSocket'] = async (url, protocols) => {
   socketClass ??= loadSocketClass().catch(() => undefined)

@@ -1,12 +1,14 @@
 // The sources of the keys that verify user tokens: shared secrets, a file with public keys, or a URL that serves a JSON
 // Web Key Set (RFC 7517). `TokenAuthenticator` gets the keys that match a token's header from one of these sources.
 // Only HS256, RS256 and ES256 are accepted, and the type of a key decides which of them applies.
-import { createHash, createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto'
+import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { NodeError } from '../../shared/errors.js'
 import { messageOf } from '../runtime/error-message.js'
 import { algorithmOf } from './jwt.js'
 import type { Key, KeySource, TokenHeader } from './secrets.js'
+
+type JsonWebKey = webcrypto.JsonWebKey & { readonly kid?: unknown }
 
 export const asymmetric = ['RS256', 'ES256']
 const minRsaBits = 2048

@@ -201,7 +201,7 @@ const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpe
 const isWebSocket = ({ method, headers }: IncomingMessage): boolean =>
   method === 'GET' && /^websocket$/i.test(headers.upgrade ?? '')
 
-/** A property of HTTP servers that Node.js 20 lacks. */
+/** A property of the servers of node:http and node:https that their types lack. */
 interface UpgradeChoice {
   shouldUpgradeCallback?: (incoming: IncomingMessage) => boolean
 }
@@ -219,8 +219,8 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
     return prefixes.findLast((each) => url.startsWith(`${each}/`))
   }
 
-  // Decline unwanted upgrades in advance where Node.js allows it. Node.js 26 consumes the body of an upgrade request,
-  // so `ignoreUpgrade` could not replay it.
+  // Decline unwanted upgrades in advance. Node.js consumes the body of an upgrade request, so
+  // `ignoreUpgrade` could not replay it.
   const shouldUpgrade = server.shouldUpgradeCallback?.bind(server)
   if (shouldUpgrade) {
     server.shouldUpgradeCallback = (incoming) => {

@@ -158,7 +158,7 @@ export class WebhookSender {
 export const parseRetryAfter = (header: string | undefined, wallMs: number): number => {
   if (header === undefined) return 0
   const ms = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - wallMs
-  return ms > 0 ? ms : 0
+  return Number.isNaN(ms) ? 0 : Math.max(ms, 0)
 }
 
 /**

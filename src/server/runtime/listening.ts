@@ -22,15 +22,9 @@ export const resolveAddresses = async (host: string, lookupAll: LookupAll = look
 
 /**
  * True if each worker can open its own socket on a shared port (SO_REUSEPORT), so that the kernel spreads connections
- * over the workers. Only Linux does that, and Node.js has had the `reusePort` option since 22.12.
+ * over the workers. Only Linux does that.
  */
-const hasReusePort = ((): boolean => {
-  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-  if (process.platform !== 'linux') return false
-  if (major === 22) return minor >= 12
-  if (major === 23) return minor >= 1
-  return major >= 24
-})()
+const hasReusePort = process.platform === 'linux'
 
 /**
  * The `listen` options for the client port that all worker processes share. Where `reusePort` is unavailable,

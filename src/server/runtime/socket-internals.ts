@@ -33,7 +33,7 @@ export class BufferedSocket extends Socket {
     // `manualStart` keeps node:net from reading inside the base constructor, before the fields of this subclass are
     // initialized.
     const options = { handle, onread, manualStart: true, allowHalfOpen: true, writableHighWaterMark: fullBytes }
-    super(options as SocketConstructorOpts)
+    super(options as unknown as SocketConstructorOpts)
   }
 }
 

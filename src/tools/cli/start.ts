@@ -64,7 +64,7 @@ interface RunningNode {
 
 /**
  * A V8 flag that postpones full garbage collections. A node keeps its messages outside the JavaScript heap, so the old
- * generation is smaller than the young generation. Under load, Node.js 20 to 26 would then run a full collection about
+ * generation is smaller than the young generation. Under load, Node.js would then run a full collection about
  * four times a second. A node that is embedded in an application does not set this flag, because the process belongs to
  * the application.
  */

@@ -45,7 +45,7 @@ const startSplitter = async (t: Test, url: string): Promise<string> => {
     let passed = 0
     try {
       for await (const chunk of far as AsyncIterable<Buffer>)
-        for (let at = 0; at < chunk.length; ) {
+        for (let at = 0; at < chunk.length;) {
           const piece = chunk.subarray(at, at + (passed < 3000 ? 1 + (passed % 3) : 5000))
           near.write(piece)
           at += piece.length

@@ -11,7 +11,7 @@ import { fromRoot, readText } from '../../support/paths.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
-import { requireConda, requireFile } from '../debian.js'
+import { requireFile } from '../debian.js'
 import { blockWith } from '../docs/markdown.js'
 import { guide } from './chats.js'
 
@@ -114,7 +114,7 @@ export const buildApp = async (t: Test, env: NodeJS.ProcessEnv) => {
   const runNext = (command: string, ...flags: string[]): Cli => {
     const args = [join(folder, 'node_modules/next/dist/bin/next'), command, folder, ...flags]
     const settings = { ...env, NODE_ENV: 'production', NODE_OPTIONS: '', NEXT_TELEMETRY_DISABLED: '1' }
-    const next = new Cli(args, settings, undefined, requireConda('node'))
+    const next = new Cli(args, settings, undefined, process.execPath)
     t.teardown(() => next.kill())
     return next
   }

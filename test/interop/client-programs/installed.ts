@@ -15,9 +15,9 @@ export const requireProgram = ({ name, needs, command }: Program): void => {
 }
 
 const compilers = [
-  { needs: ['openjdk-17-jdk-headless'], command: ['javac', '-d', 'BUILD', 'Client.java'] },
+  { needs: [], command: ['javac', '-d', 'BUILD', 'Client.java'] },
   {
-    needs: ['golang-go', 'golang-github-gorilla-websocket-dev'],
+    needs: ['golang-github-gorilla-websocket-dev'],
     command: ['go', 'build', '-o', 'BUILD/client', 'client.go'],
   },
 ] as const

@@ -17,9 +17,7 @@ const start = (t: Test, program: string, args: readonly string[]): void => {
 const startInNode = (t: Test, socketClass: string, targets: string): void => {
   const receiver = pathToFileURL(fromRoot('test/interop/compression/receiver.js'))
   const script = `import { receiveAll } from '${receiver}'\nreceiveAll(${socketClass}, ${targets})`
-  // Node.js 20 has its WebSocket only behind a flag.
-  const flags = 'WebSocket' in globalThis ? [] : ['--experimental-websocket', '--no-warnings']
-  start(t, process.execPath, [...flags, '--input-type=module', '--eval', script])
+  start(t, process.execPath, ['--input-type=module', '--eval', script])
 }
 
 test('browsers and libraries decode a random mix exactly, also behind proxies', async (t) => {

@@ -33,8 +33,8 @@ const programs: { readonly [language: string]: Program } = {
   js: { extension: 'mjs', command: [process.execPath] },
   python: { extension: 'py', command: ['python3'], needs: 'python3' },
   php: { extension: 'php', command: ['php'], needs: 'php-curl' },
-  go: { extension: 'go', command: ['go', 'run'], needs: 'golang-go' },
-  java: { extension: 'java', command: ['java'], needs: 'openjdk-17-jdk-headless' },
+  go: { extension: 'go', command: ['go', 'run'] },
+  java: { extension: 'java', command: ['java'] },
   ruby: { extension: 'rb', command: ['ruby'], needs: 'ruby' },
 }
 

@@ -6,7 +6,7 @@ import { test } from 'tap'
 import { run } from '../../support/cli.js'
 import { carillon } from '../../support/paths.js'
 import { waitLimitMs } from '../../support/until.js'
-import { requireConda, requirePackage } from '../debian.js'
+import { requirePackage } from '../debian.js'
 import { source } from '../python/python.js'
 import { blockWith, codeBlocks, read } from './markdown.js'
 import { reactProjectWith } from './project.js'
@@ -46,7 +46,7 @@ test('the tests for Vitest pass, and find bugs', async (t) => {
   // Vitest needs a newer Node.js than Carillon does.
   const vitest = (...args: string[]) => {
     const command = [join(folder, 'node_modules/vitest/vitest.mjs'), 'run', '--root', folder, ...args]
-    return run(command, '', { NO_COLOR: '1' }, requireConda('node'))
+    return run(command, '', { NO_COLOR: '1' }, process.execPath)
   }
 
   const { code, stdout, stderr } = await vitest()

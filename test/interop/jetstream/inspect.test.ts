@@ -29,7 +29,7 @@ test('on JetStream, a node reports the clients and tenants of the other nodes', 
   t.equal(row?.messages, 1)
   t.equal(row?.subscribers, 1)
   const found: string[] = []
-  for (let from: string | undefined = 'earliest'; from; ) {
+  for (let from: string | undefined = 'earliest'; from;) {
     const page: HistoryPage = await get(`/history?channel=a&from=${from}`)
     found.push(...page.messages.map(({ sender, text }) => `${sender} ${JSON.parse(text).n}`))
     from = page.next

@@ -59,7 +59,7 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
 })
 
 test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) => {
-  for (const server of [build, final]) t.match(server[0]?.words[0], /^node:24-/, 'a release with long-term support')
+  for (const server of [build, final]) t.match(server[0]?.words[0], /^node:26-/, 'a release with long-term support')
   t.match(manifest.engines.node, />=20/)
   t.strictSame(one('USER'), ['1000:1000'])
   t.strictSame(one('STOPSIGNAL'), ['SIGTERM'])
@@ -159,6 +159,7 @@ test('Dockerfile: the image has the packages for JetStream and Tryton, and none 
     'ws',
     'tap',
     'typescript',
+    '@typescript/native',
     'ai',
     'socket.io',
     'socket.io-adapter',

@@ -77,7 +77,7 @@ const poller = (url: string, { path, keepAlive, retryMs, body, messages }: PollS
     }
   }
   const run = async (): Promise<void> => {
-    for (let last: unknown; !isOver; ) last = await poll(last)
+    for (let last: unknown; !isOver;) last = await poll(last)
   }
   void run()
   const close = (): void => {

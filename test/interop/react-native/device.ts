@@ -9,7 +9,7 @@ import { WebSocket } from 'ws'
 import { fromRoot } from '../../support/paths.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import type { Teardown } from '../../support/test-nodes.js'
-import { requireConda, requireFile } from '../debian.js'
+import { requireFile } from '../debian.js'
 
 type Json = ReturnType<typeof JSON.parse>
 
@@ -22,7 +22,7 @@ export const bundleApp = async (): Promise<string> => {
   for (const file of ['package.json', 'app.js', 'runtime.js']) cpSync(join(here, file), join(folder, file))
   for (const path of ['package.json', 'dist/client/carillon.js', 'dist/src/sdk', 'dist/src/shared'])
     cpSync(fromRoot(path), join(folder, 'node_modules/carillon', path), { recursive: true })
-  await promisify(execFile)(requireConda('node'), [join(here, 'bundle.cjs'), folder], { cwd: here })
+  await promisify(execFile)(process.execPath, [join(here, 'bundle.cjs'), folder], { cwd: here })
   return readFileSync(join(folder, 'bundle.js'), 'utf8')
 }
 

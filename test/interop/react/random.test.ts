@@ -111,7 +111,7 @@ for (const [round, { version, transport, hasPurges }] of rounds.entries())
     const pending: Promise<unknown>[] = []
     let firstMs = 10
 
-    const steps = fc.sample(step, { numRuns: stepCount, seed: seed + round, unbiased: true })
+    const steps = await fc.sample(fc.noBias(step), { numRuns: stepCount, seed: seed + round })
     for (const [i, each] of steps.entries()) {
       pending.push(...each.postsBefore.map((channel) => post(channel)))
       change(widgets, each, `widget-${i}`)

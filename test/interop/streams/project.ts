@@ -4,7 +4,6 @@ import type { Test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { apiKey } from '../../support/kinds-of-nodes.js'
 import { readText } from '../../support/paths.js'
-import { requireConda } from '../debian.js'
 import { blockWith } from '../docs/markdown.js'
 import { projectWith } from '../docs/project.js'
 
@@ -28,7 +27,7 @@ export const createProject = (t: Test, scripts: readonly string[], files: Record
 /** Runs a script on a release of Node.js that the AI SDK supports. */
 export const startScript = (t: Test, folder: string, name: string, ...args: string[]): Cli => {
   const env = { CARILLON_API_KEY: apiKey }
-  const script = new Cli([join(folder, name), ...args], env, undefined, requireConda('node'))
+  const script = new Cli([join(folder, name), ...args], env, undefined, process.execPath)
   t.teardown(() => script.kill())
   return script
 }

@@ -36,7 +36,7 @@ class Client {
   }
 
   async run(isOver: () => boolean): Promise<void> {
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       const message = await this.#poll().catch(() => undefined)
       if (message === undefined) {
         if (++failures > 20) throw new Error('the bus does not answer')

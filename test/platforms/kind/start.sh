@@ -57,7 +57,7 @@ start_registry() {
 prepare_machines() {
   docker network create --subnet 10.0.0.0/24 --gateway 10.0.0.254 machines
   docker build --tag machine - <<END
-FROM node:24-trixie
+FROM node:26-trixie
 RUN apt-get update && apt-get install --yes --no-install-recommends systemd dbus procps iproute2
 ENV container=docker
 ENTRYPOINT ["/usr/lib/systemd/systemd"]

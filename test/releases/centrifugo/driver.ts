@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import type { Writable } from 'node:stream'
-import { requirePackage } from '../../interop/debian.js'
+import { requireConda } from '../../interop/debian.js'
 import { fromRoot } from '../../support/paths.js'
 import type { Teardown } from '../../support/test-nodes.js'
 
@@ -66,18 +66,13 @@ const commandLines: Record<Sdk, () => readonly [string, ...string[]]> = {
   go: () => [requireInstalled('go/driver')],
   java: () => {
     const folder = requireInstalled('java')
-    return [
-      requirePackage('openjdk-17-jdk-headless').replace(/javac$/, 'java'),
-      '-cp',
-      `${folder}:${folder}/*`,
-      'Driver',
-    ]
+    return ['java', '-cp', `${folder}:${folder}/*`, 'Driver']
   },
   javascript: () => [process.execPath, `${import.meta.dirname}/drivers/javascript.js`],
   python: () => [
     'env',
     `PYTHONPATH=${requireInstalled('python')}`,
-    requirePackage('python3'),
+    requireConda('python'),
     fromRoot('test/releases/centrifugo/drivers/python/driver.py'),
   ],
 }

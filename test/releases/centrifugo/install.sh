@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
-# Installs Centrifugo, Redis and the SDKs for Go, Java and Python, and builds the drivers. It needs micromamba, and what
+# Installs Centrifugo, Redis and the SDKs for Go, Java and Python, and builds the drivers. It needs Maven, and what
 # test/interop/install.sh installs. The SDK for JavaScript is a development dependency of the repository.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
 
 centrifugo=6.9.1
-# Debian 12's Go is too old to build Centrifugo.
-conda_packages=(redis-server=8.8.0 go-nocgo=1.26.3 maven=3.9.9)
+conda_packages=(redis-server=8.8.0)
 
 installed=$PWD/installed
-export JAVA_HOME=/usr/lib/jvm/java-17-openjdk-amd64
 
 # Runs install_NAME unless it has already run with these inputs.
 install_once() {
@@ -24,7 +22,7 @@ install_once() {
 }
 
 run_go() {
-  env -u GOROOT CGO_ENABLED=0 GOTOOLCHAIN=local "$installed/conda/bin/go" "$@"
+  CGO_ENABLED=0 GOTOOLCHAIN=local go "$@"
 }
 
 install_conda() {
@@ -41,13 +39,14 @@ install_go() {
 }
 
 install_java() {
-  "$installed/conda/bin/mvn" --batch-mode --quiet --file drivers/java/pom.xml \
-    org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies -DoutputDirectory="$installed/java"
-  "$JAVA_HOME/bin/javac" -cp "$installed/java/*" -d "$installed/java" drivers/java/Driver.java
+  mvn --batch-mode --quiet --file drivers/java/pom.xml \
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory="$installed/java"
+  javac --release 25 -cp "$installed/java/*" -d "$installed/java" drivers/java/Driver.java
 }
 
 install_python() {
-  /usr/bin/python3 -m pip install --quiet --target "$installed/python" --requirement drivers/python/requirements.txt
+  ../../interop/conda/bin/python -m pip install --quiet --target "$installed/python" \
+    --requirement drivers/python/requirements.txt
 }
 
 mkdir -p "$installed"

@@ -6,7 +6,7 @@ import { delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
-import { requireFile, requirePackage } from '../../interop/debian.js'
+import { requireFile } from '../../interop/debian.js'
 import { read } from '../../interop/docs/markdown.js'
 import { fromRoot } from '../../support/paths.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
@@ -40,9 +40,9 @@ for (const [name, program] of Object.entries(programs))
     const generator = `#!/bin/sh\nexec java -jar '${installed}/generator/openapi-generator-cli.jar' "$@"\n`
     writeFileSync(join(cwd, 'openapi-generator'), generator, { mode: 0o755 })
 
-    const folders = ['python/bin', 'go', 'conda/bin'].map((each) => join(installed, each))
-    const path = [cwd, dirname(requirePackage('openjdk-17-jdk-headless')), ...folders, process.env['PATH']]
-    const go = { GOROOT: undefined, CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOPROXY: 'off' }
+    const folders = ['python/bin', 'go'].map((each) => join(installed, each))
+    const path = [cwd, ...folders, process.env['PATH']]
+    const go = { CGO_ENABLED: '0', GOTOOLCHAIN: 'local', GOPROXY: 'off' }
     const env = { ...process.env, ...go, PATH: path.join(delimiter), CLASSPATH: `.${delimiter}${installed}/java/*` }
     const run = (command: string) => promisify(execFile)('bash', ['-c', command], { cwd, env, timeout: scriptLimitMs })
 

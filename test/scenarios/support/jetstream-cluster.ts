@@ -131,7 +131,7 @@ export class JetStreamNode {
   /** Reads page after page up to the end of the log. */
   pages(from: From, channels: readonly string[], more: Partial<Subscribe> = {}): Delivery[] {
     const pages: Delivery[] = []
-    for (let next: From | undefined = from; next; ) {
+    for (let next: From | undefined = from; next;) {
       const page = this.readPage(next, channels, more)
       if (!page) throw new Error('a poll has received no response')
       pages.push(page)

@@ -61,7 +61,7 @@ export class LastValueCluster {
   /** Returns the values up to the end of the log. A gap appears as `gap`. */
   read(name: string, start: From = { last: 1 }, limit = 1): string {
     const all: unknown[] = []
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const delivery = this.page(name, from, limit)
       all.push(...(delivery.gap ? ['gap'] : []), ...textsOf(delivery))
       if (!delivery.more) return all.join(' ')
@@ -86,7 +86,7 @@ export const rollValues = (count: number, rounds: number, restMs: number, option
   for (let round = 0; round < rounds; round++) {
     for (const [name = '', via = ''] of ['ab', 'bc', 'ca']) cluster.restart(name, via)
     cluster.net.pass(restMs)
-    for (let isBehind = true; isBehind; ) {
+    for (let isBehind = true; isBehind;) {
       const delivery = cluster.page('a', { cursor })
       repeated += delivery.messages.length
       cursor = delivery.cursor

@@ -109,7 +109,7 @@ export class Crowding {
   ): { tails: Set<string>; hasGap: boolean; cursor: string } | undefined {
     const tails = new Set<string>()
     let hasGap = false
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const poll: Subscribe = {
         type: 'subscribe',
         subscriber: {},

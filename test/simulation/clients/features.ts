@@ -88,7 +88,7 @@ export class Features {
   #read(incarnation: Incarnation, channels: readonly string[], start: From, limit: number): Reading {
     const messages: DeliveredMessage[] = []
     let gaps = 0
-    for (let from = start; ; ) {
+    for (let from = start; ;) {
       const poll: Subscribe = { type: 'subscribe', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
       const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
       if (effect?.type === 'deferred') continue

@@ -24,12 +24,7 @@ import { type ErrorResponse, requestMemoryFull, throttling } from '../errors.js'
  * - `not_serving`: a request was refused while the node does not serve clients.
  */
 export type InputOutcome =
-  | 'request_received'
-  | 'head_accepted'
-  | 'bulk_read'
-  | 'subscriber_queued'
-  | 'shed'
-  | 'not_serving'
+  'request_received' | 'head_accepted' | 'bulk_read' | 'subscriber_queued' | 'shed' | 'not_serving'
 
 /**
  * The rule for who is charged. Input counts as waste, and is charged to its client's balance in the ledger, unless:

@@ -111,8 +111,7 @@ const plainEvents = createEventFormat(['Connection', 'close'], (body) => body)
 
 /**
  * The SSE format with chunked encoding. The terminating chunk is deliberately never sent, so a closed response always
- * looks interrupted. This matters because some clients reconnect only after an interrupted response. Without chunked
- * encoding, `fetch` in Node.js 20 would treat the closed response as complete.
+ * looks interrupted. This matters because some clients reconnect only after an interrupted response.
  */
 const chunkedEvents = createEventFormat(['Transfer-Encoding', 'chunked'], (body) =>
   wrapOutput(`${body.length.toString(16)}\r\n`, body, '\r\n'),

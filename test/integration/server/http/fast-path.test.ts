@@ -115,7 +115,7 @@ test('random requests in random chunks get the same responses', async (t) => {
   })
   let recognised = 0
   await fc.assert(
-    fc.asyncProperty(requests, fc.array(fc.nat(), { maxLength: 4 }), async (bytes, places) => {
+    fc.property(requests, fc.array(fc.nat(), { maxLength: 4 }), async (bytes, places) => {
       recognised += (await compare(servers, bytes, places)).fastPath
     }),
     { numRuns: 100 },

@@ -173,7 +173,7 @@ const isBare = (status: number): boolean => status === 100 || status === 204
 /** Checks that the output is a series of well-formed responses without a 500. */
 const checkResponses = (text: string, bytes: Buffer): void => {
   const sent = bytes.toString('latin1')
-  for (let rest = text; rest !== ''; ) {
+  for (let rest = text; rest !== '';) {
     const [, code = '', head = ''] = /^HTTP\/1\.1 (\d{3}) [^\r\n]*\r\n((?:[^\r\n]+\r\n)*)\r\n/.exec(rest) ?? []
     const status = Number(code)
     must(known.has(status), 'no response, or an undocumented status', sent, rest)

@@ -299,7 +299,7 @@ test('no mutated request causes an internal error', async (t) => {
       return Buffer.from(bytes)
     })
   await fc.assert(
-    fc.asyncProperty(mutated, async (bytes) => {
+    fc.property(mutated, async (bytes) => {
       const connection = await server.open()
       connection.write(bytes).socket.end()
       await connection.closed

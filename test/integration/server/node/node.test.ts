@@ -105,7 +105,7 @@ test('long messages are returned unchanged after the read buffer was reused', as
   const got: object[] = []
   for (const channel of ['c0', 'c1', 'c2']) {
     let cursor = 'earliest'
-    for (let count = 0; count < 2 * sizes.length; ) {
+    for (let count = 0; count < 2 * sizes.length;) {
       const batch = await poll(node, { channels: [channel], cursor, timeout: 5 })
       for (const { message } of batch.messages) got.push({ i: message.i, round: message.round, text: message.text })
       count += batch.messages.length

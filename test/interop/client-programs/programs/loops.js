@@ -25,7 +25,7 @@ const publish = async (post) => {
 }
 
 const poll = async (post) => {
-  for (let cursor = 'earliest'; ; ) {
+  for (let cursor = 'earliest'; ;) {
     const text = await again(post, 'poll', JSON.stringify({ channels: [channel], cursor, timeout: 20 }))
     cursor = JSON.parse(text).cursor
     console.log(text)

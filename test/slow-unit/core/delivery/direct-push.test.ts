@@ -103,7 +103,7 @@ test('the copy of a last value is not pushed to a subscriber that has the origin
   t.end()
 })
 
-test('a subscriber gets the same answers as one that has too many channels for the direct push', (t) => {
+test('a subscriber gets the same answers as one that has too many channels for the direct push', async (t) => {
   const names = ['a', 'b', 'state', 'value']
   const published = fc.record({
     channel: fc.constantFrom(...names, joinNames(['a', 'b']), 'other'),
@@ -130,6 +130,5 @@ test('a subscriber gets the same answers as one that has too many channels for t
     })
     return direct === general
   })
-  t.doesNotThrow(() => fc.assert(property, { numRuns: 500 }))
-  t.end()
+  await t.resolves(fc.assert(property, { numRuns: 500 }))
 })

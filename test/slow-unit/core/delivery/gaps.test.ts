@@ -84,7 +84,7 @@ test('a pattern with too many channels to hash gets a gap', (t) => {
   t.end()
 })
 
-test('the first gap comes exactly when an unread message is evicted after the start', (t) => {
+test('the first gap comes exactly when an unread message is evicted after the start', async (t) => {
   const channels = ['a', 'b', 'c']
   const channel = fc.constantFrom(...channels)
   const steps = fc.array(fc.oneof(channel, fc.constant('read')), { maxLength: 20 })
@@ -109,6 +109,5 @@ test('the first gap comes exactly when an unread message is evicted after the st
     }
     return true
   })
-  t.doesNotThrow(() => fc.assert(property, { numRuns: 300 }))
-  t.end()
+  await t.resolves(fc.assert(property, { numRuns: 300 }))
 })

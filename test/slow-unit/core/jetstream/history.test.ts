@@ -35,7 +35,7 @@ const readAll = (node: JetStreamNode, from: From, channels: readonly string[], l
 
 const fetchesOf = (node: JetStreamNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
 
-test('reads from the stream return what rings without a limit would return', (t) => {
+test('reads from the stream return what rings without a limit would return', async (t) => {
   const name = fc.constantFrom('a', 'b', 'c', 'state:x', 'state:y')
   const one = fc.record({
     names: fc.array(name, { minLength: 1, maxLength: 2 }),
@@ -81,9 +81,8 @@ test('reads from the stream return what rings without a limit would return', (t)
       }
     },
   )
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
   t.pass()
-  t.end()
 })
 
 test('waiting subscribers that a burst overtakes continue from the stream, and share its pages', (t) => {
@@ -130,7 +129,7 @@ test('a long read is answered in slices, each of which any node can continue', (
   site.pageMs = historyLimits.sliceMs / 4
   const read = (from: From, channel: string): unknown[] => {
     const [texts, cursors] = [[] as unknown[], new Set<string>()]
-    for (let next: From | undefined = from; next; ) {
+    for (let next: From | undefined = from; next;) {
       site.pass(100)
       const page: Delivery | undefined = nodes[cursors.size % 2]?.readPage(next, [channel])
       if (!page || page.gap || cursors.has(page.cursor)) throw new Error('the read does not advance')

@@ -304,10 +304,10 @@ class Play {
   }
 }
 
-test('despite faults of the stream, a subscriber gets each message once and in order, or a gap', (t) => {
+test('despite faults of the stream, a subscriber gets each message once and in order, or a gap', async (t) => {
   // Nodes load a stream of large messages in pages.
   const sizes = fc.constantFrom(0, maxUnpagedBytes)
-  fc.assert(
+  await fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), sizes, (list, perChannel, messageBytes) => {
       // A cursor from before the first stream cannot tell that stream from one that has replaced it.
       const hasStream = list.some(({ type }) => type === 'replace')
@@ -319,5 +319,4 @@ test('despite faults of the stream, a subscriber gets each message once and in o
     { numRuns: 800 },
   )
   t.pass('800 histories agreed')
-  t.end()
 })

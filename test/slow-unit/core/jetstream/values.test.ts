@@ -43,7 +43,7 @@ const now = (node: JetStreamNode): From => ({ cursor: node.readPage('now', ['a']
 
 const fetchesOf = (node: JetStreamNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
 
-test('through restarts, outages and deletions, a chain of cursors gets one order, and each value once', (t) => {
+test('through restarts, outages and deletions, a chain of cursors gets one order, and each value once', async (t) => {
   const index = fc.nat(1)
   const step = fc.oneof(
     {
@@ -98,7 +98,7 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
         const messages = batch.map((each) => message(names[each] as string, sent.push(names[each] as string) - 1))
         const at = reach(i)
         const publisher = at.publish(messages)
-        for (at.receiveEvents(); !at.outcomes.has(publisher); ) site.pass(500)
+        for (at.receiveEvents(); !at.outcomes.has(publisher);) site.pass(500)
         if (!at.outcomes.get(publisher)?.ok) throw new Error('a publish has failed')
       } else if (action === 'read') readOn(i)
       else if (action === 'cut') nodes[i]?.cut()
@@ -118,9 +118,8 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
         if (String(found) !== String(expected)) throw new Error(`${JSON.stringify(from)}: ${found}, not ${expected}`)
       }
   })
-  fc.assert(property, { numRuns: 60 })
+  await fc.assert(property, { numRuns: 60 })
   t.pass()
-  t.end()
 })
 
 test('values that are older than the stream come in pages without a gap, alone and beside other messages', (t) => {

@@ -83,19 +83,19 @@ const play = (list: readonly Move[]): string | undefined => {
   return arena.bytes === 0 && arena.capacity === 0 ? undefined : 'something is left'
 }
 
-test('stored texts never change, and the arena uses little more memory than they need', (t) => {
+test('stored texts never change, and the arena uses little more memory than they need', async (t) => {
   const anywhere = moves(fc.nat(1000))
   const oldest = moves(fc.constant(0))
   const newest = moves(fc.constant(-1))
   for (const list of [anywhere, oldest, newest])
-    fc.assert(
+    await fc.assert(
       fc.property(list, (each) => {
         const wrong = play(each)
         if (wrong !== undefined) throw new Error(wrong)
       }),
       { numRuns: 40 },
     )
-  t.end()
+  t.pass()
 })
 
 test('compaction frees the regions in which only a few texts are left', (t) => {

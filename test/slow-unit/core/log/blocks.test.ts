@@ -60,7 +60,7 @@ type Script = typeof scripts extends fc.Arbitrary<infer Value> ? Value : never
 
 const readAll = (node: ScriptedNode, names: readonly string[]) => {
   const pages: Delivery[] = []
-  for (let from: From | undefined = 'earliest'; from; ) {
+  for (let from: From | undefined = 'earliest'; from;) {
     const delivery: Delivery = node.deliveries.get(node.poll(from, names, { limit: 90 })) ?? missing()
     pages.push(delivery)
     from = delivery.more && { cursor: delivery.cursor }
@@ -101,14 +101,13 @@ const play = ({ requests, odd, retentionCount }: Script, maxPeerBatchBytes: numb
   return { outcomes: asked.map((outcome) => outcome()), seen, counted }
 }
 
-test('a cluster gives the same outcomes, ids, messages and gaps whatever the size of its blocks', (t) => {
+test('a cluster gives the same outcomes, ids, messages and gaps whatever the size of its blocks', async (t) => {
   const isSame = (script: Script): void => {
     const singly = play(script, 1)
     for (const maxPeerBatchBytes of [5000, 2 ** 19]) deepStrictEqual(play(script, maxPeerBatchBytes), singly)
   }
-  fc.assert(fc.property(scripts, isSame), { numRuns: 25, endOnFailure: true })
+  await fc.assert(fc.property(scripts, isSame), { numRuns: 25, endOnFailure: true })
   t.pass()
-  t.end()
 })
 
 test('only messages that differ in nothing but channel and payload are joined', (t) => {

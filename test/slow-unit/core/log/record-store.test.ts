@@ -64,8 +64,8 @@ class Twin {
   }
 }
 
-test('a record is unchanged while it is held, and until the end of the step that releases it', (t) => {
-  fc.assert(
+test('a record is unchanged while it is held, and until the end of the step that releases it', async (t) => {
+  await fc.assert(
     fc.property(moves, (list) => {
       const twin = new Twin()
       for (const move of list) {
@@ -78,7 +78,7 @@ test('a record is unchanged while it is held, and until the end of the step that
     }),
     { numRuns: 60 },
   )
-  t.end()
+  t.pass()
 })
 
 test('all but a few empty slabs are freed, and those few are reused by any origin', (t) => {

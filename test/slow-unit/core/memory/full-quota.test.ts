@@ -113,7 +113,7 @@ const startCrowded = (readerShare: number, backendShare: number): SingleNode => 
 
 /** Publishes without giving eviction any time, and returns the fraction of the memory that is used at the refusal. */
 const flood = (node: SingleNode, user: string): number => {
-  for (let i = 0; !publishAs(node, user, `${user}:${i}`); ) i++
+  for (let i = 0; !publishAs(node, user, `${user}:${i}`);) i++
   return (node.engine.channels[0] as Channels).usage.memory.used / (maxChannels * costs.channel)
 }
 

@@ -22,7 +22,7 @@ const answersOf = (node: SingleNode, subscriber: Subscriber): readonly Delivery[
 /** Reads page after page up to the present. */
 const readAll = (node: SingleNode, start: From, channels: readonly string[]): unknown[] => {
   const texts: unknown[] = []
-  for (let from = start; ; ) {
+  for (let from = start; ;) {
     const { delivery } = node.poll(from, channels, { waitMs: 0 })
     node.effects = []
     texts.push(...(delivery ? textsOf(delivery) : ['refused']))

@@ -253,10 +253,10 @@ const valuesOf = ({ engine }: ScriptedNode) =>
     untilMs,
   }))
 
-test('a node starts with any file that a node with its options has written, and restores all that is live', (t) => {
+test('a node starts with any file that a node with its options has written, and restores all that is live', async (t) => {
   const channelRetention = ['long*=newest:30d', 'medium*=newest:1h', 'short*=newest:1s']
   const options = { channelRetention, maxMemory: 150_000, retentionMs: 200 }
-  fc.assert(
+  await fc.assert(
     fc.property(history, ({ sides, bursts, slackBytes, stoppedMs }) => {
       const net = new ScriptedNetwork()
       const nodes = [...'abcdef'.slice(0, sides)].flatMap((name) => net.start([name], options))
@@ -292,7 +292,7 @@ test('a node starts with any file that a node with its options has written, and 
     }),
     { numRuns: 40 },
   )
-  t.end()
+  t.pass()
 })
 
 test('any damage is found, and the rest of an interrupted save is ignored', (t) => {

@@ -20,10 +20,10 @@ const moves = fc.array(
   { maxLength: 400 },
 )
 
-test('a ring behaves like a sorted list, however it is filled and emptied', (t) => {
+test('a ring behaves like a sorted list, however it is filled and emptied', async (t) => {
   const records = new RecordStore()
   const origins = [new OriginLog(nodeId(1), records), new OriginLog(nodeId(2), records)]
-  fc.assert(
+  await fc.assert(
     fc.property(moves, (list: readonly Move[]) => {
       const ring = new RingBuffer(records)
       const twin: Entry[] = []
@@ -48,7 +48,6 @@ test('a ring behaves like a sorted list, however it is filled and emptied', (t) 
     { numRuns: 300 },
   )
   t.pass('300 rings agreed with their twins')
-  t.end()
 })
 
 test('a ring finds the first record at or after a time', (t) => {

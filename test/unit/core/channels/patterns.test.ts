@@ -14,7 +14,7 @@ const { readAll } = scenarios
 
 playAll(scenarios)
 
-test('the index of names finds what a filter finds', (t) => {
+test('the index of names finds what a filter finds', async (t) => {
   const name = fc.string({ unit: fc.constantFrom('a', 'b', 'c'), maxLength: 8 })
   const property = fc.property(fc.array(name, { minLength: 1500, maxLength: 3000 }), name, (names, start) => {
     const [index, model] = [new NameIndex<{ name: string }>(), new Set<string>()]
@@ -30,8 +30,7 @@ test('the index of names finds what a filter finds', (t) => {
         .join()
     )
   })
-  t.doesNotThrow(() => fc.assert(property, { numRuns: 30 }))
-  t.end()
+  await t.resolves(fc.assert(property, { numRuns: 30 }))
 })
 
 test('a pattern sees its own tenant only', (t) => {

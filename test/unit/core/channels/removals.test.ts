@@ -40,7 +40,7 @@ test('a name removes its subchannels and their rooms, in its own tenant or in al
   t.end()
 })
 
-test('a requested pattern is covered exactly if it can match a removed channel', (t) => {
+test('a requested pattern is covered exactly if it can match a removed channel', async (t) => {
   const text = (parts: readonly string[]) =>
     fc.array(fc.constantFrom(...parts), { minLength: 1, maxLength: 3 }).map((chosen) => chosen.join(''))
   const names = text(['a', ':', 'presence:'])
@@ -48,7 +48,7 @@ test('a requested pattern is covered exactly if it can match a removed channel',
     names,
     names.map((name) => patternName(`${name}*`)),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(targets, text(['a', 'b', ':', '*', 'presence:']), (target, pattern) => {
       const node = new SingleNode()
       remove(node, target)
@@ -62,7 +62,6 @@ test('a requested pattern is covered exactly if it can match a removed channel',
     { numRuns: 500 },
   )
   t.pass()
-  t.end()
 })
 
 test('beyond a limit, a pattern is not compared with each removal, and needs a token that is newer than all', (t) => {

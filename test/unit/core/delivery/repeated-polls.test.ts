@@ -29,8 +29,8 @@ const moves = fc.array(
   { maxLength: 60 },
 )
 
-test('equal polls and differently written ones get the same answer', (t) => {
-  fc.assert(
+test('equal polls and differently written ones get the same answer', async (t) => {
+  await fc.assert(
     fc.property(moves, (list) => {
       const node = new SingleNode({ retentionCount: 4, retentionMs: 1000 })
       const froms: From[] = Array.from({ length: 4 }, () => ({
@@ -55,5 +55,4 @@ test('equal polls and differently written ones get the same answer', (t) => {
     { numRuns: 300 },
   )
   t.pass('300 histories agreed')
-  t.end()
 })

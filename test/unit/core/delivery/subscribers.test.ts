@@ -62,8 +62,8 @@ const moves: fc.Arbitrary<readonly Move[]> = fc.array(
   { maxLength: 120 },
 )
 
-test('subscribers get each message once and in order, or a gap, like the model', (t) => {
-  fc.assert(
+test('subscribers get each message once and in order, or a gap, like the model', async (t) => {
+  await fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       const node = new SingleNode({ retentionCount: perChannel })
       const twin = new Twin(perChannel)
@@ -96,7 +96,6 @@ test('subscribers get each message once and in order, or a gap, like the model',
     { numRuns: 400 },
   )
   t.pass('400 histories agreed')
-  t.end()
 })
 
 test('a subscriber is answered by the next message on any of its channels, and only once', (t) => {

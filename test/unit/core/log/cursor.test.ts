@@ -38,17 +38,16 @@ const cursors: fc.Arbitrary<Cursor> = fc
     }
   })
 
-test('a cursor is unchanged after it is formatted and parsed', (t) => {
-  fc.assert(
+test('a cursor is unchanged after it is formatted and parsed', async (t) => {
+  await fc.assert(
     fc.property(cursors, (cursor) => {
       t.strictSame(parseCursor(formatCursor(cursor), maxOrigins), cursor)
     }),
   )
-  t.end()
 })
 
-test('the text of a position does not depend on positions written before', (t) => {
-  fc.assert(
+test('the text of a position does not depend on positions written before', async (t) => {
+  await fc.assert(
     fc.property(cursors, fc.nat(5000), (cursor, more) => {
       const { origins } = cursor
       for (const add of [0, 1, more]) {
@@ -57,12 +56,11 @@ test('the text of a position does not depend on positions written before', (t) =
       }
     }),
   )
-  t.end()
 })
 
-test('a parsed cursor shares the list of known origins only if it has exactly those origins', (t) => {
+test('a parsed cursor shares the list of known origins only if it has exactly those origins', async (t) => {
   const known = [nodeId(1), nodeId(2), nodeId(3)]
-  fc.assert(
+  await fc.assert(
     fc.property(fc.subarray(known), fc.nat(3), marks, (origins, more, mark) => {
       const all = more > 0 ? [...origins, nodeId(3 + more)] : origins
       const cursor = { time: 1, origins: all, seqs: all.map((_, i) => i + 1), marks: all.map(() => mark) }
@@ -71,7 +69,6 @@ test('a parsed cursor shares the list of known origins only if it has exactly th
       t.equal(parsed?.origins === known, more === 0 && origins.length === known.length)
     }),
   )
-  t.end()
 })
 
 test('a cursor that lost or changed a character is refused, at whatever place', (t) => {
@@ -88,16 +85,16 @@ test('a cursor that lost or changed a character is refused, at whatever place', 
   t.end()
 })
 
-test('any text that parses as a cursor is formatted back to the same text', (t) => {
+test('any text that parses as a cursor is formatted back to the same text', async (t) => {
   const junk = fc.oneof(fc.string(), fc.string({ unit: 'binary' }), fc.stringMatching(/^1\.[-0-9A-Za-z_.~]*$/))
-  fc.assert(
+  await fc.assert(
     fc.property(junk, (text) => {
       const cursor = parseCursor(text, maxOrigins)
       return cursor === undefined || formatCursor(cursor) === text
     }),
     { numRuns: 2000 },
   )
-  t.end()
+  t.pass()
 })
 
 test('cursors with too many origins, or too long, or out of order, are refused', (t) => {

@@ -137,7 +137,7 @@ const cursorFor = (node: SingleNode, prng: Prng): string => {
 const chain = (node: SingleNode, from: From, prng: Prng): readonly Delivery[] => {
   const deliveries: Delivery[] = []
   const limit = prng.integer(1, 5)
-  for (let at = from; ; ) {
+  for (let at = from; ;) {
     node.effects = []
     const asked = node.poll(at, ['a', 'b'], { waitMs: 0, limit })
     const { delivery } = asked

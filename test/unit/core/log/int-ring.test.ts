@@ -52,9 +52,9 @@ const play = (list: readonly Move[]): boolean => {
   return true
 }
 
-test('a ring of numbers behaves like a list, at both ends and in the middle', (t) => {
-  fc.assert(fc.property(moves, play), { numRuns: 400 })
-  t.end()
+test('a ring of numbers behaves like a list, at both ends and in the middle', async (t) => {
+  await fc.assert(fc.property(moves, play), { numRuns: 400 })
+  t.pass()
 })
 
 test('a number is removed from any place, wherever the ring wraps around', (t) => {

@@ -52,8 +52,8 @@ const play = (list: readonly Move[]): { origin: OriginLog; twin: Twin } => {
 
 const isSame = (a: Entry | undefined, b: Entry | undefined): boolean => (a && b ? a.is(b) : a === b)
 
-test('a log agrees with a map of its records', (t) => {
-  fc.assert(
+test('a log agrees with a map of its records', async (t) => {
+  await fc.assert(
     fc.property(moves, (list) => {
       const { origin, twin } = play(list)
       if (origin.received !== twin.have || origin.time !== twin.time) return false
@@ -63,11 +63,10 @@ test('a log agrees with a map of its records', (t) => {
     { numRuns: 500 },
   )
   t.pass('500 logs agreed')
-  t.end()
 })
 
-test('a log finds its last retained record at or before a time', (t) => {
-  fc.assert(
+test('a log finds its last retained record at or before a time', async (t) => {
+  await fc.assert(
     fc.property(moves, fc.nat(600), (list, time) => {
       const { origin, twin } = play(list)
       return origin.upTo(time) === twin.upTo(time)
@@ -75,11 +74,10 @@ test('a log finds its last retained record at or before a time', (t) => {
     { numRuns: 500 },
   )
   t.pass('500 logs agreed')
-  t.end()
 })
 
-test('the time of an evicted record lies between its neighbours', (t) => {
-  fc.assert(
+test('the time of an evicted record lies between its neighbours', async (t) => {
+  await fc.assert(
     fc.property(moves, (list) => {
       const { origin, twin } = play(list)
       const kept = [...twin.held.values()]
@@ -93,7 +91,6 @@ test('the time of an evicted record lies between its neighbours', (t) => {
     { numRuns: 300 },
   )
   t.pass('300 logs agreed')
-  t.end()
 })
 
 test('the oldest retained record is found across holes and after drops', (t) => {

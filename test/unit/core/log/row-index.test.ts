@@ -11,8 +11,8 @@ const moves = fc.array(
   { maxLength: 30 },
 )
 
-test('the index agrees with a plain list, whatever is added and removed', (t) => {
-  fc.assert(
+test('the index agrees with a plain list, whatever is added and removed', async (t) => {
+  await fc.assert(
     fc.property(moves, (list) => {
       const index = new RowIndex()
       const held: { seq: number; rowId: number }[] = []
@@ -37,7 +37,6 @@ test('the index agrees with a plain list, whatever is added and removed', (t) =>
     { numRuns: 40 },
   )
   t.pass()
-  t.end()
 })
 
 test('one old record does not make the index grow with the records that follow it', (t) => {

@@ -68,7 +68,7 @@ const moves = fc.record({
   ms: fc.constantFrom(0, 0, 0, 100, 300, 2500),
 })
 
-test('the accounts agree with a recount after every change, and are empty once everything has expired', (t) => {
+test('the accounts agree with a recount after every change, and are empty once everything has expired', async (t) => {
   const store = new TestStore({
     retentionCount: 2,
     retentionBytes: 1500,
@@ -76,7 +76,7 @@ test('the accounts agree with a recount after every change, and are empty once e
     channelRetention: ['b=3:2s'],
   })
   const [books, recounts] = [[emptyBooks], [emptyBooks]]
-  for (const { channel, pattern, ms, ...fields } of fc.sample(moves, { seed: 1, numRuns: 80 })) {
+  for (const { channel, pattern, ms, ...fields } of await fc.sample(moves, { seed: 1, numRuns: 80 })) {
     const lastValue = channel === 'value' && { lastValue: { untilMs: store.nowMs + 2000 } }
     store.reserve([channel], fields.publisher, fields.tenant)
     store.add(message(channel, 0, { ...fields, ...lastValue }))
@@ -90,7 +90,6 @@ test('the accounts agree with a recount after every change, and are empty once e
   t.strictSame(booksOf(store.usage), emptyBooks)
   t.strictSame(store.usage.memory.usageByPrincipal.principals, [])
   t.equal(store.channels.lastValues.count, 0)
-  t.end()
 })
 
 test('a closed store gives back all that it held, and leaves the accounts of other stores alone', (t) => {

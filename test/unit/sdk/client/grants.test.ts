@@ -1,5 +1,4 @@
 // How a client requests grants for its channels, and what it does when a user is removed from some of them.
-import fc from 'fast-check'
 import { test } from 'tap'
 import { Glob } from '../../../../src/core/channels/glob.js'
 import { covers, decodeClaims } from '../../../../src/sdk/client/core/claims.js'
@@ -9,6 +8,7 @@ import { outboxLimits } from '../../../../src/sdk/client/core/outbox.js'
 import { maxRequestedChannels, publishedChannelLimits } from '../../../../src/sdk/client/core/tokens.js'
 import type { ConnectOptions, RefusedError } from '../../../../src/sdk/client/index.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
+import { fc } from '../../../support/seed.js'
 import { type Call, errorFrame, Script } from './script.js'
 import { errorReply } from './world.js'
 
@@ -58,12 +58,13 @@ const forbid = (indexes: readonly number[], more: object = {}) => {
   })
 }
 
-test('the client reads claims as nodes do', (t) => {
+test('the client reads claims as nodes do', async (t) => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', '*', ':') })
-  fc.assert(fc.property(text, text, (pattern, name) => covers([pattern], name) === new Glob(pattern).matches(name)))
+  await fc.assert(
+    fc.property(text, text, (pattern, name) => covers([pattern], name) === new Glob(pattern).matches(name)),
+  )
   t.same(decodeClaims(toToken({ sub: 'Zoë 100%' })), { sub: 'Zoë 100%' })
   t.equal(outboxLimits.maxGrants, httpDefaults.maxSubscriptionTokens)
-  t.end()
 })
 
 test('the needs of one moment become one call, and each request carries only its own grants', (t) => {
@@ -517,14 +518,14 @@ test('a call names the channels of the oldest queued messages, however many foll
   t.end()
 })
 
-test('a channel gets the first grant that permits it, and is not compared with those of other documents', (t) => {
+test('a channel gets the first grant that permits it, and is not compared with those of other documents', async (t) => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b', '*'), maxLength: 3 })
   const isFirst = (lists: string[][], name: string): boolean => {
     const tokens = lists.map((subscribe, i) => toToken({ subscribe, i }))
     const [selected] = new Grants('', tokens).select('subscribe', [name])
     return selected === tokens[lists.findIndex((list) => covers(list, name))]
   }
-  fc.assert(fc.property(fc.array(fc.array(text, { maxLength: 2 })), text, isFirst))
+  await fc.assert(fc.property(fc.array(fc.array(text, { maxLength: 2 })), text, isFirst))
 
   const documents = Array.from({ length: 1000 }, (_, i) => toToken({ subscribe: [`doc:${i}:*`] }))
   const grants = new Grants('', documents)
@@ -539,7 +540,6 @@ test('a channel gets the first grant that permits it, and is not compared with t
   }
   grants.select('subscribe', ['doc:999:typing'])
   t.equal(comparisons, 1)
-  t.end()
 })
 
 test('a page that keeps publishing without a grant calls the token function twice a second', (t) => {

@@ -7,9 +7,9 @@ import { joinTexts, textOf } from '../../../support/streams.js'
 
 const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ text: fc.string() }, { noNullPrototype: true }))
 
-test('messages hold all chunks in order, stay within their size, and never split a character', (t) => {
+test('messages hold all chunks in order, stay within their size, and never split a character', async (t) => {
   const maxSize = 12
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.array(chunk)), (bursts) => {
       const pending = new PendingChunks()
       const messages: Chunk[][] = []
@@ -27,7 +27,7 @@ test('messages hold all chunks in order, stay within their size, and never split
       return isWhole && messages.every(fits) && !messages.flat().some((each) => /\p{Cs}/u.test(contentOf(each)))
     }),
   )
-  t.end()
+  t.pass()
 })
 
 test('a chunk is a string or a JSON object, and later changes to an object are not sent', (t) => {

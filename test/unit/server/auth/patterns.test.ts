@@ -8,15 +8,14 @@ const isLike = (pattern: string, text: string): boolean => new Glob(pattern).mat
 const asRegExp = (pattern: string): RegExp =>
   new RegExp(`^${[...pattern].map((letter) => (letter === '*' ? '[^]*' : letter)).join('')}$`)
 
-test('a pattern matches like the equal regular expression', (t) => {
+test('a pattern matches like the equal regular expression', async (t) => {
   const pattern = fc.string({ unit: fc.constantFrom('a', 'b', '*'), maxLength: 8 })
   const text = fc.string({ unit: fc.constantFrom('a', 'b'), maxLength: 10 })
-  fc.assert(
+  await fc.assert(
     fc.property(pattern, text, (p, s) => isLike(p, s) === asRegExp(p).test(s)),
     { numRuns: 5000 },
   )
   t.pass()
-  t.end()
 })
 
 test('no pattern takes long to match', (t) => {

@@ -66,7 +66,7 @@ export class CompressingClient {
   decode(output: Output): Received[] {
     const frames = Buffer.from(output.toString(), 'latin1')
     const all: Received[] = []
-    for (let at = 0; at < frames.length; ) {
+    for (let at = 0; at < frames.length;) {
       const isCompressed = (frames.readUInt8(at) & 0x40) !== 0
       let bytes = frames.readUInt8(at + 1)
       let start = at + 2

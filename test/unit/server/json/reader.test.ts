@@ -123,18 +123,17 @@ const alike = (bytes: Buffer): void => {
   if ((passed === 'refused') !== (expected === 'refused')) throw new Error('skip differs')
 }
 
-test('accepts and refuses the same texts as JSON.parse', (t) => {
-  fc.assert(
+test('accepts and refuses the same texts as JSON.parse', async (t) => {
+  await fc.assert(
     fc.property(texts, (text) => alike(Buffer.from(text))),
     { numRuns: 2000 },
   )
-  fc.assert(fc.property(broken, alike), { numRuns: 5000 })
-  fc.assert(
+  await fc.assert(fc.property(broken, alike), { numRuns: 5000 })
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 12 }), (bytes) => alike(Buffer.from(bytes))),
     { numRuns: 3000 },
   )
   t.pass('in 10,000 texts')
-  t.end()
 })
 
 test('edge cases are accepted or refused as by JSON.parse', (t) => {

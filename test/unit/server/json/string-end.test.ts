@@ -34,8 +34,8 @@ test('the compiled module comes from string-end.wat', async (t) => {
 const isRight = (bytes: Buffer, from: number, to: number): boolean =>
   findStringEnd(bytes, from, to, registerReader(bytes)) === walk(bytes, from, to)
 
-test('the vector search finds the same byte as a loop, at any offset', (t) => {
-  fc.assert(
+test('the vector search finds the same byte as a loop, at any offset', async (t) => {
+  await fc.assert(
     fc.property(texts, fc.nat(80), fc.nat(80), fc.boolean(), (text, before, behind, isShared) => {
       const length = Math.min(text.length, shared.length - before - behind)
       const bytes = isShared ? shared : Buffer.alloc(before + text.length + behind)
@@ -45,7 +45,7 @@ test('the vector search finds the same byte as a loop, at any offset', (t) => {
     }),
     { numRuns: 3000 },
   )
-  t.end()
+  t.pass()
 })
 
 test('finds every byte value at every place of a vector', (t) => {
@@ -73,11 +73,11 @@ test('finds the last byte of the read buffer', (t) => {
   t.end()
 })
 
-test('two alternating readers never see each other’s bytes', (t) => {
+test('two alternating readers never see each other’s bytes', async (t) => {
   const texts = ['a', 'b'].map((letter) => Buffer.from(`${letter.repeat(500)}"`.repeat(400)))
   const users = texts.map(registerReader)
   const places = fc.array(fc.tuple(fc.nat(1), fc.nat(200_000)), { maxLength: 50 })
-  fc.assert(
+  await fc.assert(
     fc.property(places, (list) =>
       list.every(([which, start]) => {
         const bytes = texts[which] ?? Buffer.alloc(0)
@@ -86,5 +86,5 @@ test('two alternating readers never see each other’s bytes', (t) => {
     ),
     { numRuns: 300 },
   )
-  t.end()
+  t.pass()
 })

@@ -16,8 +16,8 @@ const ropeOf = (parts: readonly string[]): Output => {
   return builder.end()
 }
 
-test('a rope has the bytes and the length of its parts', (t) => {
-  fc.assert(
+test('a rope has the bytes and the length of its parts', async (t) => {
+  await fc.assert(
     fc.property(texts, texts, (some, more) => {
       const bodies = [ropeOf(some), wrapOutput('<', ropeOf(some), '>'), wrapOutput(some.join(''), ropeOf(more))]
       const expected = [some.join(''), `<${some.join('')}>`, [...some, ...more].join('')]
@@ -28,7 +28,6 @@ test('a rope has the bytes and the length of its parts', (t) => {
       }
     }),
   )
-  t.end()
 })
 
 test('all sockets that get a rope share its bytes', (t) => {

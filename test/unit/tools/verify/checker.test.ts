@@ -339,8 +339,8 @@ test('a malformed history is refused, but a truncated last line is ignored', (t)
   t.end()
 })
 
-test('a random correct history is accepted, and each corruption of it is detected', (t) => {
-  fc.assert(
+test('a random correct history is accepted, and each corruption of it is detected', async (t) => {
+  await fc.assert(
     fc.property(fc.integer(), (seed) => {
       const prng = new Prng(`${seed}`)
       const lines = randomStory(prng)
@@ -354,7 +354,6 @@ test('a random correct history is accepted, and each corruption of it is detecte
     { numRuns: 300 },
   )
   t.pass()
-  t.end()
 })
 
 test('a message on two channels is due to the subscribers of each, under the names that they have', (t) => {

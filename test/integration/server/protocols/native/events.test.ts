@@ -183,7 +183,7 @@ test('a stopping node ends the push connection with a retry time', async (t) => 
   const end = reader.events.items.at(-1)
   t.equal(end?.type, 'end')
   t.equal(JSON.parse(end?.data ?? '').error.code, 'draining')
-  t.notMatch(await reader.head, /connection: close/i, 'with it Node 20 does not notice that the last chunk is missing')
+  t.notMatch(await reader.head, /connection: close/i, 'with it a client may not notice that the last chunk is missing')
   t.notOk(reader.ended, 'no last chunk: some clients do not reconnect after a complete response')
 })
 

@@ -16,8 +16,8 @@ const refusalOf = (bytes: Uint8Array): PeerError => {
 
 const hex = (text: string): Buffer => Buffer.from(text.replaceAll(' ', ''), 'hex')
 
-test('every message is decoded as it was encoded', (t) => {
-  fc.assert(
+test('every message is decoded as it was encoded', async (t) => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       const decoded = decode(encode(message))
       if (decoded instanceof PeerError) throw decoded
@@ -26,7 +26,6 @@ test('every message is decoded as it was encoded', (t) => {
     { numRuns: 500 },
   )
   t.pass()
-  t.end()
 })
 
 test('names keep a byte order mark, however long they are', (t) => {
@@ -46,7 +45,7 @@ test('names keep a byte order mark, however long they are', (t) => {
   t.end()
 })
 
-test('arbitrary bytes are decoded to a message or to an error', (t) => {
+test('arbitrary bytes are decoded to a message or to an error', async (t) => {
   const check = (bytes: Uint8Array): void => {
     const message = decode(bytes)
     if (message instanceof PeerError && message.code !== closeCodes.badFrame) throw message
@@ -69,14 +68,13 @@ test('arbitrary bytes are decoded to a message or to an error', (t) => {
   })).value
   const built = fc.tuple(fc.nat(14), fc.array(shape, { maxLength: 8 })).map(([tag, fields]) => pack([tag, ...fields]))
   for (const [what, bytes] of Object.entries({ random: fc.uint8Array({ maxLength: 200 }), mutated, built })) {
-    fc.assert(fc.property(bytes, check), { numRuns: 2000 })
+    await fc.assert(fc.property(bytes, check), { numRuns: 2000 })
     t.pass(what)
   }
-  t.end()
 })
 
-test('a frame that is cut anywhere is refused', (t) => {
-  fc.assert(
+test('a frame that is cut anywhere is refused', async (t) => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       const bytes = encode(message)
       for (let end = 0; end < bytes.length; end++) refusalOf(bytes.subarray(0, end))
@@ -84,7 +82,6 @@ test('a frame that is cut anywhere is refused', (t) => {
     { numRuns: 30 },
   )
   t.pass()
-  t.end()
 })
 
 test('structures that no message has are refused before they are built', (t) => {

@@ -11,12 +11,13 @@ import { fc } from '../../../../support/seed.js'
 import { idOf } from '../mesh/support.js'
 import { anyMessage } from './messages.js'
 
-const sample = (wanted: string): Record<string, unknown> => ({
-  ...fc.sample(
-    anyMessage.filter(({ type }) => type === wanted),
-    { seed: 1, numRuns: 1 },
-  )[0],
-})
+const samples = await fc.sample(anyMessage, { seed: 1, numRuns: 200 })
+
+const sample = (wanted: string): Record<string, unknown> => {
+  const message = samples.find(({ type }) => type === wanted)
+  if (!message) throw new Error(`no sample has the type ${wanted}`)
+  return { ...message }
+}
 
 const judge = (message: object): string => {
   const decoded = decode(encode(message as LinkMessage))

@@ -21,10 +21,11 @@ import { mutateTree, words } from './mutations.js'
 const block = 2000
 let samples: { readonly block: number; readonly messages: readonly PeerMessage[] } | undefined
 
-const sampleOf = (prng: Prng, n: number): PeerMessage => {
+const samplesFor = async (n: number): Promise<readonly PeerMessage[]> => {
   const now = Math.floor(n / block)
-  if (samples?.block !== now) samples = { block: now, messages: fc.sample(anyMessage, { numRuns: 200, seed: now }) }
-  return prng.pick(samples.messages)
+  if (samples?.block !== now)
+    samples = { block: now, messages: await fc.sample(anyMessage, { numRuns: 200, seed: now }) }
+  return samples.messages
 }
 
 /** Writes a tree as the values of the binary layout. A list is preceded by its length. */
@@ -46,17 +47,18 @@ const spoil = (message: PeerMessage, prng: Prng): Uint8Array => {
   return writer.bytes
 }
 
-const frameOf = (prng: Prng, n: number): Uint8Array => {
+const frameOf = (prng: Prng, messages: readonly PeerMessage[]): Uint8Array => {
   if (prng.chance(0.05)) return Buffer.from(Array.from({ length: prng.below(60) }, () => prng.below(256)))
-  return spoil(sampleOf(prng, n), prng)
+  return spoil(prng.pick(messages), prng)
 }
 
 test('any bytes are a valid message or are refused', async (t) => {
   const counts = { taken: 0, refused: 0 }
-  await fuzz(t, { short: 200, long: 25_000 }, (prng, n) => {
-    const whole = encode(sampleOf(prng, n))
+  await fuzz(t, { short: 200, long: 25_000 }, async (prng, n) => {
+    const messages = await samplesFor(n)
+    const whole = encode(prng.pick(messages))
     must(!(decode(whole) instanceof PeerError), 'a valid message is refused', Buffer.from(whole).toString('hex'))
-    const bytes = frameOf(prng, n)
+    const bytes = frameOf(prng, messages)
     const message = decode(bytes)
     if (message instanceof PeerError) {
       must(message.code === closeCodes.badFrame, 'another code', message.code)

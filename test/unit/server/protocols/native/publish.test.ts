@@ -61,10 +61,10 @@ test('a message keeps its bytes when its id is inserted', (t) => {
   t.end()
 })
 
-test('only the id is added to a message, whatever object it is', (t) => {
+test('only the id is added to a message, whatever object it is', async (t) => {
   const objects = fc.dictionary(fc.string({ unit: 'binary' }), fc.jsonValue({ stringUnit: 'binary' }))
   const ids = fc.option(fc.string({ unit: 'grapheme-ascii', minLength: 1, maxLength: 40 }), { nil: undefined })
-  fc.assert(
+  await fc.assert(
     fc.property(objects, ids, fc.nat(2), (object, ownId, indent) => {
       const { message_id: _, ...plain } = object
       const sent = JSON.stringify(ownId === undefined ? plain : { ...plain, message_id: ownId }, null, indent)
@@ -76,7 +76,6 @@ test('only the id is added to a message, whatever object it is', (t) => {
     }),
     { numRuns: 200 },
   )
-  t.end()
 })
 
 test('the idempotency key comes from the header or the field key', (t) => {
