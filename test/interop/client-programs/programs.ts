@@ -96,7 +96,11 @@ export const programs: readonly Program[] = [
   },
   npm('undici', http),
   npm('axios', http),
-  npm('eventsource', ['events']),
+  {
+    ...npm('eventsource', ['events']),
+    advice:
+      'Keep the process alive, for example with `setInterval`. Otherwise it exits while it waits to reconnect.',
+  },
   npm('event-source-polyfill', ['events']),
   npm('reconnecting-eventsource', ['events']),
   npm('@microsoft/fetch-event-source', ['events']),

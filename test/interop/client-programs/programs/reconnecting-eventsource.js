@@ -6,3 +6,6 @@ const { default: ReconnectingEventSource } = await import('reconnecting-eventsou
 const { eventsUrl } = await import('./loops.js')
 
 new ReconnectingEventSource(eventsUrl).onmessage = ({ data }) => console.log(data)
+
+// The timer with which `eventsource` reconnects does not keep the process alive.
+setInterval(() => {}, 60_000)
