@@ -82,7 +82,10 @@ const createCleanup = (browser: ChildProcess, signal: NodeJS.Signals, folder: st
   }
 }
 
-/** Opens a browser that Playwright only attaches to. Otherwise it keeps every page in focus, and no page can freeze. */
+/**
+ * Opens a browser that Playwright only attaches to. Otherwise it keeps every page in focus, and no page can freeze.
+ * Playwright 1.66 does that even with `noDefaults`, so package.json stays at 1.65.
+ */
 export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserContext> => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
   const own = ['--headless', '--remote-debugging-port=0', `--user-data-dir=${folder}`, 'about:blank']

@@ -1,7 +1,7 @@
 // The client in programs that configure undici, replace `fetch`, or load nock.
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, request } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { pipeline } from 'node:stream'
 import { promisify } from 'node:util'
@@ -37,7 +37,7 @@ const run = async (t: Test, server: string, setUp: string, attemptTimeoutMs = wa
 const dispatching = (dispatcher: string): string =>
   `import undici from 'undici'; undici.setGlobalDispatcher(new undici.${dispatcher})`
 
-test('a ProxyAgent carries publishes and subscriptions', async (t) => {
+test('a ProxyAgent that tunnels carries publishes and subscriptions', async (t) => {
   const { url } = await startNode(t)
   const proxy = createServer().on('connect', (_, socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\n')
@@ -45,8 +45,28 @@ test('a ProxyAgent carries publishes and subscriptions', async (t) => {
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => void proxy.close())
+  const agent = `ProxyAgent({ uri: 'http://127.0.0.1:${(proxy.address() as AddressInfo).port}', proxyTunnel: true })`
+  t.equal(await run(t, nowhere, dispatching(agent)), 'ws')
+})
+
+// This is the default of undici 8 for plain HTTP.
+test('a ProxyAgent that forwards carries publishes, and subscriptions by SSE if the proxy does not upgrade', async (t) => {
+  const { url } = await startNode(t)
+  const proxy = createServer((incoming, response) => {
+    const { upgrade, connection, ...headers } = incoming.headers
+    const forwarded = request(
+      `${incoming.url?.replace(nowhere, url)}`,
+      { method: incoming.method, headers },
+      (reply) => {
+        pipeline(reply, response.writeHead(reply.statusCode ?? 502, reply.headers), () => {})
+      },
+    )
+    pipeline(incoming, forwarded, () => {})
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void proxy.close())
   const agent = `ProxyAgent('http://127.0.0.1:${(proxy.address() as AddressInfo).port}')`
-  t.equal(await run(t, nowhere, dispatching(agent)), 'WebSocket' in globalThis ? 'ws' : 'sse')
+  t.equal(await run(t, nowhere, dispatching(agent)), 'sse')
 })
 
 test('the CA of an Agent applies to publishes and subscriptions', async (t) => {

@@ -60,7 +60,7 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
 
 test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) => {
   for (const server of [build, final]) t.match(server[0]?.words[0], /^node:26-/, 'a release with long-term support')
-  t.match(manifest.engines.node, />=20/)
+  t.match(manifest.engines.node, />=26/)
   t.strictSame(one('USER'), ['1000:1000'])
   t.strictSame(one('STOPSIGNAL'), ['SIGTERM'])
   t.strictSame(variables.slice(0, 2), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
