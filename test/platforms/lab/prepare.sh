@@ -67,7 +67,7 @@ fetch_machine() {
 # network, so apt's only source is a folder that holds the package which the Dockerfile installs.
 fetch_base_image() {
   rm -rf base
-  mmdebstrap --quiet --variant=apt --skip=chroot/mount \
+  mmdebstrap --quiet --variant=apt --include=libatomic1 --skip=chroot/mount \
     --customize-hook='mkdir "$1/packages" && cd "$1/packages" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -qq download tini' \
     $image_release base
   rm -rf base/usr/share/{doc,info,locale,man} base/etc/apt/sources.list.d/*
@@ -123,6 +123,8 @@ fetch_npm_packages() {
 step fetch_node "${node_packages[@]}"
 step fetch_machine $machine_release "${machine_packages[@]}" "$(cat prepared/fetch_node)"
 step fetch_base_image $image_release "$(cat prepared/fetch_node)"
+# An earlier revision may name another base image. The stand-in gets all these names.
+for revision in '' "${revisions[@]}"; do show "$revision" Dockerfile; done | awk '/^FROM /{ print $2 }' | sort -u >base-names
 step fetch_kubernetes "${conda_packages[@]}"
 locks=$(for revision in '' "${revisions[@]}"; do show "$revision" package-lock.json; done | sha256sum)
 step fetch_npm_packages "$locks" "$(cat prepared/fetch_machine prepared/fetch_base_image)"

@@ -21,11 +21,11 @@ start_engines() {
 
 # The lab has no network, so it provides stand-ins under the names of the public images.
 import_images() {
-  local base nats store
-  base=$(sed -n 's/^FROM \([^ ]*\).*/\1/p' /carillon/Dockerfile | tail -n 1)
+  local name nats store
   for store in classic containerd; do
     tar -C /lab/base -c . | docker --host unix://$platforms/$store-store.sock import \
-      --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' - "$base"
+      --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' - base
+    while read -r name; do docker --host unix://$platforms/$store-store.sock tag base "$name"; done </lab/base-names
   done
 
   nats=$(sed -n 's/^ *image: \(nats:.*\)/\1/p' /carillon/docs/deploy/compose.jetstream.yaml)
