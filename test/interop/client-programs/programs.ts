@@ -98,8 +98,7 @@ export const programs: readonly Program[] = [
   npm('axios', http),
   {
     ...npm('eventsource', ['events']),
-    advice:
-      'Keep the process alive, for example with `setInterval`. Otherwise it exits while it waits to reconnect.',
+    advice: 'Keep the process alive, for example with `setInterval`. Otherwise it exits while it waits to reconnect.',
   },
   npm('event-source-polyfill', ['events']),
   npm('reconnecting-eventsource', ['events']),
