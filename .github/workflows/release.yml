@@ -22,7 +22,7 @@ jobs:
           node-version: 26
       - uses: actions/setup-python@v5
         with:
-          python-version: '3.14'
+          python-version: '3.15'
       - name: Check that the tag names the version
         run: |
           version=${GITHUB_REF_NAME#v}

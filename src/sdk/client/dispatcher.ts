@@ -209,9 +209,9 @@ const trackConnection = (message: unknown): void => {
  * while a process is frozen, as between invocations of an AWS Lambda function.
  */
 const prepareConnections = (origin: string): void => {
-  // `getBuiltinModule` is invisible to bundlers that build for another runtime.
+  // An `import` of a Node.js module would fail in a bundle for another runtime. Bundlers ignore this call.
   if (usableUntilMs.size === 0)
-    process.getBuiltinModule?.('node:diagnostics_channel').subscribe('undici:client:sendHeaders', trackConnection)
+    process.getBuiltinModule('node:diagnostics_channel').subscribe('undici:client:sendHeaders', trackConnection)
   const untilMs = usableUntilMs.get(origin)
   if (untilMs === undefined) usableUntilMs.set(origin, 0)
   else if (Date.now() >= untilMs) closeIdleConnections(origin)

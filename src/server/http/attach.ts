@@ -201,16 +201,16 @@ const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpe
 const isWebSocket = ({ method, headers }: IncomingMessage): boolean =>
   method === 'GET' && /^websocket$/i.test(headers.upgrade ?? '')
 
-/** A property of the servers of node:http and node:https that their types lack. */
+/** The callback with which a server decides whether a request is an upgrade. `@types/node` does not declare it. */
 interface UpgradeChoice {
-  shouldUpgradeCallback?: (incoming: IncomingMessage) => boolean
+  shouldUpgradeCallback: (incoming: IncomingMessage) => boolean
 }
 
 /**
  * Patches a server so that it diverts requests by path prefix. Returns the map from prefixes to handlers, which the
  * caller fills.
  */
-const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
+const intercept = (server: Server): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
   /** Returns the longest mounted prefix of this URL. Of two nested prefixes, the longer one sorts last. */
   const prefixOf = (url = ''): string | undefined => {
@@ -219,15 +219,14 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
     return prefixes.findLast((each) => url.startsWith(`${each}/`))
   }
 
-  // Decline unwanted upgrades in advance. Node.js consumes the body of an upgrade request, so
-  // `ignoreUpgrade` could not replay it.
-  const shouldUpgrade = server.shouldUpgradeCallback?.bind(server)
-  if (shouldUpgrade) {
-    server.shouldUpgradeCallback = (incoming) => {
-      // The node adds one `upgrade` listener itself, so any further listener belongs to the program.
-      const isAccepted = prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1
-      return isAccepted && shouldUpgrade(incoming)
-    }
+  // A request with an `Upgrade` header that nobody wants to upgrade must be served as plain HTTP. Decide that before
+  // Node.js treats it as an upgrade, because its body is lost afterwards.
+  const choice = server as Server & UpgradeChoice
+  const shouldUpgrade = choice.shouldUpgradeCallback.bind(server)
+  choice.shouldUpgradeCallback = (incoming) => {
+    // The node adds one `upgrade` listener itself, so any further listener belongs to the program.
+    const isAccepted = prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1
+    return isAccepted && shouldUpgrade(incoming)
   }
 
   /**

@@ -195,9 +195,7 @@ export const createParserServer = (options: HttpOptions): Server => {
     requireHostHeader: false,
     insecureHTTPParser: false,
   })
-  // Let node:http keep one header more than our limit. Some releases silently drop headers beyond the maximum instead
-  // of reporting an overflow, so without the extra one `findFault` could not detect a request with too many.
-  server.maxHeadersCount = options.maxHeaders + 1
+  server.maxHeadersCount = options.maxHeaders
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser
     parser.request = request

@@ -13,8 +13,8 @@ export interface ProcessMemory {
 
 /**
  * Returns the size of V8's old space: the value of `--max-old-space-size` if it is given, and otherwise an estimate.
- * The estimate subtracts 48 MiB from V8's heap limit for the young generation, whose real size depends on V8's flags
- * and the machine (up to 96 MiB).
+ * The estimate subtracts 48 MiB from V8's heap limit for the young generation, although that can take 96 MiB in
+ * Node.js 26.
  */
 const oldSpaceBytes = (): number => {
   const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
