@@ -287,6 +287,10 @@ test('subscribers at an observer keep up as well as those at a member', async (t
     for (const socket of sockets) socket.destroy()
     return lag
   }
+  // Warm up both nodes. Until V8 has optimized its code, a node lags several times as much, so the one that is measured
+  // first would lose.
+  await measureLag(observer.port, observer.cli.pid)
+  await measureLag(first.port, first.pid)
   const atObserver = await measureLag(observer.port, observer.cli.pid)
   const atMember = await measureLag(first.port, first.pid)
   t.comment(`the highest lag was ${atMember} messages at the member, and ${atObserver} at the observer`)
