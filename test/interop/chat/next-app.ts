@@ -1,11 +1,10 @@
 // Builds and runs the Next.js application of the chat guide, behind a load balancer that a test controls.
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { request as forward } from 'node:http'
 import { dirname, join } from 'node:path'
-import { pipeline } from 'node:stream'
 import { build } from 'esbuild'
 import type { Test } from 'tap'
 import { Cli } from '../../support/cli.js'
+import { forward } from '../../support/forward.js'
 import { freePort, host } from '../../support/free-port.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
@@ -129,14 +128,9 @@ export const buildApp = async (t: Test, env: NodeJS.ProcessEnv) => {
   /** By method: takes the next request to the chat route, as a function that lets it pass. */
   const traps = new Map<string, (pass: () => void) => void>()
   const balancer = await serve(t, (request, response) => {
-    const { url: path = '', method = '', headers } = request
+    const { url: path = '', method = '' } = request
     if (path in files) return void response.end(files[path])
-    const pass = (): void => {
-      const upstream = forward({ host, port, path, method, headers, agent: false }, (result) => {
-        pipeline(result, response.writeHead(result.statusCode ?? 502, result.headers), () => {})
-      })
-      request.pipe(upstream).on('error', () => response.destroy())
-    }
+    const pass = (): void => forward(request, response, `http://${host}:${port}${path}`, { agent: false })
     const trap = path.startsWith('/api/chat') ? traps.get(method) : undefined
     if (!trap) return pass()
     traps.delete(method)

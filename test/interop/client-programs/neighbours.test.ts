@@ -1,12 +1,13 @@
 // The client in programs that configure undici, replace `fetch`, or load nock.
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { createServer, request } from 'node:http'
+import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { type Test, test } from 'tap'
 import { Authority } from '../../support/certificates.js'
+import { forward } from '../../support/forward.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
@@ -54,14 +55,7 @@ test('a ProxyAgent that forwards carries publishes, and subscriptions by SSE if 
   const { url } = await startNode(t)
   const proxy = createServer((incoming, response) => {
     const { upgrade, connection, ...headers } = incoming.headers
-    const forwarded = request(
-      `${incoming.url?.replace(nowhere, url)}`,
-      { method: incoming.method, headers },
-      (reply) => {
-        pipeline(reply, response.writeHead(reply.statusCode ?? 502, reply.headers), () => {})
-      },
-    )
-    pipeline(incoming, forwarded, () => {})
+    forward(incoming, response, `${incoming.url?.replace(nowhere, url)}`, { headers })
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => void proxy.close())

@@ -1,5 +1,5 @@
 // Connection state recovery of Socket.IO. test/process/socket-io.test.ts kills servers and partitions their cluster.
-import { createServer, request } from 'node:http'
+import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import type { Bus } from '../../../../src/index.js'
@@ -9,6 +9,7 @@ import { logLimits } from '../../../../src/sdk/socket-io/log.js'
 import { peerLimits } from '../../../../src/sdk/socket-io/peers.js'
 import { sessionLimits } from '../../../../src/sdk/socket-io/sessions.js'
 import { advanceClocks, stopWallClock } from '../../../support/clock.js'
+import { forward } from '../../../support/forward.js'
 import { serve } from '../../../support/serve.js'
 import { embed } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
@@ -216,11 +217,7 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   let isRefusing = false
   const proxy = createServer((incoming, response) => {
     if (isRefusing) return void response.writeHead(401).end()
-    const { method, headers } = incoming
-    const forwarded = request(`${node.url}${incoming.url}`, { method, headers }, (answer) =>
-      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers)),
-    )
-    incoming.pipe(forwarded).on('error', () => response.destroy())
+    forward(incoming, response, `${node.url}${incoming.url}`)
   })
   const { host } = await serve(t, proxy)
   const client = connect({ ...unhurried, servers: [`http://${host}`], discover: false, transport: 'poll' })

@@ -1,4 +1,4 @@
-import { createServer, request } from 'node:http'
+import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type Test, test } from 'tap'
 import type { DoctorFinding } from '../../../../src/shared/diagnosis.js'
@@ -8,6 +8,7 @@ import { secret as jwtSecret, mint } from '../../../support/auth-server.js'
 import { Authority } from '../../../support/certificates.js'
 import { run } from '../../../support/cli.js'
 import { FakeServer } from '../../../support/fake-server.js'
+import { forward } from '../../../support/forward.js'
 import { freePort } from '../../../support/free-port.js'
 import { ask } from '../../../support/request.js'
 import { serve as serveProgram } from '../../../support/serve.js'
@@ -202,12 +203,9 @@ test('the doctor asks every URL, and reports separate clusters and settings that
 test('the doctor notices separate clusters behind a proxy, which hides their state', async (t) => {
   const nodes = [await startNode(t), await startNode(t)]
   let turn = 0
-  const { host } = await serveProgram(t, ({ url: path, method, headers }, response) => {
-    const target = `${nodes[turn++ % nodes.length]?.url}${path}`
-    const forwarded = request(target, { method, headers: { ...headers, 'x-forwarded-for': '192.0.2.1' } }, (reply) =>
-      reply.pipe(response.writeHead(reply.statusCode ?? 502, reply.headers)),
-    )
-    forwarded.on('error', () => {}).end()
+  const { host } = await serveProgram(t, (incoming, response) => {
+    const target = `${nodes[turn++ % nodes.length]?.url}${incoming.url}`
+    forward(incoming, response, target, { headers: { ...incoming.headers, 'x-forwarded-for': '192.0.2.1' } })
   })
   t.match(await run(['doctor', '--server', host]), { code: 1, stdout: /2 separate clusters/ })
 })

@@ -1,6 +1,7 @@
 // A reverse proxy before trytond and a node.
-import { createServer, request } from 'node:http'
+import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { forward } from '../../../../support/forward.js'
 
 interface Teardown {
   teardown(end: () => Promise<void>): void
@@ -24,20 +25,12 @@ let last = 100
 export const startProxy = async (t: Teardown, { trytond, node, scheme = 'http' }: Behind): Promise<string> => {
   const address = `127.0.0.${++last}`
   const server = createServer((from, to) => {
-    const { method = '', url = '', headers, socket } = from
+    const { url = '', headers, socket } = from
     const isBus = /^\/[^/]+\/bus$/.test(url.replace(/\/{2,}/g, '/'))
     const forwarded = [headers['x-forwarded-for'], socket.remoteAddress].filter(Boolean).join(', ')
     const more = { 'x-forwarded-for': forwarded, 'x-forwarded-proto': headers['x-forwarded-proto'] ?? scheme }
-    const passed = request(
-      `${isBus ? node : trytond}${url}`,
-      { method, headers: { ...headers, ...more }, localAddress: address, agent: false },
-      (response) => {
-        to.writeHead(response.statusCode ?? 0, response.headers)
-        response.pipe(to)
-      },
-    )
-    passed.on('error', () => to.destroy())
-    from.pipe(passed)
+    const options = { headers: { ...headers, ...more }, localAddress: address, agent: false }
+    forward(from, to, `${isBus ? node : trytond}${url}`, options)
   })
   await new Promise<void>((resolve) => server.listen(0, address, resolve))
   t.teardown(async () => {
