@@ -19,7 +19,8 @@ export interface Listener {
   /** Must not run application code, which could unmount a hook before all hooks have received the event. */
   onEvent(event: BusEvent): void
   onStatus(status: SubscriptionStatus): void
-  onRemoved(error: RefusedError): void
+  /** The user has lost the channels and patterns in `error.channels`. The feed continues with `rest`. */
+  onRemoved(error: RefusedError, rest: Names): void
   onCaughtUp?(): void
 }
 
@@ -214,7 +215,7 @@ class Feed {
   #onRemoved(error: RefusedError): void {
     this.#names = omit(this.#names, error.channels) ?? this.#names
     this.listing.unlist()
-    for (const { listener } of this.#members) listener.onRemoved(error)
+    for (const { listener } of this.#members) listener.onRemoved(error, this.#names)
   }
 
   /** Tells a listener what it does not know yet. It may leave at any of these steps. */

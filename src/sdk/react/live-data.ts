@@ -93,7 +93,7 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
       { names: this.target, from: 'now' },
       {
         onEvent: (event) => this.#onEvent(event),
-        onRemoved: (error) => this.onRemoved(error),
+        onRemoved: (error, rest) => this.onRemoved(error, rest),
         onStatus: (status) => {
           this.#trackConnection(status)
           this.onStatus(status, signal)

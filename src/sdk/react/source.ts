@@ -95,11 +95,11 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   /** Shows that no more updates will come. */
   protected abstract end(error: CarillonError): void
 
-  /** Drops what came from the channels in `error.channels`, while the others continue. */
-  protected dropRemoved(_error: RefusedError): void {}
+  /** Drops what came only from the channels and patterns in `error.channels`, while `rest` continues. */
+  protected dropRemoved(_error: RefusedError, _rest: Names): void {}
 
-  protected onRemoved(error: RefusedError): void {
-    this.dropRemoved(error)
+  protected onRemoved(error: RefusedError, rest: Names): void {
+    this.dropRemoved(error, rest)
     this.#runPendingRetry()
   }
 
@@ -112,7 +112,7 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
     const rest = this.target && omit(this.target, error.channels)
     if (!rest) return false
     this.#start(rest)
-    this.onRemoved(error)
+    this.onRemoved(error, rest)
     return true
   }
 

@@ -1,6 +1,5 @@
 // `SubscriptionSource`, the state behind `useSubscription`, and the `Progress` that one source passes on to the next.
 import { CarillonError } from 'carillon/client'
-import { covers } from '../client/core/claims.js'
 import { getErrorMessage } from '../client/core/failure.js'
 import type { BusEvent, Gap, Handler, Message, RefusedError, SubscribeOptions } from '../client/public.js'
 import type { Shared } from './context.js'
@@ -127,11 +126,10 @@ export class SubscriptionSource extends Source<State, Callbacks> {
     this.set({ messages: [], gap: undefined })
   }
 
-  protected override dropRemoved(error: RefusedError): void {
+  protected override dropRemoved(error: RefusedError, rest: Names): void {
     const { progress } = this
-    const isKept = (channel: string): boolean => !covers(error.channels, channel)
     this.#hasLostChannels = true
-    progress.list = progress.list.copy(this.args.options, (message) => narrowMessage(message, isKept))
+    progress.list = progress.list.copy(this.args.options, createNarrower(rest))
     this.set({ error, messages: progress.list.toArray() })
   }
 
@@ -147,7 +145,7 @@ export class SubscriptionSource extends Source<State, Callbacks> {
       { names: target, from, position },
       {
         onEvent: (event) => this.#onEvent(event, signal),
-        onRemoved: (error) => this.onRemoved(error),
+        onRemoved: (error, rest) => this.onRemoved(error, rest),
         onCaughtUp: () => {
           if (this.args.hasHandler) queue.add({ type: 'caught_up' })
           else queueMicrotask(() => this.set({ isLoading: false }))

@@ -15,11 +15,13 @@ import { until } from '../../../support/until.js'
 const apiKey = 'k'.repeat(32)
 const names = { channels: ['a', 'b'], patterns: [] }
 
-/** Starts a node and the tab of Ann, who may use the channels `a` and `b`. */
+/** Starts a node and the tab of Ann, who may use the channels `a` and `b`, and the patterns in `patterns`. */
 const start = async (t: Test) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKey })
   const permitted = new Set(['a', 'b'])
-  const route = createTokenRoute({ secret, user: () => 'ann', authorize: () => permitted })
+  const patterns = new Set<string>()
+  const user = () => ({ sub: 'ann', patterns: true, subscribe: [...patterns] })
+  const route = createTokenRoute({ secret, user, authorize: () => permitted })
   const options = { ...unhurried, servers: [node.url] }
   const backend = connect({ ...options, token: apiKey })
   const bus = connect({
@@ -36,7 +38,7 @@ const start = async (t: Test) => {
   }
   const hooksBus = bus as unknown as Bus
   const shared = { bus: hooksBus, feeds: new Feeds(hooksBus), rooms: new Rooms(hooksBus), report: t.error }
-  return { bus, shared, backend, permitted, remove }
+  return { bus, shared, backend, permitted, patterns, remove }
 }
 
 test('a retry keeps the other channels while one is still forbidden', async (t) => {
@@ -88,6 +90,54 @@ test('a message that was also published to a remaining channel stays', async (t)
     state.messages.map(({ channel, channels }) => channels ?? channel),
     ['b'],
   )
+})
+
+test('a listed channel keeps its messages when the user loses a pattern that covers it', async (t) => {
+  const { shared, backend, patterns, remove } = await start(t)
+  patterns.add('a*')
+  const args = { names: { ...names, patterns: ['a*'] }, options: {}, hasHandler: false }
+  const source = new SubscriptionSource(shared, args, new Progress())
+  let state = source.initial
+  t.teardown(
+    source.open((next) => {
+      state = next
+    }),
+  )
+  const listShown = () => state.messages.map(({ channel }) => channel)
+  await until('the hook has loaded', () => !state.isLoading)
+  for (const channel of ['a', 'a1', 'b']) await backend.publish(channel, {})
+  await until('the hook shows the messages', () => state.messages.length === 3)
+
+  patterns.clear()
+  await remove('a1')
+  const first = await until('the hook has lost the pattern', () => state.error)
+  t.strictSame(listShown(), ['a', 'b'])
+
+  await remove('a')
+  await until('the hook has lost the channel', () => state.error !== first)
+  t.strictSame(listShown(), ['b'], 'the lost pattern does not keep them')
+})
+
+test('adding a forbidden pattern keeps the messages of a listed channel that it covers', async (t) => {
+  const { shared, backend } = await start(t)
+  const progress = new Progress()
+  const createSource = (patterns: string[]) =>
+    new SubscriptionSource(shared, { names: { channels: ['a'], patterns }, options: {}, hasHandler: false }, progress)
+  const first = createSource([])
+  let state = first.initial
+  const render = (next: typeof state): void => {
+    state = next
+  }
+  const closeFirst = first.open(render)
+  await until('the hook has loaded', () => !state.isLoading)
+  await backend.publish('a', {})
+  await until('the hook shows the message', () => state.messages.length === 1)
+  closeFirst()
+
+  t.teardown(createSource(['a*']).open(render))
+  await until('the hook shows an error', () => state.error)
+  t.match(state.error, { code: 'forbidden', channels: ['a*'] })
+  t.equal(state.messages.length, 1)
 })
 
 test('adding a forbidden channel costs the others no message', async (t) => {
