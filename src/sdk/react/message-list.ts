@@ -1,5 +1,6 @@
 // `MessageList`: the messages that `useSubscription` shows. It has no clock, and is given the time in milliseconds.
 import type { Message } from '../client/public.js'
+import { mergeChannels, splitByChannel } from './names.js'
 
 export interface ListOptions {
   /** How many messages the list holds. Beyond that, it drops the oldest, ephemeral ones first. Default: 1,000. */
@@ -7,6 +8,7 @@ export interface ListOptions {
   /**
    * Keeps only the newest message of each `channel`, as for metrics, or of each `sender`, as for cursors. A message
    * takes the place of the one that it replaces. Messages have a sender if the publisher's token has `"sender": true`.
+   * With `channel`, a message to several channels is listed once for each, so use `channel` as the key of a row.
    */
   readonly latestBy?: 'channel' | 'sender' | undefined
   /** Drops a message this many milliseconds after it has arrived. Default: never. */
@@ -36,9 +38,18 @@ export class MessageList {
   }
 
   add(message: Message, nowMs: number): void {
+    const entries = this.options.latestBy === 'channel' ? splitByChannel(message) : [message]
+    for (const entry of entries) this.#put(entry, nowMs)
+  }
+
+  #put(message: Message, nowMs: number): void {
     const { limit = defaultLimit } = this.options
     const key = this.#getKey(message)
-    this.#messages.set(key, message)
+    const previous = this.#messages.get(key)
+    // The replay of an added channel repeats a message that was also published to a channel that stays. The entry must
+    // keep both names, or it would leave the list together with the added channel.
+    const isRepeated = previous?.id === message.id && !message.ephemeral
+    this.#messages.set(key, isRepeated ? mergeChannels(previous, message) : message)
     this.#arrivals.delete(key)
     this.#arrivals.set(key, nowMs)
     if (message.ephemeral) this.#ephemeralKeys.add(key)

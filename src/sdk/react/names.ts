@@ -67,3 +67,16 @@ export const narrowMessage = (message: Message, matches: (channel: string) => bo
   if (channels.length === before.length) return message
   return { ...fields, channel, ...(channels.length > 1 && { channels }) }
 }
+
+/** Returns a message as the subscription to each one of its channels would have received it. */
+export const splitByChannel = (message: Message): readonly Message[] => {
+  if (!message.channels) return [message]
+  const { channels, ...fields } = message
+  return channels.map((channel) => ({ ...fields, channel }))
+}
+
+/** Combines two deliveries of one message, which subscriptions to different channels have received. */
+export const mergeChannels = (first: Message, second: Message): Message => {
+  const channels = [...new Set([first, second].flatMap((message) => message.channels ?? message.channel))]
+  return channels.length > 1 ? { ...first, channels } : first
+}

@@ -64,6 +64,37 @@ test('a hook that has started at a cursor resumes there without `from`', async (
   t.equal(hook.texts, 'missed')
 })
 
+test('a message to two channels stays while either of them is in the target', async (t) => {
+  const { bus, createHook } = await start(t)
+  await bus.publish(['a', 'b'], { text: 'both' })
+  await bus.publish('a', { text: 'one' })
+  for (const [last, expected] of [
+    ['a', 'both,one'],
+    ['b', 'both'],
+  ] as const) {
+    const hook = createHook()
+    await hook.show(['a'], { from: 'last:50' })
+    await hook.show(['a', 'b'], { from: 'last:50' })
+    t.equal(hook.texts, 'both,one', 'the replay of the added channel does not repeat it')
+    await hook.show([last], { from: 'last:50' })
+    t.equal(hook.texts, expected)
+  }
+})
+
+test('a message to two channels is the latest value of each', async (t) => {
+  const { bus, createHook } = await start(t)
+  const options = { from: 'last', latestBy: 'channel' } as const
+  const [early, late] = [createHook(), createHook()]
+  await early.show(['a', 'b'], options)
+  await bus.publish('a', { text: 'a1' })
+  await bus.publish('b', { text: 'b1' })
+  await bus.publish(['a', 'b'], { text: 'both' })
+  await bus.publish('a', { text: 'a2' })
+  await until('the hook has the last message', () => early.texts.includes('a2'))
+  await late.show(['a', 'b'], options)
+  t.strictSame([early.texts, late.texts], ['a2,both', 'a2,both'])
+})
+
 test('a change of the target keeps the order of the latest values', async (t) => {
   const { bus, createHook } = await start(t)
   const hook = createHook()

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import type { Message } from '../../../../src/sdk/client/public.js'
 import { type ListOptions, MessageList } from '../../../../src/sdk/react/message-list.js'
 
 /** Adds one message for each name, a millisecond apart. The name's first letter is its sender. */
@@ -32,6 +33,27 @@ test('a message expires by its own time of arrival', (t) => {
   t.strictSame(idsOf(list), ['a2'])
   list.expire(12)
   t.strictSame([idsOf(list), list.expiresAt], [[], Number.POSITIVE_INFINITY])
+  t.end()
+})
+
+test('a message that arrives again is held once, with the channels of both arrivals', (t) => {
+  for (const options of [{}, { latestBy: 'sender' }] as const) {
+    const list = listOf(options, ['a1'])
+    const [message] = list.toArray() as [Message]
+    list.add(message, 1)
+    t.strictSame(list.toArray(), [message])
+    list.add({ ...message, channel: 'b', channels: ['b', 'c'] }, 2)
+    t.strictSame(list.toArray(), [{ ...message, channels: ['a', 'b', 'c'] }])
+  }
+  t.end()
+})
+
+test("an ephemeral message replaces its sender's previous one, although both have the same id", (t) => {
+  const list = new MessageList({ latestBy: 'sender' })
+  const stored = { type: 'message', channel: 'a', id: 'a1', late: false, sender: 'ann' } as const
+  list.add({ ...stored, message: { message_id: '', n: 1 } }, 1)
+  list.add({ ...stored, ephemeral: true, message: { message_id: '', n: 2 } }, 2)
+  t.match(list.toArray(), [{ message: { n: 2 } }])
   t.end()
 })
 
