@@ -1,6 +1,6 @@
 // Starts the load generator processes, and defines the IPC messages between them and `carillon bench`.
 
-import { createDeferred } from '../src/sdk/client/subscription.js'
+import { createDeferred } from '../src/sdk/client/deferred.js'
 import { resolveInDist } from '../src/server/runtime/package-files.js'
 import { SupervisedProcess } from '../src/server/runtime/supervised-process.js'
 import { CommandError } from '../src/tools/cli/terminal.js'

@@ -60,9 +60,13 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   const { id, bus = provided?.bus, api, throttle } = options
   if (!bus) throw new TypeError('useCarillonChat needs a CarillonProvider above it, or a client as its option bus')
 
+  const userKnown = bus === provided?.bus ? provided.userKnown : undefined
   const [, render] = useReducer((count: number) => count + 1, 0)
   // biome-ignore lint/correctness/useExhaustiveDependencies: only another chat, client or route needs a new chat object
-  const { chat, transport, latest, load } = useMemo(() => createChat(bus, options, render), [id, bus, api])
+  const { chat, transport, latest, load } = useMemo(
+    () => createChat(options, { bus, userKnown, render }),
+    [id, bus, api],
+  )
   useLayoutEffect(() => {
     latest.current = options
   })
@@ -73,14 +77,21 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   return { ...helpers, stop: transport.stop, isLoading: !load.hasEnded }
 }
 
+/** What a chat needs of its component. */
+interface Surroundings {
+  readonly bus: Bus
+  /** Undefined if the chat has a client of its own, and so does not depend on the provider's user. */
+  readonly userKnown: Promise<void> | undefined
+  render(): void
+}
+
 /**
  * Creates a chat that calls the callbacks in `latest`. Each chat has its own `latest`, because a chat may still be
  * finishing its turn when the component already shows another one.
  */
 const createChat = <Message extends UIMessage>(
-  bus: Bus,
   options: UseCarillonChatOptions<Message>,
-  render: () => void,
+  { bus, userKnown, render }: Surroundings,
 ) => {
   const { bus: _bus, api, fetch: _fetch, onUnsent: _onUnsent, throttle: _throttle, ...init } = options
   const latest = { current: options }
@@ -88,7 +99,12 @@ const createChat = <Message extends UIMessage>(
   const transport = new CarillonChatTransport<Message>({
     bus,
     api,
-    fetch: (url, request) => (latest.current.fetch ?? globalThis.fetch)(url, request),
+    async fetch(url, request) {
+      // Until the user is known, the application's `fetch` may lack the credentials, and the route would refuse it.
+      await userKnown
+      const send = latest.current.fetch ?? globalThis.fetch
+      return await send(url, request)
+    },
     onUnsent: (message) => latest.current.onUnsent?.(message),
     onLoadEnd() {
       load.hasEnded = true

@@ -2,7 +2,8 @@
 // send events, but the names of the currently occupied channels or online users. The watcher derives events by
 // comparing those names with the names that it already knows, and so cannot miss a change.
 import type { CarillonError } from './core/errors.js'
-import { createDeferred, type Owner, type SubscribeOptions } from './subscription.js'
+import { createDeferred } from './deferred.js'
+import type { Owner, SubscribeOptions } from './subscription.js'
 
 /** The names to look up: at most 1,000 in total. */
 export interface OccupancyQuery {

@@ -3,7 +3,8 @@
 import { ClosedError } from './core/errors.js'
 import type { BusEvent, Content } from './core/event.js'
 import { encodeMessage, type PublishOptions, type Receipt } from './core/outbox.js'
-import { createDeferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
+import { createDeferred } from './deferred.js'
+import type { Handler, Owner, SubscribeOptions, Subscription } from './subscription.js'
 
 /** A member of a presence room. All connections that join with the same `id` count as one member. */
 export interface Member<Info = Content> {

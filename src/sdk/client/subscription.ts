@@ -7,6 +7,7 @@ import type { BusEvent } from './core/event.js'
 import { getErrorMessage } from './core/failure.js'
 import type { ClientInput } from './core/machine.js'
 import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/multiplexer-entry.js'
+import { createDeferred } from './deferred.js'
 
 // The Hermes engine lacks this symbol, without which no loop can read a subscription. Expo defines it in the same way.
 if (!Symbol.asyncIterator) Reflect.set(Symbol, 'asyncIterator', Symbol.for('Symbol.asyncIterator'))
@@ -414,20 +415,4 @@ const bindContext = (work: () => void): (() => void) => {
   if (!runtime?.versions?.node) return work
   const asyncHooks = runtime.getBuiltinModule?.('node:async_hooks')
   return asyncHooks?.AsyncResource.bind(work) ?? work
-}
-
-/**
- * Creates a promise and the function that settles it. A rejection that nobody awaits does not count as unhandled,
- * because callers also report the error to `onError`.
- */
-export const createDeferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
-  let settle = (_error?: unknown): void => {}
-  const promise = new Promise<void>((resolve, reject) => {
-    settle = (error) => {
-      if (error) reject(error)
-      else resolve()
-    }
-  })
-  promise.catch(() => {})
-  return { promise, settle }
 }

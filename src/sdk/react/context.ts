@@ -19,6 +19,8 @@ export interface Provided extends Shared {
   readonly user: string | undefined
   /** True until the provider knows who the user is. */
   readonly isUserLoading: boolean
+  /** Resolves when `isUserLoading` has become false, and the components have been rendered with the user. */
+  readonly userKnown: Promise<void>
   /** The client that the application has passed to the provider, if any. Another one may belong to another tenant. */
   readonly givenBus: Bus | undefined
 }

@@ -1,5 +1,6 @@
 // `CarillonProvider`, which owns one client for each signed-in user.
 import { createElement, type ReactElement, type ReactNode, useInsertionEffect, useMemo, useState } from 'react'
+import { createDeferred } from '../client/deferred.js'
 import type { Bus } from '../client/public.js'
 import type { Channels } from './channels.js'
 import { CarillonContext, type Provided } from './context.js'
@@ -83,8 +84,21 @@ interface InnerProps extends Pick<Provided, 'user' | 'isUserLoading'> {
 const Provide = (props: InnerProps & Pick<Provided, 'bus' | 'givenBus' | 'report'>): ReactElement => {
   const { user, isUserLoading, bus, givenBus, report, children } = props
   const shared = useMemo(() => ({ bus, report, feeds: new Feeds(bus), rooms: new Rooms(bus) }), [bus, report])
-  const value = useMemo(() => ({ ...shared, user, isUserLoading, givenBus }), [shared, user, isUserLoading, givenBus])
+  const userKnown = useUserKnown(isUserLoading)
+  const value = useMemo(
+    () => ({ ...shared, user, isUserLoading, userKnown, givenBus }),
+    [shared, user, isUserLoading, userKnown, givenBus],
+  )
   return createElement(CarillonContext.Provider, { value }, children)
+}
+
+/** Returns a promise that resolves after the first rendering in which the user is known. */
+const useUserKnown = (isUserLoading: boolean): Promise<void> => {
+  const [{ promise, settle }] = useState(createDeferred)
+  useInsertionEffect(() => {
+    if (!isUserLoading) settle()
+  })
+  return promise
 }
 
 const ProvideSession = (props: InnerProps & { readonly options: SessionOptions }): ReactElement => {

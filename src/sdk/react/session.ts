@@ -3,6 +3,7 @@
 // The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
 import { connect } from 'carillon/client'
 import { decodeClaims } from '../client/core/claims.js'
+import { createDeferred } from '../client/deferred.js'
 import { withTimeout } from '../client/portable.js'
 import type { Bus, CarillonError, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
 
@@ -34,11 +35,8 @@ export class Session {
   #isClosed = false
   #isSignedOut = false
   #user: string | undefined
-  #onUserKnown = (): void => {}
   /** Resolves at the first call of `setUser`. Until then, the session could not tell whose token it has got. */
-  readonly #userKnown = new Promise<void>((resolve) => {
-    this.#onUserKnown = resolve
-  })
+  readonly #userKnown = createDeferred()
 
   /**
    * Returns a text that changes with each option that needs a new client. A session reads the others when it uses them.
@@ -64,7 +62,7 @@ export class Session {
   /** Lets the session request tokens. It serves one user, so each call has the same id. */
   setUser(user: string | undefined): void {
     this.#user = user
-    this.#onUserKnown()
+    this.#userKnown.settle()
   }
 
   close(): void {
@@ -78,7 +76,7 @@ export class Session {
    * if the user signs in again, also in another tab.
    */
   async #getToken(request: TokenRequest): Promise<TokenResponse> {
-    await this.#userKnown
+    await this.#userKnown.promise
     const token = this.#isClosed ? undefined : await this.#requestToken(request)
     // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
     if (this.#isClosed) return new Promise(() => {})

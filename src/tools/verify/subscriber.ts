@@ -1,7 +1,7 @@
 // The subscribers of `carillon verify`, which move between nodes and transports and record all that they receive.
 
 import type { Message } from '../../sdk/client/core/event.js'
-import { createDeferred } from '../../sdk/client/subscription.js'
+import { createDeferred } from '../../sdk/client/deferred.js'
 import { messageOf } from '../../server/runtime/error-message.js'
 import type { ReadStart } from './checker/history.js'
 import { computeChecksum, nameFinalMessage, sleep, type VerifiedNode } from './context.js'

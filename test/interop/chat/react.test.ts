@@ -1,7 +1,7 @@
-// The React hook in Chromium, in a component whose chat id changes while a request is on its way.
+// The React hook in Chromium: its chat id changes while a request is on its way, or its user is not known yet.
 import { build } from 'esbuild'
-import { test } from 'tap'
-import { createChatRoute } from '../../../src/sdk/ai-sdk/index.js'
+import { type Test, test } from 'tap'
+import { type ChatRoute, createChatRoute } from '../../../src/sdk/ai-sdk/index.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
@@ -29,6 +29,43 @@ const app = (url: string): string => `
   }
   createRoot(document.querySelector('main')).render(<App />)`
 
+const appWithLogin = (url: string): string => `
+  import { useCarillonChat } from 'carillon/ai-sdk/react'
+  import { CarillonProvider } from 'carillon/react'
+  import { StrictMode, useState } from 'react'
+  import { createRoot } from 'react-dom/client'
+
+  window.senders = []
+  function Chat({ user }) {
+    const fetchAsUser = (url, init) => {
+      senders.push(user ?? 'nobody')
+      return fetch(url, init)
+    }
+    const { sendMessage, messages, status } = useCarillonChat({ id: 'first', fetch: fetchAsUser })
+    return <>
+      <button id="send" onClick={() => sendMessage({ text: 'Hello' })}>Send</button>
+      <p>{status} {messages.length}</p>
+    </>
+  }
+  function App() {
+    const [user, setUser] = useState()
+    return <CarillonProvider servers={['${url}']} user={user} isUserLoading={!user}>
+      <button id="login" onClick={() => setUser('ann')}>Log in</button>
+      <Chat user={user} />
+    </CarillonProvider>
+  }
+  createRoot(document.querySelector('main')).render(<StrictMode><App /></StrictMode>)`
+
+const openApp = async (t: Test, contents: string, route: ChatRoute) => {
+  const stdin = { contents, loader: 'tsx', resolveDir: projectWith(t, {}) } as const
+  const options = { stdin, bundle: true, write: false, preserveSymlinks: true, jsx: 'automatic' } as const
+  const { outputFiles } = await build({ ...options, tsconfigRaw: {} })
+  const origin = await serveApp(t, route, { '/app.js': outputFiles[0]?.text ?? '' })
+  const page = await openPage(t, await launch(t))
+  await page.goto(`${origin}/app`)
+  return page
+}
+
 test('a chat that is no longer shown calls its own callbacks, and the next chat says when it is loading', async (t) => {
   const node = await startNode(t, { corsOrigin: ['*'] })
   let refuse: (() => void) | undefined
@@ -47,14 +84,8 @@ test('a chat that is no longer shown calls its own callbacks, and the next chat 
     respond: () => new ReadableStream(),
   })
 
-  const stdin = { contents: app(node.url), loader: 'tsx', resolveDir: projectWith(t, {}) } as const
-  const options = { stdin, bundle: true, write: false, preserveSymlinks: true, jsx: 'automatic' } as const
-  const { outputFiles } = await build({ ...options, tsconfigRaw: {} })
-  const origin = await serveApp(t, route, { '/app.js': outputFiles[0]?.text ?? '' })
-
-  const page = await openPage(t, await launch(t))
+  const page = await openApp(t, app(node.url), route)
   const outputs = () => page.locator('output').allTextContents()
-  await page.goto(`${origin}/app`)
   await page.click('#send')
   await until('the route has the question', () => refuse !== undefined)
   await becomes(() => page.textContent('p'), 'loaded')
@@ -65,4 +96,19 @@ test('a chat that is no longer shown calls its own callbacks, and the next chat 
   await becomes(() => page.textContent('p'), 'loaded')
   refuse?.()
   await t.resolves(becomes(outputs, ['second', 'first']))
+})
+
+test('a chat neither loads nor sends before the provider knows the user, and then does both', async (t) => {
+  const node = await startNode(t, { corsOrigin: ['*'] })
+  const respond = () => ReadableStream.from([{ type: 'data-answer', data: 42 } as const])
+  const route = createChatRoute({ bus: connectTo(t, node.url), ...storeIn(new Map()), respond })
+  const page = await openApp(t, appWithLogin(node.url), route)
+
+  await page.click('#send')
+  await becomes(() => page.textContent('p'), 'submitted 1')
+  t.strictSame(await page.evaluate('senders'), [])
+
+  await page.click('#login')
+  await becomes(() => page.textContent('p'), 'ready 2')
+  t.strictSame(await page.evaluate('[...new Set(senders)]'), ['ann'])
 })

@@ -1,7 +1,7 @@
 // What a port does with the identity of a request: who is charged, who may act as a member, and how a refusal is
 // reported.
 import { type Test, test } from 'tap'
-import { createDeferred } from '../../../../src/sdk/client/subscription.js'
+import { createDeferred } from '../../../../src/sdk/client/deferred.js'
 import { attachIdentity, invalidToken } from '../../../../src/server/auth/bearer.js'
 import { secretKeys } from '../../../../src/server/auth/keys.js'
 import { signToken } from '../../../../src/server/auth/sign-token.js'
