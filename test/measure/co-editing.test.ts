@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { transformSync } from 'esbuild'
 import tap, { test } from 'tap'
+import { readProcess } from '../../bench/usage.js'
 import { signToken } from '../../src/index.js'
 import { connect } from '../../src/sdk/client/index.js'
 import { createBackend, createProject, languages, printed } from '../interop/docs/co-editing-backend.js'
@@ -110,7 +111,8 @@ const readCounters = async () => {
   const sessions = await db.query("SELECT pid FROM pg_stat_activity WHERE backend_type <> 'autovacuum worker'")
   const versions = await db.query('SELECT coalesce(sum(version), 0)::int AS updates FROM doc_versions')
   return {
-    backend: cpuMsOf(backend.pid()),
+    // The Python backend has worker processes.
+    backend: readProcess(backend.pid())?.cpuMs ?? Number.NaN,
     PostgreSQL: sum(sessions.rows.map(({ pid }) => pid)),
     nodes: sum(cluster.nodes.map(({ pid }) => pid)),
     typists: cpuMsOf(process.pid),

@@ -1,4 +1,4 @@
-// Runs the backends of docs/guides/co-editing.md as processes. A file in the project makes their publishes fail.
+// Runs the backends of docs/guides/co-editing.md as processes. A file in the project injects a fault.
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -41,7 +41,19 @@ const javaScriptFiles = {
 }
 
 const pythonFiles = {
-  'updates.py': printed('import pycrdt'),
+  'updates.py': printed('APIRouter'),
+  'crdt.py': `import faulty_pycrdt\n${printed('import pycrdt')}`,
+  'faulty_pycrdt.py': `import os, signal
+import pycrdt
+def add_fault(owner, name):
+    original = getattr(owner, name)
+    def call(*args):
+        if os.path.exists(os.environ["FAULTS"] + "/" + name):
+            os.kill(os.getpid(), signal.SIGKILL)
+        return original(*args)
+    setattr(owner, name, call)
+add_fault(pycrdt, "get_state")
+add_fault(pycrdt.Doc, "apply_update")`,
   'members.py': `from backend import db
 def find_memberships(user, ids):
     with db.connection() as connection:
@@ -64,7 +76,8 @@ bus = FaultyClient(os.environ["SERVERS"].split(","), token=os.environ["API_KEY"]
 from updates import updates
 app = fastapi.FastAPI()
 app.include_router(updates)
-uvicorn.run(app, host="${host}", port=int(os.environ["PORT"]), access_log=False)`,
+if __name__ == "__main__":
+    uvicorn.run(app, host="${host}", port=int(os.environ["PORT"]), access_log=False)`,
 }
 
 /** Makes a project with both backends and these files. */
@@ -77,6 +90,9 @@ export const createProject = (t: Test, files: { readonly [name: string]: string 
 export const languages = ['JavaScript', 'Python'] as const
 
 export type Language = (typeof languages)[number]
+
+/** With `crash` or `fail`, each publish does so. With a function of pycrdt, each call of it kills its process. */
+type Fault = 'crash' | 'fail' | 'get_state' | 'apply_update'
 
 /** Returns a backend that is not running yet. It keeps its port when it restarts. */
 export const createBackend = async (folder: string, { site, cluster, databaseUrl }: Services) => {
@@ -105,8 +121,8 @@ export const createBackend = async (folder: string, { site, cluster, databaseUrl
       service = await site.start({ name: 'backend', file, args: [join(folder, script)], env }, port)
     },
 
-    /** While `during` runs, each publish crashes the backend or fails. */
-    async withFault(fault: 'crash' | 'fail', during: () => Promise<unknown>): Promise<void> {
+    /** Injects a fault while `during` runs. */
+    async withFault(fault: Fault, during: () => Promise<unknown>): Promise<void> {
       const path = join(folder, fault)
       writeFileSync(path, '')
       await during().finally(() => rmSync(path))

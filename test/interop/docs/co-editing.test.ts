@@ -187,6 +187,35 @@ for (const language of languages) {
   })
 }
 
+test('a crash of pycrdt fails only its own request', async (t) => {
+  await backend.restart('Python')
+  const { id, call, measure } = createDocument(t)
+  await setRole('ann', id, 'editor')
+  const save = () => call('ann', 'PATCH', emptyUpdate)
+
+  await backend.withFault('get_state', async () => t.equal(await save(), 500))
+  t.equal((await measure()).rows, 0, 'an update that was not checked is not stored')
+  t.equal(await save(), 204)
+
+  await db.query('UPDATE doc_versions SET version = 499 WHERE doc_id = $1', [id])
+  await backend.withFault('apply_update', async () => t.equal(await save(), 500))
+  t.equal((await measure()).rows, 2, 'a failed compaction removes nothing')
+  t.equal(await save(), 204)
+})
+
+test('a document that cannot be loaded says so, and hides its editor until it can', async (t) => {
+  await backend.restart('JavaScript')
+  const page = await createDocument(t).join('ann')
+  await backend.kill()
+  await page.reload()
+  await showsStatus(page, 'Cannot load. Retrying…')
+  t.notOk(await page.isVisible('.cm-content'))
+
+  await backend.restart('JavaScript')
+  await showsStatus(page, 'Saved')
+  t.ok(await page.isVisible('.cm-content'))
+})
+
 test('the editor', async (t) => {
   await backend.restart('JavaScript')
   const { id, join, measure } = createDocument(t)
