@@ -124,6 +124,29 @@ test('each user sees the cursors of the others', async (t) => {
     await viewer.close()
   })
 
+  await t.test(
+    'a position that is no number is ignored, and one outside the board does not resize the page',
+    async (t) => {
+      const connectAs = (sub: string) =>
+        clientAt(t, { name: '', url: cluster.urls[0] ?? '', transport: 'ws' }, { ...claims, sub })
+      const [eve, far] = [connectAs('eve'), connectAs('far')]
+      const measurePage = () => pages.ann.evaluate<number>('document.documentElement.scrollWidth')
+      const width = await measurePage()
+      // On a busy machine, a cursor can be gone before the test has looked.
+      for (const page of [pages.bo, pages.ann]) {
+        const cursors = await until('the second position is shown', async () => {
+          await eve.publish('board:7:cursors', { x: 'left', y: 1 })
+          await far.publish('board:7:cursors', { x: 9000, y: 1 })
+          const shown = await readCursors(page)
+          return shown.includes('far') ? shown : undefined
+        })
+        t.notMatch(cursors, 'eve')
+      }
+      t.equal(await measurePage(), width)
+      await haveNoCursors()
+    },
+  )
+
   await t.test('while a node is down', async (t) => {
     await cluster.nodes[0]?.kill()
     await t.resolves(bothMove(200))
