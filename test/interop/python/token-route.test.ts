@@ -7,10 +7,7 @@ import { runCases, startSite } from './python.js'
 
 const printed = (text: string): string => blockWith('docs/guides/channels-and-permissions.md', text)
 
-const permissions = `import views
-async def authorize(user, channels):
-    return views.authorize(user, channels)
-def current_user_id(user: int = None):
+const permissions = `def current_user_id(user: int = None):
     return user`
 
 test('the token route for Python', async (t) => {
