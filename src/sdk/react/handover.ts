@@ -37,9 +37,10 @@ export const prepareHandover = async (
   const repeated = new Set(later.messages.map(identifyMessage))
   // An added pattern may cover a channel that stays.
   const isStaying = createMatcher(position.names)
-  const isNew = (message: Message): boolean =>
-    !repeated.has(identifyMessage(message)) && !narrowMessage(message, isStaying)
-  const events = [...listEvents({ ...replay, messages: replay.messages.filter(isNew) }), ...listEvents(missed)]
+  const messages = replay.messages
+    .filter((message) => !repeated.has(identifyMessage(message)))
+    .flatMap((message) => narrowMessage(message, (channel) => !isStaying(channel)) ?? [])
+  const events = [...listEvents({ ...replay, messages }), ...listEvents(missed)]
   return { events, cursor }
 }
 

@@ -38,8 +38,11 @@ export class MessageList {
   }
 
   add(message: Message, nowMs: number): void {
-    const entries = this.options.latestBy === 'channel' ? splitByChannel(message) : [message]
-    for (const entry of entries) this.#put(entry, nowMs)
+    for (const entry of this.#toEntries(message)) this.#put(entry, nowMs)
+  }
+
+  #toEntries(message: Message): readonly Message[] {
+    return this.options.latestBy === 'channel' ? splitByChannel(message) : [message]
   }
 
   #put(message: Message, nowMs: number): void {
@@ -48,8 +51,13 @@ export class MessageList {
     const previous = this.#messages.get(key)
     // The replay of an added channel repeats a message that was also published to a channel that stays. The entry must
     // keep both names, or it would leave the list together with the added channel.
-    const isRepeated = previous?.id === message.id && !message.ephemeral
-    this.#messages.set(key, isRepeated ? mergeChannels(previous, message) : message)
+    const isRepeated = previous?.id === message.id && !previous.ephemeral && !message.ephemeral
+    if (isRepeated) {
+      this.#messages.set(key, mergeChannels(previous, message))
+      return
+    }
+
+    this.#messages.set(key, message)
     this.#arrivals.delete(key)
     this.#arrivals.set(key, nowMs)
     if (message.ephemeral) this.#ephemeralKeys.add(key)
@@ -72,7 +80,8 @@ export class MessageList {
       if (message) list.add(message, arrivalMs)
     }
     // Then restore the order in which they were shown. Otherwise the rows of a dashboard would change places.
-    for (const message of narrowed.values()) if (message) list.#moveToEnd(message)
+    const shown = [...narrowed.values()].flatMap((message) => (message ? list.#toEntries(message) : []))
+    for (const entry of shown) list.#moveToEnd(entry)
     return list
   }
 
@@ -88,12 +97,13 @@ export class MessageList {
     return latestBy === 'id' && message.ephemeral ? message : message[latestBy]
   }
 
-  /** Shows a message last, if the list holds it. */
-  #moveToEnd(message: Message): void {
-    const key = this.#getKey(message)
-    if (this.#messages.get(key) !== message) return
+  /** Shows an entry last, if the list holds it. The payload identifies it, because splitting and merging copy the rest. */
+  #moveToEnd(entry: Message): void {
+    const key = this.#getKey(entry)
+    const held = this.#messages.get(key)
+    if (held?.message !== entry.message) return
     this.#messages.delete(key)
-    this.#messages.set(key, message)
+    this.#messages.set(key, held)
   }
 
   #dropOldest(among: { keys(): Iterable<unknown> }): void {

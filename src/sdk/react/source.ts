@@ -47,7 +47,7 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   #isRetryPending = false
   /** True once a node has accepted the hook's subscription, or some of its channels before they changed. */
   protected wasServed = false
-  /** What the source subscribes to: the hook's target, except what the latest attempt was refused. */
+  /** What the source subscribes to: the hook's target, except what the user was refused since the latest retry. */
   protected target: Names | undefined
   #render: ((state: State) => void) | undefined
 
@@ -99,6 +99,7 @@ export abstract class Source<State extends SourceState, Callbacks = object> {
   protected dropRemoved(_error: RefusedError, _rest: Names): void {}
 
   protected onRemoved(error: RefusedError, rest: Names): void {
+    this.target = rest
     this.dropRemoved(error, rest)
     this.#runPendingRetry()
   }

@@ -118,6 +118,33 @@ test('a listed channel keeps its messages when the user loses a pattern that cov
   t.strictSame(listShown(), ['b'], 'the lost pattern does not keep them')
 })
 
+test('a hook that has lost a pattern, and then its last channel, shows nothing', async (t) => {
+  const { shared, backend, patterns, remove } = await start(t)
+  patterns.add('a*')
+  const args = { names: { channels: ['a'], patterns: ['a*'] }, options: {}, hasHandler: false }
+  const source = new SubscriptionSource(shared, args, new Progress())
+  let state = source.initial
+  const states = [state]
+  t.teardown(
+    source.open((next) => {
+      state = next
+      // React renders only the last of the states that are set together.
+      queueMicrotask(() => states.push(state))
+    }),
+  )
+  await until('the hook has loaded', () => !state.isLoading)
+  await backend.publish('a', {})
+  await until('the hook shows the message', () => state.messages.length === 1)
+
+  patterns.clear()
+  await remove('a1')
+  const first = await until('the hook has lost the pattern', () => state.error)
+  await remove('a')
+  const next = await until('the hook has lost the channel', () => states.find(({ error }) => error && error !== first))
+  t.match(next.error, { code: 'forbidden', channels: ['a'] })
+  t.strictSame(next.messages, [], 'already in the rendering that reports it')
+})
+
 test('adding a forbidden pattern keeps the messages of a listed channel that it covers', async (t) => {
   const { shared, backend } = await start(t)
   const progress = new Progress()

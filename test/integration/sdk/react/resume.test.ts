@@ -3,6 +3,7 @@ import { connect } from 'carillon/client'
 import { type Test, test } from 'tap'
 import type { Bus } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
+import { parseTarget } from '../../../../src/sdk/react/names.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import type { UseSubscriptionOptions } from '../../../../src/sdk/react/subscription.js'
 import { Progress, SubscriptionSource } from '../../../../src/sdk/react/subscription-source.js'
@@ -22,8 +23,8 @@ const start = async (t: Test) => {
     const hook = {
       texts: '',
       hide: (): void => {},
-      show: async (channels: string[], options: UseSubscriptionOptions = {}): Promise<void> => {
-        const args = { names: { channels, patterns: [] }, options, hasHandler: false }
+      show: async (target: string[] | { patterns: string }, options: UseSubscriptionOptions = {}): Promise<void> => {
+        const args = { names: parseTarget(target), options, hasHandler: false }
         let isLoading = true
         hook.hide()
         hook.hide = new SubscriptionSource(shared, args, progress).open((state) => {
@@ -93,6 +94,18 @@ test('a message to two channels is the latest value of each', async (t) => {
   await until('the hook has the last message', () => early.texts.includes('a2'))
   await late.show(['a', 'b'], options)
   t.strictSame([early.texts, late.texts], ['a2,both', 'a2,both'])
+})
+
+test("an added pattern replays a message for its other channels, also if one of the message's channels stays", async (t) => {
+  const { bus, createHook } = await start(t)
+  await bus.publish('x:b', { text: 'old' })
+  await bus.publish(['x:a', 'x:b'], { text: 'both' })
+  for (const from of ['last', 'last:50']) {
+    const hook = createHook()
+    await hook.show(['x:a'], { from, latestBy: 'channel' })
+    await hook.show({ patterns: 'x:*' }, { from, latestBy: 'channel' })
+    t.equal(hook.texts, 'both,both', from)
+  }
 })
 
 test('a change of the target keeps the order of the latest values', async (t) => {

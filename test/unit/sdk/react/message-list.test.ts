@@ -48,12 +48,33 @@ test('a message that arrives again is held once, with the channels of both arriv
   t.end()
 })
 
-test("an ephemeral message replaces its sender's previous one, although both have the same id", (t) => {
-  const list = new MessageList({ latestBy: 'sender' })
-  const stored = { type: 'message', channel: 'a', id: 'a1', late: false, sender: 'ann' } as const
-  list.add({ ...stored, message: { message_id: '', n: 1 } }, 1)
-  list.add({ ...stored, ephemeral: true, message: { message_id: '', n: 2 } }, 2)
-  t.match(list.toArray(), [{ message: { n: 2 } }])
+test('a message that arrives again is as old as its first arrival', (t) => {
+  t.strictSame(idsOf(listOf({ limit: 2 }, ['a1', 'a2', 'a1', 'a3'])), ['a2', 'a3'])
+  t.end()
+})
+
+test('an ephemeral message and a stored one are never merged, although they have the same id', (t) => {
+  const [stored] = listOf({}, ['a1']).toArray() as [Message]
+  const ephemeral: Message = { ...stored, channel: 'b', ephemeral: true }
+  for (const messages of [
+    [stored, ephemeral],
+    [ephemeral, stored],
+  ]) {
+    const list = new MessageList({ latestBy: 'sender' })
+    for (const message of messages) list.add(message, 1)
+    t.strictSame(list.toArray(), messages.slice(1))
+  }
+  t.end()
+})
+
+test('a change of latestBy keeps the order, also of a message to several channels', (t) => {
+  const [first, second] = listOf({}, ['a1', 'a2']).toArray() as [Message, Message]
+  const list = new MessageList({})
+  list.add(first, 1)
+  list.add({ ...second, channel: 'b', channels: ['b', 'c'] }, 2)
+  const latest = list.copy({ latestBy: 'channel' }, (message) => message)
+  t.strictSame(idsOf(latest), ['a1', 'a2', 'a2'])
+  t.strictSame(latest.copy({}, (message) => message).toArray(), list.toArray())
   t.end()
 })
 
