@@ -292,7 +292,9 @@ const findDefect = (result: BenchResult): string | undefined => {
   const { settings, runs } = result
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, duplicated or reordered'
   if (hasCrash(result)) return 'a node or a worker crashed. Check its output above, and the system log.'
-  if (selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted')))
+  const hasMissed = selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted'))
+  if (hasMissed && settings.workload === 'rooms') return 'ephemeral messages were dropped. Lower the rate.'
+  if (hasMissed)
     return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
   if (selectRows(result).some((steps) => steps.some(({ latency }) => !latency)))
     return 'no message reached a subscriber during a step. Raise --rate or --subscribers, or lower --channels.'

@@ -96,6 +96,14 @@ test('messages that were evicted are not called lost', async (t) => {
   t.match(stderr, /--retention-count/)
 })
 
+test('ephemeral messages that were dropped are not blamed on retention', async (t) => {
+  const { url } = await startNode(t)
+  const dropper = await startDropper(t, url, (n) => n === 2)
+  const { code, stderr } = await run(['bench', 'rooms', '--server', dropper, '--rate', '20', ...brief])
+  t.equal(code, 1)
+  t.match(unwrap(stderr), 'ephemeral messages were dropped. Lower the rate.')
+})
+
 test('a node with access control needs credentials, and shows its metrics only to an admin', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
