@@ -43,13 +43,15 @@ const javaScriptFiles = {
 const pythonFiles = {
   'updates.py': printed('APIRouter'),
   'crdt.py': `import faulty_pycrdt\n${printed('import pycrdt')}`,
-  'faulty_pycrdt.py': `import os, signal
+  'faulty_pycrdt.py': `import os, signal, time
 import pycrdt
 def add_fault(owner, name):
     original = getattr(owner, name)
     def call(*args):
         if os.path.exists(os.environ["FAULTS"] + "/" + name):
             os.kill(os.getpid(), signal.SIGKILL)
+        if os.path.exists(os.environ["FAULTS"] + "/hang"):
+            time.sleep(300)
         return original(*args)
     setattr(owner, name, call)
 add_fault(pycrdt, "get_state")
@@ -91,8 +93,11 @@ export const languages = ['JavaScript', 'Python'] as const
 
 export type Language = (typeof languages)[number]
 
-/** With `crash` or `fail`, each publish does so. With a function of pycrdt, each call of it kills its process. */
-type Fault = 'crash' | 'fail' | 'get_state' | 'apply_update'
+/**
+ * With `crash` or `fail`, each publish does so. With a function of pycrdt, each call of it kills its process. With
+ * `hang`, those functions do not return.
+ */
+type Fault = 'crash' | 'fail' | 'get_state' | 'apply_update' | 'hang'
 
 /** Returns a backend that is not running yet. It keeps its port when it restarts. */
 export const createBackend = async (folder: string, { site, cluster, databaseUrl }: Services) => {

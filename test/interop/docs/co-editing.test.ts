@@ -187,13 +187,14 @@ for (const language of languages) {
   })
 }
 
-test('a crash of pycrdt fails only its own request', async (t) => {
+test('a crash or a hang of pycrdt fails only its own request', async (t) => {
   await backend.restart('Python')
   const { id, call, measure } = createDocument(t)
   await setRole('ann', id, 'editor')
   const save = () => call('ann', 'PATCH', emptyUpdate)
 
   await backend.withFault('get_state', async () => t.equal(await save(), 500))
+  await backend.withFault('hang', async () => t.equal(await save(), 500, 'the worker has a time limit'))
   t.equal((await measure()).rows, 0, 'an update that was not checked is not stored')
   t.equal(await save(), 204)
 
