@@ -173,7 +173,8 @@ const overloadByLibrary = async (t: Test): Promise<void> => {
 type Check = (t: Test) => Promise<void>
 
 const overloads: (readonly [title: string, check: Check])[] = [
-  // One node sustains 0.73 to 0.82. The rest goes to reading and answering the two thirds that it rejects.
+  // One node has sustained 0.73 to 0.82. The rest goes to reading and answering the two thirds that it rejects, so it
+  // misses these bounds on a machine with slow sockets. See "Measured limits" in src/server/http/README.md.
   ...Object.entries(targets).map(([name, start]): [string, Check] => [
     `goodput holds at three times the capacity: ${name}`,
     (t) => overload(t, start, 1, { goodput: 0.6, sustained: 0.7, recovery: 5 }),
