@@ -3,6 +3,7 @@ import { createContext, useCallback, useContext, useSyncExternalStore } from 're
 import type { Bus, CarillonError, ConnectionStatus } from '../client/public.js'
 import type { Channels } from './channels.js'
 import type { Feeds } from './feeds.js'
+import type { RecentLoads } from './loader.js'
 import type { Rooms } from './rooms.js'
 
 /** A client, and the subscriptions that the hooks share on it. */
@@ -10,6 +11,7 @@ export interface Shared {
   readonly bus: Bus
   readonly feeds: Feeds
   readonly rooms: Rooms
+  readonly recentLoads: RecentLoads
   /** Passes a background error to the application. */
   readonly report: (error: CarillonError) => void
 }

@@ -5,7 +5,7 @@ import { withTimeout } from '../client/portable.js'
 import type { BusEvent, CarillonError, RefusedError, SubscriptionStatus } from '../client/public.js'
 import type { Target } from './channels.js'
 import { type Shared, useProvided } from './context.js'
-import { Loader, type LoadHistory, loadLimits } from './loader.js'
+import { createLoadHistory, Loader, type LoadHistory, loadLimits } from './loader.js'
 import { type Names, parseTarget } from './names.js'
 import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
@@ -37,7 +37,7 @@ export interface LiveDataResult<Data> extends HookStatus {
  *
  * The hook sends one request at a time, and at most one in `intervalMs`. It loads:
  * - when the component mounts, and when the target or the URL changes. Such a change aborts the running request, and
- *   need not wait for `intervalMs`. Changes in quick succession cause one request a second;
+ *   need not wait for `intervalMs`. Changes or remounts in quick succession cause one request a second;
  * - once more when its subscription is established, unless it has joined that of another hook;
  * - after a message, within `jitterMs`;
  * - after a gap, or after more than 10 s without a connection, in which a publish may have failed. All tabs notice
@@ -61,7 +61,7 @@ export const useLiveData = <Data = unknown>(
   const provided = useProvided()
   checkOptions('useLiveData', options, ['fetch', 'intervalMs', 'jitterMs'])
   const names = parseTarget(target)
-  const [history] = useState<LoadHistory>({})
+  const [history] = useState(createLoadHistory)
   const identity = JSON.stringify([names, url])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
   const source = useMemo(() => new LiveDataSource<Data>(provided, { names, url }, history), [provided.bus, identity])
@@ -105,6 +105,10 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
     this.#endedBy = undefined
     this.#isEstablished = membership.position !== undefined
     this.#waitingSinceMs = undefined
+
+    const { recentLoads } = this.shared
+    recentLoads.restore(this.#url, this.history)
+    signal.addEventListener('abort', () => recentLoads.record(this.#url, this.history))
     const getIntervalMs = (): number => this.callbacks?.intervalMs ?? loadLimits.intervalMs
     this.#loader = new Loader({ load: () => this.#load(signal), getIntervalMs, history: this.history }, signal)
   }

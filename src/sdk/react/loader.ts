@@ -7,8 +7,8 @@ export const loadLimits = {
   intervalMs: 1000,
   jitterMs: 1000,
   /**
-   * The least time between the first requests for two URLs, or for two retries, unless `intervalMs` is shorter. A long
-   * `intervalMs` does not apply to those, because the user is waiting for their data.
+   * The least time between the first requests for two URLs, for two retries or for two mounts, unless `intervalMs` is
+   * shorter. A long `intervalMs` does not apply to those, because the user is waiting for their data.
    */
   restartMs: 1000,
   /** The least jitter after a gap or an outage, which all tabs notice together. */
@@ -24,7 +24,37 @@ export const loadLimits = {
 /** Outlives a `Loader`, so that `useLiveData` limits its requests even if its URL keeps changing. */
 export interface LoadHistory {
   /** The `performance.now()` of the first request after the latest change of URL or target, or the latest retry. */
-  firstStartedMs?: number
+  firstStartedMs: number
+}
+
+const never = Number.NEGATIVE_INFINITY
+
+export const createLoadHistory = (): LoadHistory => ({ firstStartedMs: never })
+
+/**
+ * The histories of the hooks that have just stopped loading, by URL. It outlives the components, so that `useLiveData`
+ * limits its requests even if its component keeps remounting, as one does that is declared inside another.
+ */
+export class RecentLoads {
+  /** The `firstStartedMs` of each URL, in the order in which they were recorded. */
+  readonly #firstStarts = new Map<string, number>()
+
+  /** Records the history of a hook that has stopped loading `url`, and forgets those that can no longer delay a request. */
+  record(url: string, history: LoadHistory): void {
+    this.#firstStarts.delete(url)
+    this.#firstStarts.set(url, history.firstStartedMs)
+
+    const expiredMs = performance.now() - loadLimits.restartMs
+    for (const [oldest, startedMs] of this.#firstStarts) {
+      if (startedMs > expiredMs) break
+      this.#firstStarts.delete(oldest)
+    }
+  }
+
+  /** Lets a hook that begins to load `url` continue the history of its predecessor. */
+  restore(url: string, history: LoadHistory): void {
+    history.firstStartedMs = Math.max(history.firstStartedMs, this.#firstStarts.get(url) ?? never)
+  }
 }
 
 /**
@@ -59,8 +89,7 @@ export class Loader {
   get #earliestMs(): number {
     const intervalMs = this.hook.getIntervalMs()
     if (this.#startedMs !== undefined) return this.#startedMs + intervalMs
-    const { firstStartedMs = Number.NEGATIVE_INFINITY } = this.hook.history
-    return firstStartedMs + Math.min(intervalMs, loadLimits.restartMs)
+    return this.hook.history.firstStartedMs + Math.min(intervalMs, loadLimits.restartMs)
   }
 
   /**

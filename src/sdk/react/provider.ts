@@ -5,6 +5,7 @@ import type { Bus } from '../client/public.js'
 import type { Channels } from './channels.js'
 import { CarillonContext, type Provided } from './context.js'
 import { Feeds } from './feeds.js'
+import { RecentLoads } from './loader.js'
 import { Rooms } from './rooms.js'
 import { logError, Session, type SessionOptions } from './session.js'
 
@@ -83,7 +84,10 @@ interface InnerProps extends Pick<Provided, 'user' | 'isUserLoading'> {
 
 const Provide = (props: InnerProps & Pick<Provided, 'bus' | 'givenBus' | 'report'>): ReactElement => {
   const { user, isUserLoading, bus, givenBus, report, children } = props
-  const shared = useMemo(() => ({ bus, report, feeds: new Feeds(bus), rooms: new Rooms(bus) }), [bus, report])
+  const shared = useMemo(
+    () => ({ bus, report, feeds: new Feeds(bus), rooms: new Rooms(bus), recentLoads: new RecentLoads() }),
+    [bus, report],
+  )
   const userKnown = useUserKnown(isUserLoading)
   const value = useMemo(
     () => ({ ...shared, user, isUserLoading, userKnown, givenBus }),

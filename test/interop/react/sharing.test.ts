@@ -1,6 +1,9 @@
 // Hooks that share a subscription, change their channels, or wait for the user, in Chromium.
+
 import tap, { type Test } from 'tap'
 import { maxQueuedEvents } from '../../../src/sdk/react/handler-queue.js'
+import { loadLimits } from '../../../src/sdk/react/loader.js'
+import { compare } from '../../support/compare.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
@@ -123,6 +126,17 @@ tap.test('useLiveData misses no change between its first load and its subscripti
   await post('a')
   await (await tokenRequest)()
   await untilAll(widgets, ({ data }) => data === 'second')
+})
+
+tap.test('useLiveData keeps its least interval while its component keeps remounting', async (t) => {
+  const { show, api, untilAll } = await open(t)
+  const live = (id: string): Widget[] => [{ id, kind: 'live', target: ['a'] }]
+  const startMs = performance.now()
+  for (let i = 0; i < 30; i++) await show({ widgets: live(`mount${i}`) })
+  await untilAll(live('mount29'), ({ data }) => data === 'first')
+  // The last mount may load once more, when its subscription is established.
+  const intervals = Math.ceil((performance.now() - startMs) / loadLimits.restartMs)
+  compare(t, api.loads, '<=', intervals + 1)
 })
 
 tap.test('the provider waits for the user, and remounts its children only for another user', async (t) => {

@@ -4,6 +4,7 @@ import { type Test, test } from 'tap'
 import type { Bus } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
 import { LiveDataSource } from '../../../../src/sdk/react/live-data.js'
+import { createLoadHistory, RecentLoads } from '../../../../src/sdk/react/loader.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import { Progress, SubscriptionSource } from '../../../../src/sdk/react/subscription-source.js'
 import { createTokenRoute } from '../../../../src/sdk/token/index.js'
@@ -37,7 +38,13 @@ const start = async (t: Test) => {
     await backend.revoke('ann', { channels })
   }
   const hooksBus = bus as unknown as Bus
-  const shared = { bus: hooksBus, feeds: new Feeds(hooksBus), rooms: new Rooms(hooksBus), report: t.error }
+  const shared = {
+    bus: hooksBus,
+    feeds: new Feeds(hooksBus),
+    rooms: new Rooms(hooksBus),
+    recentLoads: new RecentLoads(),
+    report: t.error,
+  }
   return { bus, shared, backend, permitted, patterns, remove }
 }
 
@@ -192,7 +199,7 @@ test('adding a forbidden channel costs the others no message', async (t) => {
 test('a response that was requested before a removal does not bring the data back', async (t) => {
   const { bus, shared, remove } = await start(t)
   const responders: ((response: Response) => void)[] = []
-  const source = new LiveDataSource(shared, { names, url: '/data' }, {})
+  const source = new LiveDataSource(shared, { names, url: '/data' }, createLoadHistory())
   source.callbacks = { fetch: () => new Promise((resolve) => responders.push(resolve)) }
   let state = source.initial
   t.teardown(

@@ -3,6 +3,7 @@ import { connect } from 'carillon/client'
 import { type Test, test } from 'tap'
 import type { Bus } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
+import { RecentLoads } from '../../../../src/sdk/react/loader.js'
 import { parseTarget } from '../../../../src/sdk/react/names.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import type { UseSubscriptionOptions } from '../../../../src/sdk/react/subscription.js'
@@ -15,7 +16,7 @@ const start = async (t: Test) => {
   const node = await startNode(t)
   const bus = connect({ ...unhurried, servers: [node.url] }) as unknown as Bus
   t.teardown(() => bus.close())
-  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), report: t.error }
+  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), recentLoads: new RecentLoads(), report: t.error }
 
   /** Returns a hook. Each `show` is a rendering with other arguments, and resolves when the hook has loaded. */
   const createHook = () => {

@@ -4,7 +4,7 @@ import { type Test, test } from 'tap'
 import type { Bus, BusEvent, SubscribeOptions } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
 import { type LiveDataOptions, LiveDataSource } from '../../../../src/sdk/react/live-data.js'
-import { type LoadHistory, loadLimits } from '../../../../src/sdk/react/loader.js'
+import { createLoadHistory, loadLimits, RecentLoads } from '../../../../src/sdk/react/loader.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import { stopClock } from '../../../support/clock.js'
 
@@ -52,12 +52,12 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
     return subscription
   }
   const bus = { status: { type: 'idle' }, subscribe } as unknown as Bus
-  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), report: t.error }
+  const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), recentLoads: new RecentLoads(), report: t.error }
   const api = { respond: async (_signal: AbortSignal) => new Response('1') }
 
   /** Opens a source, as a hook does for each URL. Returns the function that closes it. */
-  const open = (times: number[], history: LoadHistory): (() => void) => {
-    const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url: '/data' }, history)
+  const open = (times: number[], history = createLoadHistory(), url = '/data'): (() => void) => {
+    const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url }, history)
     const fetch = (_url: string, { signal }: RequestInit): Promise<Response> => {
       times.push(getElapsedMs())
       return api.respond(signal as AbortSignal)
@@ -69,7 +69,7 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
   /** Mounts a hook. Returns the times of its requests. */
   const mount = (): number[] => {
     const times: number[] = []
-    open(times, {})
+    open(times)
     return times
   }
   return {
@@ -174,11 +174,11 @@ test('a request that hangs is aborted, and no other is sent meanwhile', async (t
 test('a URL that keeps changing causes one request a second, however long the interval is', async (t) => {
   const { open, pass } = start(t, { intervalMs: 20_000 })
   const times: number[] = []
-  const history = {}
+  const history = createLoadHistory()
   let close = (): void => {}
   for (let i = 0; i < 50; i++) {
     close()
-    close = open(times, history)
+    close = open(times, history, `/data/${i}`)
     await pass(50)
   }
   await pass(60_000)
@@ -188,11 +188,51 @@ test('a URL that keeps changing causes one request a second, however long the in
   )
 })
 
+test('a component that keeps remounting causes one request a second for each of its URLs', async (t) => {
+  const { open, pass } = start(t, { intervalMs: 20_000 })
+  const times = { '/a': [], '/b': [] }
+  for (let i = 0; i < 50; i++) {
+    const closes = Object.entries(times).map(([url, each]) => open(each, createLoadHistory(), url))
+    await pass(50)
+    for (const close of closes) close()
+  }
+  const expected = [0, 1, 2].map((count) => count * loadLimits.restartMs)
+  t.strictSame(times, { '/a': expected, '/b': expected })
+})
+
+test('a hook loads immediately beside another one, and after one that had another URL', async (t) => {
+  const { open, pass } = start(t)
+  const times: number[] = []
+  const close = open(times)
+  await pass(10)
+  open(times)
+  await pass(10)
+  close()
+  open(times, createLoadHistory(), '/other')
+  await pass(10)
+  t.strictSame(times, [0, 10, 20])
+})
+
+test('the history of an unmounted hook is forgotten once it can no longer delay a request', async (t) => {
+  const { pass } = useVirtualTime(t)
+  const recentLoads = new RecentLoads()
+  const isKnown = (url: string): boolean => {
+    const history = createLoadHistory()
+    recentLoads.restore(url, history)
+    return Number.isFinite(history.firstStartedMs)
+  }
+  for (const url of ['/busy', '/old', '/busy', '/new']) {
+    recentLoads.record(url, { firstStartedMs: performance.now() })
+    await pass(loadLimits.restartMs / 2)
+  }
+  t.strictSame(['/old', '/busy', '/new'].map(isKnown), [false, true, true])
+})
+
 test('a change of the URL aborts the running request', async (t) => {
   const { api, open, pass } = start(t)
   const signals: AbortSignal[] = []
   api.respond = (signal) => new Promise(() => signals.push(signal))
-  const close = open([], {})
+  const close = open([])
   await pass(100)
   close()
   t.strictSame(
