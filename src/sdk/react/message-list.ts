@@ -1,6 +1,6 @@
 // `MessageList`: the messages that `useSubscription` shows. It has no clock, and is given the time in milliseconds.
 import type { Message } from '../client/public.js'
-import { mergeChannels, splitByChannel } from './names.js'
+import { listChannels, mergeChannels, splitByChannel } from './names.js'
 
 export interface ListOptions {
   /** How many messages the list holds. Beyond that, it drops the oldest, ephemeral ones first. Default: 1,000. */
@@ -53,7 +53,9 @@ export class MessageList {
     // keep both names, or it would leave the list together with the added channel.
     const isRepeated = previous?.id === message.id && !previous.ephemeral && !message.ephemeral
     if (isRepeated) {
+      const added = listChannels(message).filter((channel) => !listChannels(previous).includes(channel))
       this.#messages.set(key, mergeChannels(previous, message))
+      this.#moveAhead(this.#findOlder(key, added), key)
       return
     }
 
@@ -64,6 +66,38 @@ export class MessageList {
     else this.#ephemeralKeys.delete(key)
     if (this.#messages.size > limit)
       this.#dropOldest(this.#ephemeralKeys.size > 0 ? this.#ephemeralKeys : this.#arrivals)
+  }
+
+  /**
+   * Returns the keys of the messages that have arrived after the entry `key`, although they are older. The replay of the
+   * `added` channels has delivered them before it repeated that entry.
+   */
+  #findOlder(key: unknown, added: readonly string[]): ReadonlySet<unknown> {
+    const keys = [...this.#arrivals.keys()]
+    const channels = new Set(added)
+    const older = new Set<unknown>()
+    for (const later of keys.slice(keys.indexOf(key) + 1).reverse()) {
+      const laterChannels = listChannels(this.#messages.get(later) as Message)
+      if (!laterChannels.some((channel) => channels.has(channel))) continue
+      older.add(later)
+      // Whatever precedes an older message on one of its other channels is older, too.
+      for (const channel of laterChannels) channels.add(channel)
+    }
+    return older
+  }
+
+  /** Moves the `older` entries ahead of the entry `key`, so that each channel's messages stay in their order. */
+  #moveAhead(older: ReadonlySet<unknown>, key: unknown): void {
+    if (older.size === 0) return
+    const arrivalMs = this.#arrivals.get(key) as number
+    for (const each of older) this.#arrivals.set(each, arrivalMs)
+
+    for (const map of [this.#messages, this.#arrivals] as Map<unknown, unknown>[]) {
+      const entries = [...map]
+      const rest = entries.slice(entries.findIndex(([each]) => each === key)).filter(([each]) => !older.has(each))
+      for (const [each] of rest) map.delete(each)
+      for (const [each, value] of rest) map.set(each, value)
+    }
   }
 
   expire(nowMs: number): void {

@@ -75,8 +75,10 @@ export const splitByChannel = (message: Message): readonly Message[] => {
   return channels.map((channel) => ({ ...fields, channel }))
 }
 
+export const listChannels = (message: Message): readonly string[] => message.channels ?? [message.channel]
+
 /** Combines two deliveries of one message, which subscriptions to different channels have received. */
 export const mergeChannels = (first: Message, second: Message): Message => {
-  const channels = [...new Set([first, second].flatMap((message) => message.channels ?? message.channel))]
+  const channels = [...new Set([first, second].flatMap(listChannels))]
   return channels.length > 1 ? { ...first, channels } : first
 }

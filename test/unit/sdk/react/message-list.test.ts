@@ -53,6 +53,37 @@ test('a message that arrives again is as old as its first arrival', (t) => {
   t.end()
 })
 
+/** Adds messages that are written as `id@channels`, with one letter for each channel, a millisecond apart. */
+const replayInto = (options: ListOptions, arrivals: string): MessageList => {
+  const list = new MessageList(options)
+  for (const [ms, arrival] of arrivals.split(' ').entries()) {
+    const [id = '', letters = ''] = arrival.split('@')
+    const channels = letters.length > 1 && { channels: [...letters] }
+    list.add(
+      { type: 'message', channel: letters.charAt(0), ...channels, id, message: { message_id: id }, late: false },
+      ms,
+    )
+  }
+  return list
+}
+
+test("a replay that repeats a message keeps each channel's order", (t) => {
+  const arrivals = 'a0@a M@a a1@a b1@b M@b b2@b'
+  const list = replayInto({}, arrivals)
+  t.strictSame(idsOf(list), ['a0', 'b1', 'M', 'a1', 'b2'])
+  t.strictSame(idsOf(replayInto({ limit: 3 }, 'M@a a1@a b1@b M@b b2@b')), ['M', 'a1', 'b2'], 'no hole in a channel')
+
+  const latest = replayInto({}, 'M@a b1@b M@b').copy({ latestBy: 'channel' }, (message) => message)
+  t.strictSame(idsOf(latest), ['M', 'M'], 'no stale value')
+
+  const aging = replayInto({ maxAgeMs: 10 }, arrivals)
+  aging.expire(11)
+  t.strictSame(idsOf(aging), ['a1', 'b2'], 'an older message does not outlast the repeated one')
+
+  t.strictSame(idsOf(replayInto({}, 'M@a c1@c N@bc c2@c M@b')), ['c1', 'N', 'M', 'c2'], 'also through a third channel')
+  t.end()
+})
+
 test('an ephemeral message and a stored one are never merged, although they have the same id', (t) => {
   const [stored] = listOf({}, ['a1']).toArray() as [Message]
   const ephemeral: Message = { ...stored, channel: 'b', ephemeral: true }
