@@ -1,6 +1,6 @@
 // `Loader` decides when `useLiveData` sends its requests, so that neither a burst of messages nor a message to many tabs
 // floods the application's API.
-import { maxTimerMs } from './source.js'
+import { maxTimerMs } from './timer-limit.js'
 
 export const loadLimits = {
   /** The defaults of the options with these names. */

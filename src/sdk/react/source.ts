@@ -22,9 +22,6 @@ type SourceState = HookStatus & { readonly error: Error | undefined }
 export const isAccessLost = (error: unknown): boolean =>
   error instanceof RefusedError && (error.code === 'forbidden' || error.code === 'unauthorized')
 
-/** The longest delay that `setTimeout` supports, about 24 days. */
-export const maxTimerMs = 2 ** 31 - 1
-
 /**
  * A hook creates a new source for each client and channel, and renders only the state of its current source. So the
  * first rendering for a new channel already shows nothing of a channel that the hook has left.

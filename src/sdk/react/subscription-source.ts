@@ -8,7 +8,8 @@ import { HandlerQueue, type QueuedEvent } from './handler-queue.js'
 import type { Position } from './handover.js'
 import { type ListOptions, MessageList } from './message-list.js'
 import { createMatcher, intersect, type Names, narrowMessage } from './names.js'
-import { type HookStatus, isAccessLost, maxTimerMs, Source } from './source.js'
+import { type HookStatus, isAccessLost, Source } from './source.js'
+import { maxTimerMs } from './timer-limit.js'
 
 interface State extends HookStatus {
   readonly messages: readonly Message[]
