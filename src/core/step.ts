@@ -46,6 +46,8 @@ export interface Subscriber {
    * The core may then defer its first request, and resets this flag. See `ReadBarrier`.
    */
   needsBarrier?: boolean
+  /** How often the subscriber waits again if the `ReadBarrier` times out. Default: 0. */
+  readonly barrierRetries?: number
   /**
    * The size of the subscriber's request line and headers, which stay in memory while it waits and count towards its
    * budget.

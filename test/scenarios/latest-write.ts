@@ -117,8 +117,8 @@ export const valueExpiresDuringSuspension = scenario('a value expires although i
 })
 
 /** Starts a read as the client port does. The returned function waits for its end, and returns the newest message. */
-const startRead = (node: ScriptedNode): (() => unknown) => {
-  const subscriber: Subscriber = { needsBarrier: true }
+const startRead = (node: ScriptedNode, barrierRetries = 0): (() => unknown) => {
+  const subscriber: Subscriber = { needsBarrier: true, barrierRetries }
   const poll = () => node.poll({ last: 1 }, ['a'], { subscriber })
   poll()
   // A long poll with several subscriptions may be sent again while it waits.
@@ -171,6 +171,42 @@ export const earlierPongDoesNotCount = scenario(
   },
 )
 
+/** Commits are stalled until the paused member is excluded, which takes longer than one timeout of the barrier. */
+export const retryingReadOutlastsStall = scenario(
+  'a read that retries at the barrier outlasts a stall, and delays no other read',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+    const observer = net.observe('o', [b])
+    resultOf(a, a.publish(message('a', 'old')))
+    net.until(() => observer.engine.ready)
+    c.up = false
+    a.publish(message('a', 'new'))
+    net.pass(10)
+
+    const sinceMs = net.ms
+    const patient = [startRead(b, 9), startRead(observer, 9)]
+    for (const [retries, finish] of [startRead(b), startRead(b, 1)].entries()) {
+      const isInTime = finish() === 'old' && Math.abs(net.ms - sinceMs - (retries + 1) * barrierMs) <= 10
+      if (!isInTime) return `a read with ${retries} retries ends after ${net.ms - sinceMs} ms`
+    }
+    if (!patient.every((finish) => finish() === 'new')) return 'a read has given up although it had retries left'
+    return net.ms - sinceMs <= 4 * barrierMs ? undefined : 'a read retries although its records are committed'
+  },
+)
+
+export const committedReadDoesNotRetry = scenario('a read retries at the barrier only after a timeout', () => {
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+  net.delay = (from, to) => (from === c && to === b ? 100 : 0)
+  resultOf(a, a.publish(message('a', 'first')))
+  const finish = startRead(b, 1)
+  net.pass(50)
+  resultOf(a, a.publish(message('a', 'second')))
+  startRead(b)
+  return finish() === 'first' ? undefined : 'the read has waited for a later one'
+})
+
 /** A member is paused, so that nothing is committed until it is excluded. */
 export const stalledMemberDelaysReadsBriefly = scenario(
   'a paused member delays reads only until the read barrier times out',
@@ -187,7 +223,7 @@ export const stalledMemberDelaysReadsBriefly = scenario(
     b.poll('earliest', ['a'], { subscriber: cancelled })
     net.step(b, { type: 'cancel', subscriber: cancelled })
     const sinceMs = net.ms
-    const texts = [b, observer].map(startRead).map((finish) => finish())
+    const texts = [b, observer].map((node) => startRead(node)).map((finish) => finish())
     if (!cancelled.needsBarrier) return 'a subscriber that has left is asked to poll again'
     return texts.every((text) => text === 'acknowledged') && net.ms - sinceMs <= barrierMs + 10
       ? undefined

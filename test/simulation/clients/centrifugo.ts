@@ -79,7 +79,7 @@ export class CentrifugoClient {
       else this.#onNotRecovered(host)
       return
     }
-    const { from, needsBarrier = false } = step.value
+    const { from, needsBarrier = false, barrierRetries = 0 } = step.value
     const poll = {
       type: 'subscribe',
       tenant: 'd',
@@ -95,7 +95,7 @@ export class CentrifugoClient {
       waitLimitMs: 5000,
       deadlineMs: 1000,
       lossRate: 0,
-      input: (subscriber) => ({ ...poll, subscriber: Object.assign(subscriber, { needsBarrier }) }),
+      input: (subscriber) => ({ ...poll, subscriber: Object.assign(subscriber, { needsBarrier, barrierRetries }) }),
       onEmitted: (by, settled) => {
         if (settled.type === 'page')
           this.#snapshots.set(settled.delivery, this.#run.recordDelivery(by, settled.delivery))

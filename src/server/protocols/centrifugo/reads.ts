@@ -26,7 +26,7 @@ export const runReads = async <Result>(
 
 /** Resolves with one page, or with undefined if its cursor is invalid. Rejects with a NodeError. */
 const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promise<Delivery | undefined> => {
-  const { from, needsBarrier = false } = read
+  const { from, needsBarrier = false, barrierRetries = 0 } = read
   const { tenant, memoryPrincipal: principal, context } = owner.request
   const { maxPollLimit: limit, maxPageBytes: bytes } = context.options
   return new Promise((resolve, reject) => {
@@ -37,7 +37,7 @@ const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promis
       else if (effect.type === 'refuse') reject(new NodeError(effect.code, effect.reason, effect))
     }
 
-    const subscriber = { needsBarrier, principal, settle }
+    const subscriber = { needsBarrier, barrierRetries, principal, settle }
     const page = { tenant, channels: [channel], from, limit, bytes }
     const poll = (): void =>
       context.node.step({ type: 'subscribe', subscriber, ...page, waitMs: 0, showsEvicted: true })

@@ -28,6 +28,8 @@ export interface Read {
   readonly from: From
   /** See `Subscriber.needsBarrier`. */
   readonly needsBarrier?: boolean
+  /** See `Subscriber.barrierRetries`. */
+  readonly barrierRetries?: number
   /** The size of the messages that the recovery has collected so far. */
   readonly collectedBytes?: number
 }
@@ -55,12 +57,18 @@ export const computeOffset = (id: string): number =>
 const shortSearches = [8, 64]
 
 /**
+ * A crash can stall commits for 4 s, just when its clients come to recover. So a search waits at the read barrier for
+ * that long, which is still less than the SDKs' timeout of 5 s.
+ */
+const barrierRetries = 3
+
+/**
  * Searches the newest `count` messages for the message with this offset, and returns its id. The search includes the
  * most recently evicted message, because a client that has received it has missed only messages that are still
  * retained.
  */
 function* findId(offset: number, count: number, needsBarrier: boolean): Reads<string | undefined> {
-  let page = yield { from: { last: count }, needsBarrier }
+  let page = yield { from: { last: count }, needsBarrier, barrierRetries }
   let left = count
   while (page) {
     const ids = page.messages.map(({ id }) => id)

@@ -1,5 +1,6 @@
 // A client of Centrifugo's protocol recovers the messages that it has missed, or is told that it cannot.
 import { test } from 'tap'
+import { barrierMs } from '../../../../../src/core/cluster/read-barrier.js'
 import { createErrorResponse } from '../../../../../src/server/http/errors.js'
 import { computeOffset } from '../../../../../src/server/protocols/centrifugo/recovery.js'
 import { encodings, PlainClient, Sdk } from '../../../../support/centrifugo.js'
@@ -48,6 +49,16 @@ test('a position from one node recovers at another', async (t) => {
   const after = await new Sdk(t, second.url, 'protobuf').subscribe('a', { since: { epoch, offset } })
   t.match(after.confirmations.items, [{ recovered: true }])
   t.strictSame(await after.numbers(2), [1, 2])
+})
+
+// test/scenarios/latest-write.ts shows that such a read outlasts the stall.
+test('a recovery waits at the read barrier for as long as a crash can stall commits', async (t) => {
+  const node = await startNode(t)
+  const steps = t.capture(node, 'step', node.step)
+  await new Sdk(t, node.url).subscribe('a', { since: { epoch: 'earliest', offset: 1 } })
+  const waits = steps().flatMap(({ args: [input] }) => (input.type === 'subscribe' ? input.subscriber : []))
+  const longestMs = Math.max(...waits.map(({ barrierRetries = 0 }) => (barrierRetries + 1) * barrierMs))
+  t.equal(longestMs, 4000)
 })
 
 test('beyond a limit or an eviction, a client is told recovered: false, and continues with new messages', async (t) => {
