@@ -46,7 +46,7 @@ export interface Subscriber {
    * The core may then defer its first request, and resets this flag. See `ReadBarrier`.
    */
   needsBarrier?: boolean
-  /** How often the subscriber waits again if the `ReadBarrier` times out. Default: 0. */
+  /** How many further periods of `barrierMs` the read may wait at the `ReadBarrier` if commits stall. Default: 0. */
   readonly barrierRetries?: number
   /**
    * The size of the subscriber's request line and headers, which stay in memory while it waits and count towards its

@@ -171,26 +171,32 @@ export const earlierPongDoesNotCount = scenario(
   },
 )
 
+/** Stores one message, and then pauses a member, so that a second message cannot be committed. */
+const stallCommits = () => {
+  const net = new ScriptedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+  const observer = net.observe('o', [b])
+  resultOf(a, a.publish(message('a', 'acknowledged')))
+  net.until(() => observer.engine.ready)
+  c.up = false
+  a.publish(message('a', 'stalled'))
+  net.pass(10)
+  return { net, b, observer }
+}
+
 /** Commits are stalled until the paused member is excluded, which takes longer than one timeout of the barrier. */
 export const retryingReadOutlastsStall = scenario(
   'a read that retries at the barrier outlasts a stall, and delays no other read',
   () => {
-    const net = new ScriptedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
-    const observer = net.observe('o', [b])
-    resultOf(a, a.publish(message('a', 'old')))
-    net.until(() => observer.engine.ready)
-    c.up = false
-    a.publish(message('a', 'new'))
-    net.pass(10)
+    const { net, b, observer } = stallCommits()
 
     const sinceMs = net.ms
     const patient = [startRead(b, 9), startRead(observer, 9)]
     for (const [retries, finish] of [startRead(b), startRead(b, 1)].entries()) {
-      const isInTime = finish() === 'old' && Math.abs(net.ms - sinceMs - (retries + 1) * barrierMs) <= 10
+      const isInTime = finish() === 'acknowledged' && Math.abs(net.ms - sinceMs - (retries + 1) * barrierMs) <= 10
       if (!isInTime) return `a read with ${retries} retries ends after ${net.ms - sinceMs} ms`
     }
-    if (!patient.every((finish) => finish() === 'new')) return 'a read has given up although it had retries left'
+    if (!patient.every((finish) => finish() === 'stalled')) return 'a read has given up although it had retries left'
     return net.ms - sinceMs <= 4 * barrierMs ? undefined : 'a read retries although its records are committed'
   },
 )
@@ -211,14 +217,7 @@ export const committedReadDoesNotRetry = scenario('a read retries at the barrier
 export const stalledMemberDelaysReadsBriefly = scenario(
   'a paused member delays reads only until the read barrier times out',
   () => {
-    const net = new ScriptedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
-    const observer = net.observe('o', [b])
-    resultOf(a, a.publish(message('a', 'acknowledged')))
-    net.until(() => observer.engine.ready)
-    c.up = false
-    a.publish(message('a', 'stalled'))
-    net.pass(10)
+    const { net, b, observer } = stallCommits()
     const cancelled: Subscriber = { needsBarrier: true }
     b.poll('earliest', ['a'], { subscriber: cancelled })
     net.step(b, { type: 'cancel', subscriber: cancelled })

@@ -26,7 +26,7 @@ import {
   type Watcher,
   type WatchOptions,
 } from './occupancy.js'
-import { createRandomNumbers, getAbortReason, throwIfAborted } from './portable.js'
+import { createRandomNumbers, getAbortReason, maxTimerMs, throwIfAborted } from './portable.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
@@ -143,9 +143,6 @@ const knownOptions = {
  * this URL throws as soon as it is used.
  */
 const placeholderBaseUrl = 'http://no-page.invalid'
-
-/** The longest delay that `setTimeout` supports, about 24 days. A longer delay would overflow. */
-const maxTimerMs = 2 ** 31 - 1
 
 /**
  * A client of one Carillon cluster. It publishes and subscribes through any node, and fails over between nodes

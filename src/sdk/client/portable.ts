@@ -1,5 +1,6 @@
 // Replacements for web APIs that React Native lacks. It has no `crypto`, and up to version 0.86 its `AbortSignal` has
 // no `reason`, `throwIfAborted` or `timeout`. The client, the hooks and the streams use these functions instead.
+// It also has the limit of timers, which all platforms share.
 
 /** Returns why a signal was aborted. */
 export const getAbortReason = (signal: AbortSignal): unknown => {
@@ -49,3 +50,6 @@ export const createRandomNumbers = (count: number): number[] => {
   if (typeof globalThis.crypto?.getRandomValues === 'function') return [...crypto.getRandomValues(numbers)]
   return [...numbers.map(() => (Math.random() * 2 ** 32) ^ Date.now())]
 }
+
+/** The longest delay that `setTimeout` supports, about 24 days. */
+export const maxTimerMs = 2 ** 31 - 1

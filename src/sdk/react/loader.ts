@@ -1,6 +1,6 @@
 // `Loader` decides when `useLiveData` sends its requests, so that neither a burst of messages nor a message to many tabs
 // floods the application's API.
-import { maxTimerMs } from './timer-limit.js'
+import { maxTimerMs } from '../client/portable.js'
 
 export const loadLimits = {
   /** The defaults of the options with these names. */
@@ -36,10 +36,10 @@ export const createLoadHistory = (): LoadHistory => ({ firstStartedMs: never })
  * limits its requests even if its component keeps remounting, as one does that is declared inside another.
  */
 export class RecentLoads {
-  /** The `firstStartedMs` of each URL, in the order in which they were recorded. */
+  /** When a hook that has since stopped first requested each URL. The entry that was recorded first comes first. */
   readonly #firstStarts = new Map<string, number>()
 
-  /** Records the history of a hook that has stopped loading `url`, and forgets those that can no longer delay a request. */
+  /** Called when a hook stops loading `url`. Also drops the entries that are too old to delay a request. */
   record(url: string, history: LoadHistory): void {
     this.#firstStarts.delete(url)
     this.#firstStarts.set(url, history.firstStartedMs)
@@ -51,7 +51,7 @@ export class RecentLoads {
     }
   }
 
-  /** Lets a hook that begins to load `url` continue the history of its predecessor. */
+  /** Called when a hook starts to load `url`. Delays its first request if a stopped hook has just requested that URL. */
   restore(url: string, history: LoadHistory): void {
     history.firstStartedMs = Math.max(history.firstStartedMs, this.#firstStarts.get(url) ?? never)
   }

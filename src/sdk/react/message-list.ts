@@ -80,7 +80,7 @@ export class MessageList {
       const laterChannels = listChannels(this.#messages.get(later) as Message)
       if (!laterChannels.some((channel) => channels.has(channel))) continue
       older.add(later)
-      // Whatever precedes an older message on one of its other channels is older, too.
+      // This message may have further channels. The messages before it on those must move as well, to stay before it.
       for (const channel of laterChannels) channels.add(channel)
     }
     return older

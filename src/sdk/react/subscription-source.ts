@@ -1,6 +1,7 @@
 // `SubscriptionSource`, the state behind `useSubscription`, and the `Progress` that one source passes on to the next.
 import { CarillonError } from 'carillon/client'
 import { getErrorMessage } from '../client/core/failure.js'
+import { maxTimerMs } from '../client/portable.js'
 import type { BusEvent, Gap, Handler, Message, RefusedError, SubscribeOptions } from '../client/public.js'
 import type { Shared } from './context.js'
 import type { Membership } from './feeds.js'
@@ -9,7 +10,6 @@ import type { Position } from './handover.js'
 import { type ListOptions, MessageList } from './message-list.js'
 import { createMatcher, intersect, type Names, narrowMessage } from './names.js'
 import { type HookStatus, isAccessLost, Source } from './source.js'
-import { maxTimerMs } from './timer-limit.js'
 
 interface State extends HookStatus {
   readonly messages: readonly Message[]
