@@ -3,6 +3,7 @@
 import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
+import * as copiedIds from '../scenarios/copied-ids.js'
 import { retryAfterExpiry, retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
 import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
@@ -34,6 +35,7 @@ export const scenarios = {
   ...webhooks,
   ...quorum,
   ...orphans,
+  ...copiedIds,
   ...latest,
   ...membership,
   ...stateFile,

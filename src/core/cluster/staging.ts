@@ -122,6 +122,11 @@ export class Staging {
     })
   }
 
+  /** True if the staged copy of the log `id` begins at or before the sequence number `seq`. */
+  hasCopiesUpTo(id: NodeId, seq: number): boolean {
+    return (this.#staged.get(id)?.from ?? seq) < seq
+  }
+
   get ids(): NodeId[] {
     return [...this.#staged.keys()]
   }

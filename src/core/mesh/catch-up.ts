@@ -372,7 +372,7 @@ export class CatchUp {
    * requests the missing records and returns false.
    */
   tryReachTarget(sync: Sync, decisions: readonly Decision[]): boolean {
-    const { clock, staging, tombstones, receiver, now } = this.mesh
+    const { clock, staging, tombstones, receiver, self, now } = this.mesh
     for (const [id] of sync.target) tombstones.revive(id, now.ms)
 
     // Determine which records are missing, and from which member to request them.
@@ -384,6 +384,8 @@ export class CatchUp {
       // Request committed records from a node that has committed them, because a node that merely holds them does not
       // know their place in the commit order.
       const peer = after < decided ? decider : holder
+      // This node may be the holder itself, and have needed only the positions of the committed records.
+      if (peer === self) continue
       const { have = [], until = [] } = wants.get(peer) ?? {}
       wants.set(peer, { have: [...have, [id, after]], until: [...until, [id, to]] })
     }
@@ -423,8 +425,10 @@ export class CatchUp {
     }
 
     // Discard copied records whose sender is not in the new view. The log positions that the sender gave them may refer
-    // to messages that no member of the new view has.
+    // to messages that no member of the new view has. That also holds for copies of records that this node has already,
+    // because those would take over the positions.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
+    if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)
     if (usableUpTo < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
     return staging.endOf(id, usableUpTo)
   }

@@ -66,6 +66,18 @@ export const meshMutants: Mutants = {
     ],
     caughtBy: ['swarm', 3, 'causality'],
   },
+  /** R6: records that a node holds take over no ids from a sender outside the new view. */
+  foreignIdsDropped: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)', '']],
+    caughtBy: 'idsOfAbsentSenderAreDropped',
+  },
+  /** R6: a node does not wait for a transfer from itself. */
+  noTransferFromSelf: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['if (peer === self) continue', '']],
+    caughtBy: 'ownRecordsNeedNoTransfer',
+  },
   /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
   dropOrphans: {
     file: 'core/mesh/catch-up.ts',
