@@ -1,4 +1,4 @@
-// A node returns with records that the others have committed meanwhile, and copies their ids in a view change.
+// A node copies the ids of messages in a view change. No id may cover a message that the node's next view lacks.
 
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
@@ -64,6 +64,55 @@ export const idsOfAbsentSenderAreDropped = scenario(
     net.lose = () => false
     net.until(() => a.view === 'ab' && b.view === 'ab')
     const resumed = a.deliveries.get(a.poll({ cursor: first.id }, ['a']))
+    return resumed && textsOf(resumed).includes('earlier') ? undefined : 'a subscriber has silently missed a message'
+  },
+)
+
+export const idsOfLaterViewAreDropped = scenario(
+  'a node takes over no id from a member that has moved on to another view',
+  () => {
+    const net = new ScriptedNetwork()
+    const [b, a, c] = net.start(['b', 'a', 'c']) as Three
+    net.cut(a, c)
+    net.cut(b, c)
+    c.publish(message('a', 'earlier'))
+    net.pass(5)
+
+    // a and b begin a view change without c, in which a must fetch `shared`. Its request is lost.
+    let hasFetched = false
+    net.lose = (from, to, { type }) => {
+      hasFetched ||= from === a && type === 'fetch'
+      return (from === a && type === 'fetch') || (to === a && type === 'batch')
+    }
+    b.publish(message('a', 'shared'))
+    net.pass(3)
+    c.up = false
+    net.reject(a, c)
+    net.reject(b, c)
+    net.until(() => hasFetched)
+
+    // b commits both messages with c instead. a learns nothing of that, but its repeated request is served.
+    net.cut(a, b)
+    for (const type of ['unlinked', 'refused', 'refused'] as const) net.step(b, { type, peer: a.id })
+    c.up = true
+    net.heal(b, c)
+    net.until(() => b.view === 'bc')
+    let hasCopiedId = false
+    net.lose = (from, to, frame) => {
+      if (from !== a && to !== a) return false
+      if (hasCopiedId) return true
+      hasCopiedId = frame.type === 'page' && frame.parts.some(({ records }) => records.length > 0)
+      return frame.type !== 'fetch' && frame.type !== 'page'
+    }
+    net.heal(a, b)
+    net.until(() => a.view === 'a')
+    if (!hasCopiedId) return 'a has copied no id'
+    const { messages: [first] = [], cursor = '' } = a.deliveries.get(a.poll('earliest', ['a'])) ?? {}
+
+    net.lose = () => false
+    net.heal(a, c)
+    net.until(() => a.view === 'abc')
+    const resumed = a.deliveries.get(a.poll({ cursor: first?.id ?? cursor }, ['a']))
     return resumed && textsOf(resumed).includes('earlier') ? undefined : 'a subscriber has silently missed a message'
   },
 )

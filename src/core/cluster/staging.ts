@@ -127,6 +127,17 @@ export class Staging {
     return (this.#staged.get(id)?.from ?? seq) < seq
   }
 
+  /**
+   * True if a staged record of the log `id`, after the sequence number `after` and up to `to`, has a position that
+   * covers more of some log than `ends` allows.
+   */
+  hasPositionBeyond(id: NodeId, after: number, to: number, ends: ReadonlyMap<NodeId, number>): boolean {
+    for (const { position } of this.#staged.get(id)?.log.between(after, to) ?? []) {
+      if (position?.origins.some((origin, i) => (position.seqs[i] ?? 0) > (ends.get(origin) ?? 0))) return true
+    }
+    return false
+  }
+
   get ids(): NodeId[] {
     return [...this.#staged.keys()]
   }

@@ -379,7 +379,7 @@ export class CatchUp {
     const wants = new Map<NodeId, { have: LogEnd[]; until: LogEnd[] }>()
     for (const decision of decisions) {
       const { id, to, decided, decider, holder } = decision
-      const after = this.#usableUpTo(decision, sync.members)
+      const after = this.#usableUpTo(decision, sync)
       if (after >= to) continue
       // Request committed records from a node that has committed them, because a node that merely holds them does not
       // know their place in the commit order.
@@ -414,7 +414,7 @@ export class CatchUp {
    * record that was committed in a different view counts only if this node also knows the position that it was given in
    * that view.
    */
-  #usableUpTo({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
+  #usableUpTo({ id, to, decided, ours }: Decision, { members, target, forget }: Sync): number {
     const { orderedLog, staging, tombstones } = this.mesh
     const origin = orderedLog.get(id)
     let usableUpTo = tombstones.heldUpTo(id)
@@ -430,6 +430,8 @@ export class CatchUp {
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
     if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)
     if (usableUpTo < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
+    // A member may have given up this view change, committed further records in another view, and then sent those.
+    if (staging.hasPositionBeyond(id, decided, to, new Map([...forget, ...target]))) this.#dropIf(id, () => true)
     return staging.endOf(id, usableUpTo)
   }
 

@@ -72,6 +72,12 @@ export const meshMutants: Mutants = {
     edits: [['if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)', '']],
     caughtBy: 'idsOfAbsentSenderAreDropped',
   },
+  /** R6: a node takes over no id that covers more than the new view holds. */
+  laterIdsDropped: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['if (staging.hasPositionBeyond(', 'if (false && staging.hasPositionBeyond(']],
+    caughtBy: 'idsOfLaterViewAreDropped',
+  },
   /** R6: a node does not wait for a transfer from itself. */
   noTransferFromSelf: {
     file: 'core/mesh/catch-up.ts',
