@@ -68,6 +68,39 @@ export const idsOfAbsentSenderAreDropped = scenario(
   },
 )
 
+export const evictionsOfAbsentSenderAreDropped = scenario(
+  'a node keeps a message that a node outside its view has evicted',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], { retentionCount: 1 }) as Three
+    net.cut(a, c)
+    a.publish(message('a', 'shared'))
+    net.pass(3)
+    net.cut(a, b)
+    for (const channel of ['x', 'y']) a.publish(message(channel, 'own'))
+    net.pass(3)
+    a.up = false
+    net.kill(c)
+    net.until(() => b.view === 'b')
+    b.publish(message('a', 'newer'))
+    a.up = true
+    net.reject(a, c)
+    net.heal(a, b)
+
+    // The link breaks in the middle of the view change, just after b has said that it no longer has `shared`.
+    let hasCopiedHole = false
+    net.lose = (_from, to, frame) => {
+      if (hasCopiedHole) return true
+      const parts = to === a && frame.type === 'page' ? frame.parts : []
+      hasCopiedHole = parts.some((part) => part.origin === a.id && part.to > part.after)
+      return false
+    }
+    net.until(() => a.view === 'a')
+    if (!hasCopiedHole) return 'a has copied nothing'
+    return `${a.texts()}` === 'shared' ? undefined : 'a has dropped its own message'
+  },
+)
+
 export const idsOfLaterViewAreDropped = scenario(
   'a node takes over no id from a member that has moved on to another view',
   () => {

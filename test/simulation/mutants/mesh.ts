@@ -66,11 +66,11 @@ export const meshMutants: Mutants = {
     ],
     caughtBy: ['swarm', 3, 'causality'],
   },
-  /** R6: records that a node holds take over no ids from a sender outside the new view. */
-  foreignIdsDropped: {
+  /** R6: records that a node holds take over no ids or evictions from a sender outside the new view. */
+  foreignCopiesDropped: {
     file: 'core/mesh/catch-up.ts',
     edits: [['if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)', '']],
-    caughtBy: 'idsOfAbsentSenderAreDropped',
+    caughtBy: 'evictionsOfAbsentSenderAreDropped',
   },
   /** R6: a node takes over no id that covers more than the new view holds. */
   laterIdsDropped: {
