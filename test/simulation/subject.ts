@@ -5,6 +5,7 @@ import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
 import * as copiedIds from '../scenarios/copied-ids.js'
 import { retryAfterExpiry, retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
+import * as firstView from '../scenarios/first-view.js'
 import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
@@ -36,6 +37,7 @@ export const scenarios = {
   ...quorum,
   ...orphans,
   ...copiedIds,
+  ...firstView,
   ...latest,
   ...membership,
   ...stateFile,

@@ -234,6 +234,11 @@ export class CatchUp {
       return leader && this.#awaits(leader) ? leader : undefined
     }
 
+    // A node without `--join` whose first view change has failed may hold a cluster's records by now. If it went on alone
+    // with those, every subscriber would get a gap, so it joins that cluster instead.
+    const holdsCopy = this.#heldTarget && viewChange.view.id.ballot === 0
+    if (holdsCopy && ready[0]) return ready[0]
+
     const betterPeer = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     if (!betterPeer) {
       this.#lesserSinceMs = undefined

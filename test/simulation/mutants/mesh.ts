@@ -78,6 +78,12 @@ export const meshMutants: Mutants = {
     edits: [['if (staging.hasPositionBeyond(', 'if (false && staging.hasPositionBeyond(']],
     caughtBy: 'idsOfLaterViewAreDropped',
   },
+  /** A node without `--join` does not go on alone with the copy of a cluster that it can reach. */
+  founderJoinsWithCopy: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['if (holdsCopy && ready[0]) return ready[0]', '']],
+    caughtBy: 'founderJoinsAfterFailedView',
+  },
   /** R6: a node does not wait for a transfer from itself. */
   noTransferFromSelf: {
     file: 'core/mesh/catch-up.ts',
