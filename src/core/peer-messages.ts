@@ -403,6 +403,8 @@ export interface Page {
    */
   readonly isComplete: boolean
   readonly parts: readonly PagePart[]
+  /** The retirements that this transfer has not sent yet. The ids of the copied records leave out those origins. */
+  readonly retired: readonly Retirement[]
 }
 
 /**

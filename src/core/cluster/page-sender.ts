@@ -11,7 +11,7 @@ import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
 import { earliestOf, precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, StampedBlock } from '../log/record.js'
+import type { LogEnd, Retirement, StampedBlock } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
@@ -111,7 +111,7 @@ export class PageSender {
       // This node no longer has the requested transfer. Send a page that is out of sequence, which makes the receiver
       // open a new transfer.
       const start = { transfer: fetch.transfer, number: fetch.acked + 1, previous: 0 }
-      this.log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [] })
+      this.log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [], retired: [] })
     }
     this.flush()
   }
@@ -199,6 +199,7 @@ class OutgoingTransfer {
   /** The channels that have evicted a record before this transfer could send it. */
   readonly #raised = new Set<Channel>()
   #previous = 0
+  readonly #sentRetirements = new Set<NodeId>()
   #isComplete = false
   #sentMs = 0
   /**
@@ -327,6 +328,7 @@ class OutgoingTransfer {
     if (isAtEnd) bytes += this.#addFloors(open, maxBytes - bytes)
     const isComplete = isAtEnd && !this.#unsearched && this.#raised.size === 0
     const parts = open.map((part) => this.#closePart(part, isComplete))
+    const retired = this.#takeUnsentRetirements()
 
     const previous = this.#previous
     if (isComplete) this.#since = new Map(this.#sent)
@@ -335,7 +337,23 @@ class OutgoingTransfer {
     this.#isComplete = isComplete
     this.#sentMs = now.ms
     this.window.onSent(number, bytes, now.ms)
-    return { type: 'page', transfer: this.number, number, previous, remaining: this.#remaining, isComplete, parts }
+    return {
+      type: 'page',
+      transfer: this.number,
+      number,
+      previous,
+      remaining: this.#remaining,
+      isComplete,
+      parts,
+      retired,
+    }
+  }
+
+  #takeUnsentRetirements(): Retirement[] {
+    const all = this.#log.store.orderedLog.origins.flatMap(({ retirement }) => retirement ?? [])
+    const unsent = all.filter(({ id }) => !this.#sentRetirements.has(id))
+    for (const { id } of unsent) this.#sentRetirements.add(id)
+    return unsent
   }
 
   /**

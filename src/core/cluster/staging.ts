@@ -14,7 +14,7 @@ import { freeUnusedMemory } from '../log/arena.js'
 import { blocksAfter, recordOverhead } from '../log/block.js'
 import { byOrder, earliestOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd, StampedBlock } from '../log/record.js'
+import type { LogEnd, Retirement, StampedBlock } from '../log/record.js'
 import { type Entry, lastOf, OriginLog, RecordStore, type Run } from '../log/record-store.js'
 import { costs } from '../memory/usage.js'
 import type { Floor, Page, PagePart } from '../peer-messages.js'
@@ -88,6 +88,8 @@ export class Staging {
   bytes = 0
   readonly records = new RecordStore()
   readonly #staged = new Map<NodeId, Staged>()
+  /** The senders' retirements, until the log holds the records to which they refer. */
+  readonly #retirements = new Map<NodeId, Retirement>()
   /** The part of `bytes` that is in evictable messages. */
   #messageBytes = 0
   /** The number of staged records that are only kept for their dedup keys. */
@@ -169,9 +171,10 @@ export class Staging {
    * a log, because earlier buffered records have been dropped. With `isCommitting`, the caller promises to call
    * `commit` next, unless a publish batch is incomplete.
    */
-  add({ parts, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
+  add({ parts, isComplete, retired }: Page, sender: NodeId, isCommitting: boolean): boolean {
     const leavesHole = parts.some(({ origin, after }) => after > this.endOf(origin))
     if (leavesHole) return false
+    for (const retirement of retired) this.#retirements.set(retirement.id, retirement)
 
     // Append the copied records straight to the log if they will be committed in this engine step. Skipping the staging
     // buffer saves a third of the work.
@@ -400,6 +403,7 @@ export class Staging {
   clear(): void {
     this.drop()
     this.#staged.clear()
+    this.#retirements.clear()
     this.releaseMoved()
   }
 
@@ -422,6 +426,23 @@ export class Staging {
       this.#freeUpTo(staged, to)
       staged.from = to
       if (to === staged.log.received) this.#freeAll(staged, to)
+    }
+    this.#moveRetirements()
+  }
+
+  /**
+   * Lets the log read the copied ids, which leave out retired origins. The next view would tell it too, unless all members
+   * die first. A retirement must wait for a record that follows the retired log, or no id could imply that log.
+   */
+  #moveRetirements(): void {
+    const { orderedLog } = this.context.store
+    for (const [id, retirement] of this.#retirements) {
+      const origin = orderedLog.get(id)
+      const hasLaterRecord = retirement.after.some(([member, seq]) => orderedLog.received(member) > seq)
+      if (!origin || !hasLaterRecord) continue
+      this.#retirements.delete(id)
+      origin.retirement ??= retirement
+      orderedLog.assignSlots()
     }
   }
 

@@ -99,6 +99,13 @@ export const clusterMutants: Mutants = {
     caughtBy: 'earlierPongDoesNotCount',
   },
 
+  /** A copy that outlives its cluster knows which origins its ids leave out. */
+  retirementsCopied: {
+    file: 'core/cluster/staging.ts',
+    edits: [['origin.retirement ??= retirement', '']],
+    caughtBy: ['agesmajority', 1440021, 'last value'],
+  },
+
   /** R8: all members forget an origin together, and do not deliver its old messages again if it returns. */
   forgetTogether: {
     file: 'core/cluster/tombstones.ts',

@@ -61,7 +61,7 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
       remaining: 0,
       isComplete: false,
     }
-    return receiver.onPage(peer, { type: 'page', ...next, parts, ...more }, isCommitting)
+    return receiver.onPage(peer, { type: 'page', retired: [], ...next, parts, ...more }, isCommitting)
   }
   const texts = (): unknown[] => node.poll('earliest', ['a'], { waitMs: 0 }).texts
   /** Returns the lowest sequence number from which a subscriber of this channel continues without a gap. */
@@ -223,7 +223,7 @@ test('transfers from two nodes that take turns give a gap only if one of them en
   ] as const) {
     const { staging, completeFrom } = start()
     const add = (transfer: number, more: Partial<PagePart>, isComplete: boolean): boolean => {
-      const page = { type: 'page', transfer, number: 1, previous: 0, remaining: 0, isComplete } as const
+      const page = { type: 'page', retired: [], transfer, number: 1, previous: 0, remaining: 0, isComplete } as const
       return staging.add({ ...page, parts: [part(0, 4, more)] }, nodeId(transfer), false)
     }
     for (const transfer of [1, 2, 1]) add(transfer, { lost: 2 }, false)
@@ -390,7 +390,15 @@ test('moved records no longer count as staged, and their sender does not decide 
   staging.move([[origin, 1]])
   staging.move([[origin, 9]])
   t.equal(orderedLog.received(origin), 4)
-  const page = { type: 'page', transfer: 9, number: 1, previous: 0, remaining: 0, isComplete: false } as const
+  const page = {
+    type: 'page',
+    retired: [],
+    transfer: 9,
+    number: 1,
+    previous: 0,
+    remaining: 0,
+    isComplete: false,
+  } as const
   staging.add({ ...page, parts: [part(4, 5)] }, nodeId(3), false)
   t.equal(
     staging.dropIf(origin, (senders) => senders.includes(peer)),
@@ -511,5 +519,18 @@ test('a log that was discarded continues where it ended, when its origin returns
   take([part(2, 3, { since: 2 })])
   staging.commit()
   t.strictSame(texts(), [3])
+  t.end()
+})
+
+test('a copied retirement applies once the log holds a record that follows the retired log', (t) => {
+  const { staging, orderedLog, take } = start()
+  const retirement = { id: peer, seq: 0, after: [[origin, 2] as const], lastTime: 1, time: 2 }
+  take([part(0, 2)], { retired: [retirement] })
+  orderedLog.add(peer)
+  staging.commit()
+  t.equal(orderedLog.get(peer)?.retirement, undefined, 'no id could imply the retired log yet')
+  take([part(2, 3)])
+  staging.commit()
+  t.equal(orderedLog.get(peer)?.retirement, retirement)
   t.end()
 })

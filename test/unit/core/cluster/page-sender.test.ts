@@ -347,3 +347,17 @@ test('floors come only after all records, even if a page has capacity for them e
   t.strictSame(floorsOf(pages), ['old 1'])
   t.end()
 })
+
+test('a transfer sends each retirement once, also one that is agreed later', (t) => {
+  const { node, id, fetch, fetchAll, fill } = start()
+  fill(1)
+  fetchAll()
+  const retirement = { id, seq: 0, after: [], lastTime: 1, time: 2 }
+  Object.assign(node.engine.channels[0]?.orderedLog.get(id) ?? {}, { retirement })
+  const pages = [1, 2].flatMap(() => {
+    fill(1)
+    return fetch()
+  })
+  t.match(pages, [{ retired: [retirement] }, { retired: { length: 0 } }])
+  t.end()
+})

@@ -104,6 +104,7 @@ test('unrequested pages are ignored, and impossible ones close the link', (t) =>
   const part = { origin: nodeId(5), since: 0, after: 0, to: 1, time: copy.time, lost: 0, floors: [], records: [copy] }
   const page: Page = {
     type: 'page',
+    retired: [],
     transfer: 9,
     number: 1,
     previous: 0,

@@ -158,7 +158,15 @@ test('copied records wake the waiting subscribers, and bring their floors', (t) 
   const position = { time: timeAt(2), origins: [a, b], seqs: [2, 0] }
   const records = [{ ...message('a', 2), seq: 2, time: position.time, position }]
   const part = { origin: a, since: 0, after: 0, to: 2, time: position.time, lost: 1, floors: [], records }
-  const page = { type: 'page', transfer: 1, number: 1, previous: 0, remaining: 0, isComplete: true } as const
+  const page = {
+    type: 'page',
+    retired: [],
+    transfer: 1,
+    number: 1,
+    previous: 0,
+    remaining: 0,
+    isComplete: true,
+  } as const
   observer.staging.add({ ...page, parts: [part] }, a, false)
   begin(ends(2, 0))
   t.ok(poll.delivery)

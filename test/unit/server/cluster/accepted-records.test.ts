@@ -20,6 +20,7 @@ test('a frame holds the largest message after many short messages with the longe
   const part = { origin, since: 0, after: 0, to: 2600, time: 2600, lost: 0, floors: [], records }
   const page = {
     type: 'page',
+    retired: [],
     transfer: 1,
     number: 1,
     previous: 0,

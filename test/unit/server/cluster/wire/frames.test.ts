@@ -117,6 +117,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     number: 9,
     previous: 7,
     remaining: 30,
+    retired,
     isComplete: false,
     parts: [
       {
@@ -224,7 +225,16 @@ test('the frames of every supported protocol can be read', (t) => {
 test('the floors of many channels keep the layout of a channel, with a tag in place of its tenant', (t) => {
   const encodeFloor = (floor: Floor): Uint8Array => {
     const part = { origin: a, since: 0, after: 0, to: 4, time: 1, lost: 0, floors: [floor], records: [] }
-    return encode({ type: 'page', transfer: 1, number: 1, previous: 0, remaining: 0, isComplete: true, parts: [part] })
+    return encode({
+      type: 'page',
+      retired: [],
+      transfer: 1,
+      number: 1,
+      previous: 0,
+      remaining: 0,
+      isComplete: true,
+      parts: [part],
+    })
   }
   const row = (tenant: string, channel: string) => encodeFloor({ kind: 'channel', tenant, channel, seq: 4 })
   t.strictSame(encodeFloor({ kind: 'expired', fingerprint: '17', seq: 4 }), row('\u0004', '17'))

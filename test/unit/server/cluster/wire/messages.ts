@@ -253,6 +253,7 @@ const direct: readonly Arbitrary<Direct>[] = [
     remaining: count,
     isComplete: fc.boolean(),
     parts: fc.array(part, { maxLength: 3 }),
+    retired: fc.array(fc.record({ id, seq: count, after: reaches, lastTime: count, time: count }), { maxLength: 3 }),
   }),
   fc.record({ type: fc.constant('leave'), promised: viewId }),
   fc.record({
