@@ -15,6 +15,7 @@ import type { LogEnd, Retirement, StampedBlock } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
+import type { Tombstones } from './tombstones.js'
 
 /**
  * The minimum and maximum size of a transfer's send window, in bytes. The maximum allows 100 MB per second at a
@@ -57,6 +58,7 @@ export const maxResumes = 5
 
 export interface SenderContext extends Pick<LogContext, 'options' | 'now'> {
   readonly store: MessageStore
+  readonly tombstones: Tombstones
   send(to: readonly NodeId[], page: Page): void
   /**
    * Returns the sequence number up to which this node's copy of the log may lack records whose channels are unknown, so
@@ -350,8 +352,7 @@ class OutgoingTransfer {
   }
 
   #takeUnsentRetirements(): Retirement[] {
-    const all = this.#log.store.orderedLog.origins.flatMap(({ retirement }) => retirement ?? [])
-    const unsent = all.filter(({ id }) => !this.#sentRetirements.has(id))
+    const unsent = this.#log.tombstones.retired.filter(({ id }) => !this.#sentRetirements.has(id))
     for (const { id } of unsent) this.#sentRetirements.add(id)
     return unsent
   }

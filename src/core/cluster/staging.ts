@@ -88,7 +88,7 @@ export class Staging {
   bytes = 0
   readonly records = new RecordStore()
   readonly #staged = new Map<NodeId, Staged>()
-  /** The senders' retirements, until the log holds the records to which they refer. */
+  /** The retirements that pages have brought, by dead origin. They wait here until `#moveRetirements` applies them. */
   readonly #retirements = new Map<NodeId, Retirement>()
   /** The part of `bytes` that is in evictable messages. */
   #messageBytes = 0
@@ -431,8 +431,9 @@ export class Staging {
   }
 
   /**
-   * Lets the log read the copied ids, which leave out retired origins. The next view would tell it too, unless all members
-   * die first. A retirement must wait for a record that follows the retired log, or no id could imply that log.
+   * Applies the copied retirements to the log. Copied ids leave out retired origins, so a client that resumed from one
+   * would otherwise receive those origins' messages again. A retirement applies only once the log holds one of the
+   * records in its `after`, because a cursor counts as having read the retired log only if it has passed such a record.
    */
   #moveRetirements(): void {
     const { orderedLog } = this.context.store

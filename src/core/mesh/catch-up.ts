@@ -389,7 +389,7 @@ export class CatchUp {
       // Request committed records from a node that has committed them, because a node that merely holds them does not
       // know their place in the commit order.
       const peer = after < decided ? decider : holder
-      // This node may be the holder itself, and have needed only the positions of the committed records.
+      // If this node holds the remaining records itself, nothing is left to fetch. A transfer from itself would never end.
       if (peer === self) continue
       const { have = [], until = [] } = wants.get(peer) ?? {}
       wants.set(peer, { have: [...have, [id, after]], until: [...until, [id, to]] })
