@@ -534,3 +534,15 @@ test('a copied retirement applies once the log holds a record that follows the r
   t.equal(orderedLog.get(peer)?.retirement, retirement)
   t.end()
 })
+
+test('a copied retirement is discarded together with the copy', (t) => {
+  const { staging, orderedLog, take } = start()
+  take([part(0, 1)], { retired: [{ id: peer, seq: 0, after: [[origin, 0]], lastTime: 1, time: 2 }] })
+  staging.clear()
+  take([part(0, 1)])
+  orderedLog.add(peer)
+  staging.commit()
+  t.equal(orderedLog.received(origin), 1)
+  t.equal(orderedLog.get(peer)?.retirement, undefined)
+  t.end()
+})

@@ -358,6 +358,9 @@ test('a transfer sends each retirement once, also one that is agreed later', (t)
     fill(1)
     return fetch()
   })
-  t.match(pages, [{ retired: [retirement] }, { retired: { length: 0 } }])
+  t.strictSame(
+    pages.map(({ retired }) => retired),
+    [[retirement], []],
+  )
   t.end()
 })
