@@ -11,7 +11,8 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import { type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'
+import type { OriginLog } from '../log/record-store.js'
+import { compareViews, type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'
 import { isFellowMember } from './proposal.js'
 
 /**
@@ -212,7 +213,7 @@ export class CatchUp {
 
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
   #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
-    const { isCaughtUp, serves, viewChange, self, now } = this.mesh
+    const { isCaughtUp, serves, viewChange, orderedLog, self, now } = this.mesh
     const { leader } = this
     // A node that has a roster must not copy from a ready node that has no roster yet. Such a node was just started
     // without `--join`, which makes it ready immediately. Copying from it would be mistaken for a merge with a separate
@@ -235,9 +236,12 @@ export class CatchUp {
     }
 
     // A node without `--join` whose first view change has failed may hold a cluster's records by now. If it went on alone
-    // with those, every subscriber would get a gap, so it joins that cluster instead.
-    const holdsCopy = this.#heldTarget && viewChange.view.id.ballot === 0
-    if (holdsCopy && ready[0]) return ready[0]
+    // with those, every subscriber would get a gap. So it catches up instead, once the cluster has shown by a later view
+    // that it is still running.
+    const isCopy = ({ id, received }: OriginLog): boolean => id !== self && received > 0
+    const holdsCopy = viewChange.view.id.ballot === 0 && orderedLog.origins.some(isCopy)
+    const survivor = ready.find(({ state }) => compareViews(state.view, viewChange.promised) > 0)
+    if (holdsCopy && survivor) return survivor
 
     const betterPeer = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     if (!betterPeer) {

@@ -81,8 +81,20 @@ export const meshMutants: Mutants = {
   /** A node without `--join` does not go on alone with the copy of a cluster that it can reach. */
   founderJoinsWithCopy: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['if (holdsCopy && ready[0]) return ready[0]', '']],
+    edits: [['if (holdsCopy && survivor) return survivor', '']],
     caughtBy: 'founderJoinsAfterFailedView',
+  },
+  /** Such a node keeps serving if it has copied nothing. */
+  founderNeedsCopy: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['id !== self && received > 0', 'received > 0']],
+    caughtBy: 'founderWithoutCopyServes',
+  },
+  /** Such a node does not wait for a cluster that has fallen silent. */
+  founderNeedsSurvivor: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['compareViews(state.view, viewChange.promised) > 0', 'true']],
+    caughtBy: 'founderOutlivesSilentCluster',
   },
   /** R6: a node does not wait for a transfer from itself. */
   noTransferFromSelf: {
