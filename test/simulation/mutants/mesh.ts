@@ -64,7 +64,7 @@ export const meshMutants: Mutants = {
     edits: [
       ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
     ],
-    caughtBy: ['swarm', 3, 'causality'],
+    caughtBy: 'idsOfLaterViewAreDropped',
   },
   /** R6: records that a node holds take over no ids or evictions from a sender outside the new view. */
   foreignCopiesDropped: {
