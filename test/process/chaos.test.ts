@@ -23,7 +23,8 @@ test(`every guarantee holds while real processes are killed, paused and partitio
       faults: faultKinds,
       history,
     },
-    ...{ durationMs: 25_000, rate: 1000, channels: 20, subscribers: 8, publishers: 8 },
+    // No member leaves the room in the last 12 s, and a failover can delay a member's first leave until 16 s have passed.
+    ...{ durationMs: 35_000, rate: 1000, channels: 20, subscribers: 8, publishers: 8 },
     signal: new AbortController().signal,
     onProgress: (each) => progress.push(each),
   })
