@@ -149,7 +149,10 @@ test('a release by the guide', async (t) => {
     const [first, frozen, third] = (await release.listPods()) as [Pod, Pod, Pod]
     await underLoad(t, cluster, async () => {
       try {
-        for (const pod of [first, third]) await release.limitCpu(pod, 0.01)
+        // With a twelfth of the CPU time that it needs, a pod responds to a probe after 10 to 20 s. A fixed share would
+        // leave a pod on a slow machine too little to respond at all.
+        const starve = async (pod: Pod) => release.limitCpu(pod, (await release.measureCpu(pod)) / 12)
+        await Promise.all([first, third].map(starve))
         // The slow pods get a head start, so that their liveness probes would fail first.
         await sleep(20_000)
         await release.signal(frozen, 'SIGSTOP')

@@ -133,9 +133,19 @@ export class Release extends Terminal {
     await this.runOn(host, `ctr --namespace k8s.io task kill --all --signal ${signal} ${containerId}`)
   }
 
+  /** Returns the fraction of a core that a pod's container uses during the next ten seconds. */
+  async measureCpu({ name }: Pod): Promise<number> {
+    // Linux counts the user and system time of a process in hundredths of a second.
+    const readTicks = `cat /proc/[0-9]*/stat | awk '{ ticks += $14 + $15 } END { print ticks }'`
+    const output = await this.run(`kubectl exec ${name} -- sh -c ${quote(`${readTicks}; sleep 10; ${readTicks}`)}`)
+    const [before = 0, after = 0] = output.split('\n').map(Number)
+    return (after - before) / 1000
+  }
+
   /** Gives a pod's container this fraction of a core, or with undefined as much as it wants. */
   async limitCpu({ host, containerId }: Pod, cores: number | undefined): Promise<void> {
-    const quota = cores && Math.round(cores * 100_000)
+    // The kernel accepts no quota below 1 ms.
+    const quota = cores === undefined ? undefined : Math.max(1000, Math.round(cores * 100_000))
     await this.runOn(
       host,
       `for group in $(find /sys/fs/cgroup -type d -name '*${containerId}*' 2> /dev/null || true); do
