@@ -20,15 +20,8 @@ import { packRecords, parseRecords } from '../cluster/wire/records.js'
 
 const magic = 'carillon state 3\n'
 const offsets = { savedMs: 18, length: 24, wallMs: 30, digest: 36, body: 68 }
-/**
- * The header of each version that can be read. Versions 1 and 2 have no fingerprint. Version 1 has no wall-clock time,
- * so the cluster's time stands in.
- */
-const layouts = new Map([
-  [magic, offsets],
-  ['carillon state 2\n', offsets],
-  ['carillon state 1\n', { ...offsets, wallMs: offsets.savedMs, digest: 32, body: 64 }],
-])
+/** The previous version differs only in that its body has no fingerprint. */
+const previousMagic = 'carillon state 2\n'
 const integerBytes = 6
 
 /**
@@ -212,16 +205,16 @@ export class StateJournal<Result> {
  */
 export const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime } => {
   const remedy = 'restore it from a backup, or move it away so that the node copies the state from its cluster'
-  const layout = layouts.get(file.toString('latin1', 0, magic.length))
-  if (!layout || file.length < layout.body)
+  const isKnownVersion = [magic, previousMagic].includes(file.toString('latin1', 0, magic.length))
+  if (!isKnownVersion || file.length < offsets.body)
     return refuseOption(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
   const integerAt = (offset: number): number => file.readUIntBE(offset, integerBytes)
-  const body = file.subarray(layout.body, integerAt(layout.length))
-  const digest = createHash('sha256').update(body).update(file.subarray(0, layout.digest)).digest()
-  if (!digest.equals(file.subarray(layout.digest, layout.body))) refuseOption(`is damaged: ${remedy}`)
+  const body = file.subarray(offsets.body, integerAt(offsets.length))
+  const digest = createHash('sha256').update(body).update(file.subarray(0, offsets.digest)).digest()
+  if (!digest.equals(file.subarray(offsets.digest, offsets.body))) refuseOption(`is damaged: ${remedy}`)
   return {
     body: new BinaryReader(body),
-    saved: { clockMs: integerAt(layout.savedMs), wallMs: integerAt(layout.wallMs) },
+    saved: { clockMs: integerAt(offsets.savedMs), wallMs: integerAt(offsets.wallMs) },
   }
 }
 
