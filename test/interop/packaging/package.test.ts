@@ -27,7 +27,7 @@ const allowed = [
   // ARCHITECTURE.md and the READMEs of the core link to these sources.
   /^src\/core\/(channels\/ring-buffer|log\/floors|log\/lamport-ordered-log|mesh\/gossip)\.ts$/,
   /^src\/sdk\/tryton\/carillon_bus\.py$/,
-  /^src\/sdk\/python\/(pyproject\.toml|PYPI\.md|_carillon_guard\.py|carillon_client\.pth)$/,
+  /^src\/sdk\/python\/(pyproject\.toml|PYPI\.md)$/,
   /^src\/sdk\/python\/carillon\/\w+\.py$/,
   /^src\/sdk\/python\/carillon\/py\.typed$/,
   /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml)$/,

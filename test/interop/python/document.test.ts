@@ -75,7 +75,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
     const version = JSON.parse(readText('package.json')).version.replace('-rc.', 'rc')
     t.strictSame(
       readdirSync(installed).sort(),
-      ['__pycache__', '_carillon_guard.py', 'carillon', `carillon_client-${version}.dist-info`, 'carillon_client.pth'],
+      ['carillon', `carillon_client-${version}.dist-info`],
       'with the version of the nodes',
     )
     t.ok(readdirSync(join(installed, 'carillon')).includes('py.typed'))

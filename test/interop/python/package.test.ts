@@ -1,5 +1,5 @@
 // Builds the wheel and the sdist with the commands of the release workflow.
-import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { test } from 'tap'
 import { parse } from 'yaml'
@@ -41,16 +41,8 @@ test('the wheel and the sdist build without a warning, and pass the checks for P
   for (const line of [/^License-Expression: MIT$/m, /^License-File: LICENSE$/m, /^Project-URL: Source, https:/m])
     t.match(metadata, line)
 
-  await t.test('an import names the conflict if another package overwrites or deletes __init__.py', async (t) => {
-    const program = 'import site; site.addsitedir("wheel"); import carillon; print(carillon.__version__)'
-    const runImport = () => run('python', ['-B', '-c', program], { cwd, env })
-    t.match(await runImport(), { stdout: pythonVersion })
-    const file = join(cwd, 'wheel/carillon/__init__.py')
-    writeFileSync(file, "__version__ = '1.0.2'")
-    await t.rejects(runImport(), /ImportError: the unrelated package/)
-    rmSync(file)
-    await t.rejects(runImport(), /ImportError: the unrelated package/)
-  })
+  const installed = readdirSync(join(cwd, 'wheel')).sort()
+  t.strictSame(installed, ['carillon', `${name}.dist-info`], 'the wheel has no hook that runs when Python starts')
 })
 
 test('the oldest environment has the lower bounds of the package', async (t) => {
