@@ -159,7 +159,7 @@ export class JetStreamReader implements PageReader {
   /**
    * The sequence number up to which a load does not wait for messages, because the JetStream stream has deleted them. A
    * later message that the consumer does not deliver is merely delayed, because a replica may serve a consumer before
-   * it has all messages. See `findings/nats-consumer-misses-confirmed-messages.sh`.
+   * it has all messages. See `test/findings/nats-consumer-misses-confirmed-messages.sh`.
    */
   #deletedUpTo = 0
   /**

@@ -81,7 +81,7 @@ test('no document fetches Carillon by a name that the project does not own', (t)
 })
 
 test('the index of the findings lists every script', (t) => {
-  const scripts = readdirSync(join(root, 'findings')).filter((name) => name !== 'README.md')
-  t.strictSame(linksOf(read('findings/README.md')).toSorted(), scripts.sort())
+  const scripts = readdirSync(join(root, 'test/findings')).filter((name) => name !== 'README.md')
+  t.strictSame(linksOf(read('test/findings/README.md')).toSorted(), scripts.sort())
   t.end()
 })

@@ -25,7 +25,7 @@ export const nanosPerMs = 1_000_000
 export const requestMs = 3000
 
 /**
- * The first release of NATS that may replicate JetStream streams. The scripts in `findings/` show how earlier ones lose
+ * The first release of NATS that may replicate JetStream streams. The scripts in `test/findings/` show how earlier ones lose
  * data.
  */
 const replicatesFrom = '2.10.27'

@@ -99,7 +99,7 @@ const createStreamId = (name: string, created: string): NodeId => {
 
 /**
  * Returns the creation time that identifies a JetStream stream. NATS may report another time after a restart (see
- * `findings/nats-stream-creation-time-changes.sh`), so nodes copy the first one into the stream's description. A stream
+ * `test/findings/nats-stream-creation-time-changes.sh`), so nodes copy the first one into the stream's description. A stream
  * that never had a message may carry the description of a deleted stream, so its description is ignored.
  */
 const createdOf = ({ config, created, state }: Pick<StreamInfo, 'config' | 'created' | 'state'>): string => {

@@ -2,7 +2,7 @@
 //
 // Node.js encrypts a whole write into one buffer, and keeps that buffer until the connection closes. After one page of
 // history, an idle connection would therefore take five times its usual memory.
-// `findings/node-tls-socket-keeps-its-largest-write-buffer.sh` shows this.
+// `test/findings/node-tls-socket-keeps-its-largest-write-buffer.sh` shows this.
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { missing } from '../../../shared/missing.js'
