@@ -7,26 +7,31 @@ import type { HttpReply } from './core/failure.js'
 import { type Emit, type FetchEffect, type Io, maxResponseSize, type OpenIo } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
-/** Version 1 of undici's Dispatcher API, which all supported releases of Node.js provide. */
+/** The part of undici's Dispatcher API that this file uses. */
 interface Dispatcher {
   dispatch(request: object, handler: DispatchHandler): void
 }
 
-interface DispatchHandler {
-  onConnect(abort: () => void): void
-  onHeaders(status: number, namesAndValues: readonly Buffer[]): boolean
-  onData(chunk: Buffer): boolean
-  onComplete(): void
-  onError(error: unknown): void
+interface DispatchController {
+  abort(reason: Error): void
 }
 
-/** Returns the global dispatcher, which all copies of undici share under a well-known key for each API version. */
-const getDispatcher = (version: 1 | 2): Dispatcher | undefined =>
-  Reflect.get(globalThis, Symbol.for(`undici.globalDispatcher.${version}`))
+type ResponseHeaders = Readonly<Record<string, string | readonly string[]>>
+
+interface DispatchHandler {
+  onRequestStart(controller: DispatchController): void
+  onResponseStart(controller: DispatchController, status: number, headers: ResponseHeaders): void
+  onResponseData(controller: DispatchController, chunk: Buffer): void
+  onResponseEnd(): void
+  onResponseError(controller: DispatchController, error: unknown): void
+}
+
+/** Returns the global dispatcher, which `fetch` and all copies of undici share under a well-known key. */
+const getDispatcher = (): Dispatcher | undefined => Reflect.get(globalThis, Symbol.for('undici.globalDispatcher.2'))
 
 /** True if the application has installed another kind of dispatcher than the default, such as a `ProxyAgent`. */
 export const hasCustomDispatcher = (): boolean => {
-  const dispatcher = getDispatcher(2) ?? getDispatcher(1)
+  const dispatcher = getDispatcher()
   return dispatcher !== undefined && dispatcher.constructor.name !== 'Agent'
 }
 
@@ -49,7 +54,7 @@ export const withDispatcher = (open: OpenIo): OpenIo => {
     const isWrite = effect.type === 'fetch' && /\/(publish|revoke|purge)(\?|$)/.test(effect.url)
     if (!isWrite || isRedirected || isFetchReplaced()) return open(effect, emit)
     // Reading `Headers` makes Node.js load undici, which installs the dispatcher. Other runtimes have no dispatcher.
-    const dispatcher = globalThis.Headers && getDispatcher(1)
+    const dispatcher = globalThis.Headers && getDispatcher()
     if (!dispatcher) return open(effect, emit)
 
     let request = dispatch(dispatcher, effect, (input) => {
@@ -75,13 +80,13 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
   const { origin, pathname, search } = new URL(url)
   const chunks: Buffer[] = []
   const bytes = Buffer.from(body ?? '')
-  let fields: readonly Buffer[] = []
-  const getHeader = (name: string): string | null => findHeader(fields, name)
+  let fields: ResponseHeaders = {}
+  const getHeader = (name: string): string | null => fields[name]?.toString() ?? null
   let status = 0
   let size = 0
   let isDone = false
   let isAborted = false
-  let cancel: (() => void) | undefined
+  let controller: DispatchController | undefined
 
   // Report in a microtask, because undici may call the handler synchronously, or from within its parser.
   const report: Emit = (input) => {
@@ -92,35 +97,29 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
   const fail = (error: unknown): void => {
     if (isDone) return
     isDone = true
-    // Prefer destroying the request's connection to cancelling the request, because undici 6 opens a new connection
-    // after a cancellation.
-    const socket = findConnection(bytes)
-    if (socket) socket.destroy(new Error('the request was given up'))
-    else cancel?.()
+    controller?.abort(new Error('the request was given up'))
     closeIdleConnections(origin)
     const failure = describeNetworkError(url, error)
     report({ type: 'failed', io, failure: effect.isUnsent ? { ...failure, inDoubt: false } : failure })
   }
 
   const handler: DispatchHandler = {
-    onConnect: (abort) => {
+    onRequestStart: (started) => {
       effect.isUnsent = false
-      cancel = abort
-      if (isAborted) abort()
+      controller = started
+      if (isAborted) controller.abort(new Error('the request was given up'))
     },
-    onHeaders: (code, list) => {
+    onResponseStart: (_, code, received) => {
       status = code
-      fields = list
-      return true
+      fields = received
     },
-    onData: (chunk) => {
+    onResponseData: (_, chunk) => {
       chunks.push(chunk)
       if (chunks.length > 1 && status < 300) report({ type: 'progress', io })
       size += chunk.length
       if (size >= maxResponseSize) fail(new Error('the response is too large'))
-      return true
     },
-    onComplete: () => {
+    onResponseEnd: () => {
       isDone = true
       usableUntilMs.set(origin, Date.now() + parseKeepAliveMs(getHeader('keep-alive')))
       if (status === 503 && getHeader('connection') === 'close') {
@@ -135,12 +134,12 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
       const reply: HttpReply = { status, text, retryAfter: getHeader('retry-after'), upgrade: getHeader('upgrade') }
       report({ type: 'response', io, reply })
     },
-    onError: fail,
+    onResponseError: (_, error) => fail(error),
   }
 
   const request = { origin, path: pathname + search, method, headers: { ...defaultHeaders, ...headers }, body: bytes }
   prepareConnections(origin)
-  // undici's own dispatcher calls `onConnect` before it writes a request. Another dispatcher might not.
+  // undici's own dispatcher calls `onRequestStart` before it writes a request. Another dispatcher might not.
   effect.isUnsent = !hasCustomDispatcher()
   try {
     dispatcher.dispatch(request, handler)
@@ -155,18 +154,6 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
   }
 }
 
-/**
- * Returns the value of a header, given its lower-case name. `fields` holds names and values in turn. The lengths of the
- * names are compared first, because decoding a name is costly.
- */
-const findHeader = (fields: readonly Buffer[], name: string): string | null => {
-  for (let i = 0; i < fields.length; i += 2) {
-    const isMatch = fields[i]?.length === name.length && String(fields[i]).toLowerCase() === name
-    if (isMatch) return String(fields[i + 1])
-  }
-  return null
-}
-
 /** How long undici keeps an idle connection: 2 s less than the timeout in the Keep-Alive header, or else 4 s. */
 const keepAlive = { defaultMs: 4000, marginMs: 2000, maxMs: 600_000 }
 
@@ -179,7 +166,7 @@ const parseKeepAliveMs = (header: string | null): number => {
 
 /** What undici publishes on a diagnostics channel when it sends a request. */
 interface SentRequest {
-  readonly request: { readonly origin: string | URL; readonly body: unknown; readonly completed: boolean }
+  readonly request: { readonly origin: string | URL; readonly completed: boolean }
   readonly socket: Socket & Partial<TLSSocket>
 }
 
@@ -187,14 +174,6 @@ interface SentRequest {
 const usableUntilMs = new Map<string, number>()
 /** The open HTTP/1.1 connections to those origins, each with its latest request. */
 const connections = new Map<Socket, SentRequest['request']>()
-
-/** Returns the connection that carries the request with this body, if the request has been sent. */
-const findConnection = (body: Buffer): Socket | undefined => {
-  for (const [socket, request] of connections) {
-    if (request.body === body) return socket
-  }
-  return undefined
-}
 
 /** Records on which connection undici has sent a request, if the request goes to a node over HTTP/1.1. */
 const trackConnection = (message: unknown): void => {
