@@ -2,7 +2,7 @@
 #
 #   docker build --tag carillon --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)" .
 
-FROM node:26-bookworm-slim AS build
+FROM node:26-trixie-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends tini
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
@@ -18,7 +18,7 @@ RUN npm pkg delete devDependencies peerDependencies peerDependenciesMeta && \
   npm pkg set 'dependencies[@nats-io/jetstream]=*' 'dependencies[@nats-io/transport-node]=*' 'dependencies[pg]=*' && \
   npm prune --ignore-scripts
 
-FROM node:26-bookworm-slim
+FROM node:26-trixie-slim
 # --max-semi-space-size limits the memory that V8 uses for short-lived objects.
 ENV NODE_ENV=production NODE_OPTIONS=--max-semi-space-size=16
 # The default of --listen, so that a published port reaches the node. On this address, a node refuses to start without

@@ -22,17 +22,17 @@ jobs:
       # An init process reaps the nodes that tests kill.
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         if: matrix.step == 'interop'
         with:
           init-shell: none
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         if: matrix.step == 'interop'
         with:
           go-version: '1.27'
-      - uses: actions/setup-java@v5
+      - uses: actions/setup-java@v6
         if: matrix.step == 'interop'
         with:
           distribution: temurin

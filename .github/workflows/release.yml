@@ -16,11 +16,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: '3.15'
       - name: Check that the tag names the version
@@ -63,13 +63,13 @@ jobs:
           docker build --tag "carillon:$version" --build-arg "SOURCE_COMMIT=$GITHUB_SHA" .
           docker run --rm "carillon:$version" --version
           docker save --output "artifacts/carillon-image-$version.tar" "carillon:$version"
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Package the Helm chart
         run: |
           sed -i "s|^  repository: .*|  repository: \"${REGISTRY:+$REGISTRY/carillon}\"|" docs/deploy/helm/values.yaml
           helm package docs/deploy/helm --destination artifacts/chart
           test -f "artifacts/chart/carillon-${GITHUB_REF_NAME#v}.tgz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: carillon-${{ github.ref_name }}
           path: artifacts
@@ -81,11 +81,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: carillon-${{ github.ref_name }}
           path: artifacts
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       # The image goes first, because the chart refers to it. The chart has the same name and tag, and so needs its own path.
       - name: Push the image and the Helm chart
         env:
