@@ -2,7 +2,7 @@
 // to the text format when `/metrics` is requested. The reference page is generated from the table `families`. No label
 // takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
-import type { Gauge, Histogram, Registry } from 'prom-client'
+import type { Gauge, Histogram, Registry } from '@prometheus-io/client'
 import type { CounterName, GaugeName } from '../../core/metric-names.js'
 import type { HistogramData, Status } from '../../core/status.js'
 
@@ -305,11 +305,12 @@ const listBuckets = (name: string, { bounds, counts, sum }: HistogramData): read
   return [...buckets, { metricName: `${name}_sum`, value: sum / 1000 }, { metricName: `${name}_count`, value: total }]
 }
 
-/** Loads prom-client on the first request to `/metrics`, so that a node starts sooner. */
-const loadLibrary = (): typeof import('prom-client') => createRequire(import.meta.url)('prom-client')
+/** Loads the Prometheus client on the first request to `/metrics`, so that a node starts sooner. */
+const loadLibrary = (): typeof import('@prometheus-io/client') =>
+  createRequire(import.meta.url)('@prometheus-io/client')
 
 /**
- * Builds a prom-client registry from a snapshot of the node's plain counters. The node does not use prom-client's
+ * Builds a registry from a snapshot of the node's plain counters. The node does not use the library's
  * counters directly, because they are too slow to increment for each message.
  */
 const createRegistry = (snapshot: Snapshot): Registry => {
