@@ -1,4 +1,5 @@
 // `Run` assembles one seed's world, clients, checkers and faults, and passes the world's events to the checkers.
+
 import { patternName } from '../../src/core/channels/names.js'
 import { splitAll } from '../../src/core/log/block.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
@@ -6,6 +7,7 @@ import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/tools/verify/prng.js'
+import { logUniform } from '../support/log-uniform.js'
 import type { IssuedCursor, NodeSnapshot, RunFacts } from './checkers/cursor-chain.js'
 import { directPushDiffers } from './checkers/direct-push.js'
 import { type Attempt, isChecked, Key, Model, parsePosition } from './checkers/model.js'
@@ -161,7 +163,7 @@ export class Run {
     }
     const start = this.prng.fork('start')
     for (const host of this.world.hosts)
-      this.world.schedule.at(start.chance(0.7) ? start.logUniform(1, 200) : start.logUniform(1, 3000), () =>
+      this.world.schedule.at(start.chance(0.7) ? logUniform(start, 1, 200) : logUniform(start, 1, 3000), () =>
         this.world.start(host),
       )
     this.publishers = Array.from({ length: settings.load.publishers }, (_, i) => new Publisher(this, i))

@@ -1,7 +1,9 @@
 // The profiles, and the random settings of a run. A profile, such as `crashes`, says from which ranges a seed draws the
 // size of the cluster, the options of the core, the load and the faults.
+
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/tools/verify/prng.js'
+import { logUniform } from '../support/log-uniform.js'
 import { longLivedRules } from './clients/long-lived.js'
 import {
   type Fault,
@@ -132,12 +134,12 @@ interface Profile {
 const usualHosts = (prng: Prng): number => prng.pick([1, 2, 2, 3, 3, 3, 3, 4, 4, 5, 5, 7])
 const swarm = (prng: Prng): readonly FaultKind[] => faultKinds.filter(() => prng.chance(0.4))
 const lossy = (prng: Prng): Partial<Conditions> => ({
-  drop: prng.chance(0.7) ? prng.logUniform(0.002, 0.1) : 0,
-  duplicate: prng.chance(0.5) ? prng.logUniform(0.002, 0.1) : 0,
-  reorder: prng.chance(0.7) ? prng.logUniform(0.005, 0.2) : 0,
+  drop: prng.chance(0.7) ? logUniform(prng, 0.002, 0.1) : 0,
+  duplicate: prng.chance(0.5) ? logUniform(prng, 0.002, 0.1) : 0,
+  reorder: prng.chance(0.7) ? logUniform(prng, 0.005, 0.2) : 0,
 })
 const tinyRings = (prng: Prng): Partial<CoreOptions> => ({ retentionCount: prng.integer(3, 30) })
-const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: prng.logUniform(300, 3000) })
+const shortRetention = (prng: Prng): Partial<CoreOptions> => ({ retentionMs: logUniform(prng, 300, 3000) })
 const smallLimits = (prng: Prng): Partial<CoreOptions> => ({
   ...(prng.chance(0.5) ? { retentionBytes: prng.integer(2000, 20_000) } : {}),
   ...(prng.chance(0.4) ? { maxUnacknowledgedBytes: prng.integer(1500, 6000) } : {}),
@@ -151,12 +153,12 @@ const smallStaging = (prng: Prng): Partial<CoreOptions> => ({
 })
 
 const hourMs = 3_600_000
-const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? prng.logUniform(1, 60_000) : 0)
+const usualSkew = (prng: Prng): number => (prng.chance(0.5) ? logUniform(prng, 1, 60_000) : 0)
 
 const lightLoad = (prng: Prng): Partial<Load> => ({
   publishers: 2,
   subscribers: 2,
-  publishEveryMs: prng.logUniform(60, 400),
+  publishEveryMs: logUniform(prng, 60, 400),
 })
 
 /** Faults that are rare and long, so that they seldom overlap. */
@@ -174,7 +176,7 @@ const withObservers: Profile = {
   observers: (prng) => prng.pick([1, 2, 2, 4]),
   // Clocks differ little, because an observer that learns of a new member late can distinguish it from a long-dead one
   // only by its start time.
-  skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(1, 10_000) : 0),
+  skewMs: (prng) => (prng.chance(0.5) ? logUniform(prng, 1, 10_000) : 0),
   faultyMs: (prng) => prng.between(3000, 10_000),
   core: (prng) => ({
     maxObserverLagMs: prng.pick([1500, 4000]),
@@ -182,7 +184,7 @@ const withObservers: Profile = {
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
     ...(prng.chance(0.4) ? { maxPeerBatchBytes: prng.integer(300, 3000) } : {}),
   }),
-  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.logUniform(30, 200) }),
+  load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: logUniform(prng, 30, 200) }),
 }
 
 const withCentrifugo: Profile = {
@@ -193,7 +195,7 @@ const withCentrifugo: Profile = {
     ...(prng.chance(0.2) ? tinyRings(prng) : {}),
     ...(prng.chance(0.2) ? shortRetention(prng) : {}),
   }),
-  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.logUniform(10, 400), hasCentrifugo: true }),
+  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: logUniform(prng, 10, 400), hasCentrifugo: true }),
 }
 
 const withOccupancy: Profile = {
@@ -237,7 +239,7 @@ const withLastValues: Profile = {
   everyMs: (prng) => prng.between(1500, 5000),
   faultyMs: (prng) => prng.between(25_000, 50_000),
   core: (prng) => ({
-    retentionMs: prng.logUniform(500, 2000),
+    retentionMs: logUniform(prng, 500, 2000),
     maxObserverLagMs: 1500,
     maxPeerBatchBytes: prng.pick([200, 2 ** 18]),
     channelRetention: ['v.*=newest:30d'],
@@ -295,7 +297,7 @@ const withPresence: Profile = {
 const heavyLoad = (prng: Prng): Partial<Load> => ({
   publishers: 3,
   subscribers: 2,
-  publishEveryMs: prng.logUniform(40, 200),
+  publishEveryMs: logUniform(prng, 40, 200),
   maxPadding: 3000,
 })
 
@@ -384,7 +386,7 @@ export const profiles: { readonly [name: string]: Profile } = {
     kinds: () => ['jump', 'ntp', 'crash', 'leave'],
     hosts: (prng) => prng.integer(2, 4),
     maxJumpMs: 6 * hourMs,
-    skewMs: (prng) => (prng.chance(0.5) ? prng.logUniform(60_000, 6 * hourMs) : 0),
+    skewMs: (prng) => (prng.chance(0.5) ? logUniform(prng, 60_000, 6 * hourMs) : 0),
     aheadMs: (prng) => (prng.chance(0.5) ? 2 * hourMs : 0),
     clockBack: true,
     everyMs: (prng) => prng.between(1500, 5000),
@@ -401,7 +403,7 @@ export const profiles: { readonly [name: string]: Profile } = {
     hosts: (prng) => prng.integer(2, 4),
     core: shortRetention,
     faultyMs: (prng) => prng.between(15_000, 40_000),
-    load: (prng) => ({ publishEveryMs: prng.logUniform(60, 400) }),
+    load: (prng) => ({ publishEveryMs: logUniform(prng, 60, 400) }),
   },
   observers: withObservers,
   manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.integer(5, 20) },
@@ -426,7 +428,7 @@ export const profiles: { readonly [name: string]: Profile } = {
     kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
     hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
     observers: (prng) => prng.pick([0, 0, 0, 1]),
-    everyMs: (prng) => prng.logUniform(1000, 4000),
+    everyMs: (prng) => logUniform(prng, 1000, 4000),
     longestMs: () => 12_000,
     faultyMs: (prng) => prng.between(10_000, 25_000),
     load: lightLoad,
@@ -493,8 +495,8 @@ export const profiles: { readonly [name: string]: Profile } = {
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
   centrifugoquiet: {
     ...withCentrifugo,
-    core: (prng) => ({ retentionMs: prng.logUniform(100, 400), ...(prng.chance(0.3) ? smallLimits(prng) : {}) }),
-    load: (prng) => ({ ...withCentrifugo.load?.(prng), channels: 12, publishEveryMs: prng.logUniform(200, 1000) }),
+    core: (prng) => ({ retentionMs: logUniform(prng, 100, 400), ...(prng.chance(0.3) ? smallLimits(prng) : {}) }),
+    load: (prng) => ({ ...withCentrifugo.load?.(prng), channels: 12, publishEveryMs: logUniform(prng, 200, 1000) }),
   },
   centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
@@ -528,8 +530,8 @@ export const profiles: { readonly [name: string]: Profile } = {
   dense: {
     kinds: (prng) => faultKinds.filter(() => prng.chance(0.6)),
     hosts: (prng) => prng.integer(2, 5),
-    everyMs: (prng) => prng.logUniform(15, 130),
-    longestMs: (prng) => prng.logUniform(200, 2000),
+    everyMs: (prng) => logUniform(prng, 15, 130),
+    longestMs: (prng) => logUniform(prng, 200, 2000),
     faultyMs: (prng) => prng.between(3000, 8000),
   },
 }
@@ -542,10 +544,10 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
   const majority = profile.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
   const core = { ...coreOf(profile, prng.fork('core')), ...majority }
   const settleMs = 3000
-  const healMs = settleMs + (profile.faultyMs?.(prng.fork('length')) ?? prng.fork('length').logUniform(4000, 15_000))
+  const healMs = settleMs + (profile.faultyMs?.(prng.fork('length')) ?? logUniform(prng.fork('length'), 4000, 15_000))
   const faults = prng.fork('faults')
-  const everyMs = profile.everyMs?.(faults) ?? faults.logUniform(250, 4000)
-  const longestMs = profile.longestMs?.(faults) ?? faults.logUniform(500, 9000)
+  const everyMs = profile.everyMs?.(faults) ?? logUniform(faults, 250, 4000)
+  const longestMs = profile.longestMs?.(faults) ?? logUniform(faults, 500, 9000)
   const maxJumpMs = profile.maxJumpMs ?? 120_000
   const observers = profile.observers?.(prng.fork('observers')) ?? 0
   const plan = {
@@ -583,7 +585,7 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
 }
 
 const coreOf = (profile: Profile, prng: Prng): Partial<CoreOptions> => ({
-  bootstrapMs: prng.logUniform(300, 2000),
+  bootstrapMs: logUniform(prng, 300, 2000),
   heartbeatMs: prng.pick([100, 250, 250]),
   suspectTimeoutMs: prng.pick([600, 1000, 2000, 3000]),
   gatherMs: prng.pick([2, 10, 10, 25]),
@@ -596,9 +598,9 @@ const coreOf = (profile: Profile, prng: Prng): Partial<CoreOptions> => ({
 })
 
 const conditionsOf = (prng: Prng): Conditions => ({
-  baseMs: prng.logUniform(0.1, 15),
-  jitterMs: prng.logUniform(0.05, 10),
-  pingTimeoutMs: prng.logUniform(500, 8000),
+  baseMs: logUniform(prng, 0.1, 15),
+  jitterMs: logUniform(prng, 0.05, 10),
+  pingTimeoutMs: logUniform(prng, 500, 8000),
   drop: 0,
   duplicate: 0,
   reorder: 0,
@@ -608,8 +610,8 @@ const loadOf = (prng: Prng): Load => ({
   channels: prng.integer(1, 4),
   publishers: prng.integer(1, 4),
   subscribers: prng.integer(2, 7),
-  publishEveryMs: prng.logUniform(15, 200),
-  responseLossRate: prng.chance(0.4) ? prng.logUniform(0.005, 0.1) : 0,
+  publishEveryMs: logUniform(prng, 15, 200),
+  responseLossRate: prng.chance(0.4) ? logUniform(prng, 0.005, 0.1) : 0,
   keys: 0,
   localAck: prng.chance(0.1),
   twoReplicas: prng.chance(0.15),

@@ -54,14 +54,6 @@ export class Prng {
     return min + this.next() * (max - min)
   }
 
-  /**
-   * Returns a random number between `min` and `max` on a logarithmic scale, so that every order of magnitude is
-   * equally likely.
-   */
-  logUniform(min: number, max: number): number {
-    return min * (max / min) ** this.next()
-  }
-
   /** Returns a random integer from `min` to `max`, including both. */
   integer(min: number, max: number): number {
     return min + this.below(max - min + 1)

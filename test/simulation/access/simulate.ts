@@ -1,7 +1,9 @@
 // One run of the simulation of access. Real clients use whole nodes through the real token route, while documents are
 // shared and unshared, tokens expire, the route is slow or down, clocks differ, and nodes are killed, paused or cut off.
+
 import { createHmac } from 'node:crypto'
 import { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Clock, type Process } from '../clock.js'
 import { Application, documents, users } from './application.js'
 import { Cluster, hostNames, type Subject } from './cluster.js'
@@ -41,7 +43,7 @@ const causeFaults = async (cluster: Cluster, { clock, prng, trace }: Site, endMs
   for (await clock.sleep(prng.integer(0, 8000)); clock.ms < endMs; await clock.sleep(prng.integer(0, 4000))) {
     const name = prng.pick(hostNames)
     const node = cluster.nodes.get(name)
-    const ms = prng.logUniform(200, 12_000)
+    const ms = logUniform(prng, 200, 12_000)
     const fault = prng.pick(['kill', 'power cut', 'pause', 'partition', 'suspension', 'firewall'] as const)
     cluster.faultyHost = name
     cluster.calmSinceMs = Number.POSITIVE_INFINITY
@@ -102,7 +104,7 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
     void clock.after(ms, intruder.process, () => intruder.intrude(user, document, anyHost()))
   const unshare = async (user: string, document: string): Promise<void> => {
     if (prng.chance(0.6))
-      clock.after(prng.logUniform(10, 10_000), application.process, () => application.share(user, document))
+      clock.after(logUniform(prng, 10, 10_000), application.process, () => application.share(user, document))
     await application.unshare(user, document)
     for (const channel of [document, `${document}:typing`])
       for (const ephemeral of [true, false]) void application.post(channel, ephemeral)

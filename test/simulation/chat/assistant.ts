@@ -1,8 +1,10 @@
 // The application's `respond`: the SDK's real `streamText`, with a model that follows the words of the question. Every
 // word and every tool call is unique, so the checker can tell where each has gone.
+
 import { convertToModelMessages, jsonSchema, streamText, tool, toUIMessageStream, type UIMessage } from 'ai'
 import { MockLanguageModelV4 } from 'ai/test'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { Clock } from '../clock.js'
 
 /**
@@ -42,7 +44,7 @@ export class Assistant {
     const inputSchema = jsonSchema({ type: 'object' })
     const refund = async (_input: unknown, { toolCallId }: { toolCallId: string }): Promise<string> => {
       this.onRefund(toolCallId)
-      await clock.sleep(prng.logUniform(50, 6000))
+      await clock.sleep(logUniform(prng, 50, 6000))
       return 'refunded'
     }
     const tools = {
@@ -70,7 +72,7 @@ export class Assistant {
     yield { type: 'text-start', id: 't' }
     const wordCount = intent === 'long' ? 40 : this.prng.integer(2, 6)
     for (let i = 0; i < wordCount; i++) {
-      await this.clock.sleep(this.prng.logUniform(50, 1200))
+      await this.clock.sleep(logUniform(this.prng, 50, 1200))
       abortSignal?.throwIfAborted()
       yield { type: 'text-delta', id: 't', delta: `w${this.#next()}; ` }
     }
@@ -82,11 +84,11 @@ export class Assistant {
     for (const toolName of toolNames) {
       const id = `c${this.#next()}`
       yield { type: 'tool-input-start', id, toolName }
-      await this.clock.sleep(this.prng.logUniform(20, 600))
+      await this.clock.sleep(logUniform(this.prng, 20, 600))
       yield { type: 'tool-input-end', id }
       yield { type: 'tool-call', toolCallId: id, toolName, input: '{}' }
     }
-    await this.clock.sleep(this.prng.logUniform(20, 600))
+    await this.clock.sleep(logUniform(this.prng, 20, 600))
     yield { type: 'finish', finishReason: { unified: toolNames.length > 0 ? 'tool-calls' : 'stop' }, usage }
   }
 

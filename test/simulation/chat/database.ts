@@ -1,7 +1,9 @@
 // A slow database with one chat. Each query takes effect at a random moment, and its result takes its time, too. Like
 // PostgreSQL's `jsonb`, it returns the keys of an object in another order.
+
 import type { UIMessage } from 'ai'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { Clock, Process } from '../clock.js'
 
 export interface Row {
@@ -61,7 +63,7 @@ export class Database {
   #query<Result>(execute: () => Result): Promise<Result> {
     const { clock, prng } = this
     const caller = clock.current
-    const delayMs = (): number => (prng.chance(0.1) ? prng.logUniform(300, 3000) : prng.logUniform(2, 200))
+    const delayMs = (): number => (prng.chance(0.1) ? logUniform(prng, 300, 3000) : logUniform(prng, 2, 200))
     return new Promise((resolve, reject) => {
       clock.after(delayMs(), clock.world, () => {
         const fails = this.isDown || prng.chance(this.errorRate)

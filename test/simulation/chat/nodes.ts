@@ -16,6 +16,7 @@ import type {
 } from '../../../src/sdk/client/public.js'
 import { parseFrom } from '../../../src/server/http/start-position.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { messageText, SingleNode } from '../../support/single-node.js'
 import type { Clock, Process } from '../clock.js'
 
@@ -58,7 +59,7 @@ export class Nodes {
 
   /** Returns when a client's next request will reach a node. */
   nextArrivalMs(): number {
-    const latencyMs = this.prng.chance(0.03) ? this.prng.logUniform(100, 1500) : this.prng.logUniform(1, 40)
+    const latencyMs = this.prng.chance(0.03) ? logUniform(this.prng, 100, 1500) : logUniform(this.prng, 1, 40)
     if (this.clock.ms >= this.upMs) return this.clock.ms + latencyMs
     return this.upMs + latencyMs + this.prng.between(0, Math.min(this.#outageMs, maxBackoffMs))
   }
@@ -227,7 +228,7 @@ class Subscription {
 
   #deliver(run: () => void): void {
     const { clock, prng } = this.nodes
-    const latencyMs = prng.chance(0.02) ? prng.logUniform(100, 1500) : prng.logUniform(1, 40)
+    const latencyMs = prng.chance(0.02) ? logUniform(prng, 100, 1500) : logUniform(prng, 1, 40)
     this.#deliveryMs = Math.max(this.#deliveryMs, clock.ms + latencyMs)
     clock.after(this.#deliveryMs - clock.ms, this.process, () => {
       if (!this.#isClosed && this.nodes.unreachableFrom !== this.process) run()

@@ -1,4 +1,5 @@
 // One page load of the chat in a tab, with the SDK's real `Chat` class.
+
 import { Chat as ReactChat } from '@ai-sdk/react'
 import {
   AbstractChat,
@@ -10,6 +11,7 @@ import {
 } from 'ai'
 import type { CarillonChatTransport } from '../../../src/sdk/ai-sdk/index.js'
 import { getTurn } from '../../../src/sdk/ai-sdk/messages.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Process } from '../clock.js'
 import { textOf, wordsIn } from './checker.js'
 import type { Site } from './site.js'
@@ -83,7 +85,7 @@ export class Page {
       onToolCall: ({ toolCall: { toolName, toolCallId } }) => {
         if (toolName !== 'locate') return
         checker.ranInBrowser(toolCallId)
-        void clock.sleep(prng.logUniform(1, 3000)).then(() => {
+        void clock.sleep(logUniform(prng, 1, 3000)).then(() => {
           this.results.add(toolCallId)
           return this.chat.addToolOutput({ tool: toolName, toolCallId, output: 'Ghent' })
         })

@@ -1,8 +1,10 @@
 // One run of the chat's simulation. Three tabs, the application and faults act at random. Then the faults end, every
 // tab must show what is saved, and the chat must work again.
+
 import type { UIMessage } from 'ai'
 import { getTurn, hasSameContent, isToolPart, turnStatusOf } from '../../../src/sdk/ai-sdk/messages.js'
 import { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { type Intent, intents } from './assistant.js'
 import { Backend } from './backend.js'
 import { textOf, wordsIn } from './checker.js'
@@ -65,7 +67,7 @@ class Run {
     const actions = this.#chooseActions()
     for (let step = 0; step < 70 && !hasFailed(); step++) {
       prng.pick(actions)()
-      await clock.pass(prng.logUniform(100, 15_000), hasFailed)
+      await clock.pass(logUniform(prng, 100, 15_000), hasFailed)
     }
 
     database.errorRate = 0
@@ -134,7 +136,7 @@ class Run {
 
   #askInTwoTabs(): void {
     const { prng } = this.site
-    for (const page of prng.sample(this.#pages, 2, 2)) page.act(() => this.#ask(page, 'text'), prng.logUniform(1, 300))
+    for (const page of prng.sample(this.#pages, 2, 2)) page.act(() => this.#ask(page, 'text'), logUniform(prng, 1, 300))
   }
 
   /** Notes that the user has seen the messages from this index on, and has chosen to drop them. */
@@ -193,7 +195,7 @@ class Run {
   }
 
   #decideInAllTabs(): void {
-    for (const page of this.#pages) page.act(() => this.#decide(page), this.site.prng.logUniform(1, 1000))
+    for (const page of this.#pages) page.act(() => this.#decide(page), logUniform(this.site.prng, 1, 1000))
   }
 
   #stop(page: Page): Promise<void> {
@@ -215,7 +217,7 @@ class Run {
     page.unfollow()
     page.hasInterrupted = true
     if (this.site.prng.chance(0.5)) void page.chat.stop()
-    page.act(() => page.follow(), this.site.prng.logUniform(1, 10_000))
+    page.act(() => page.follow(), logUniform(this.site.prng, 1, 10_000))
   }
 
   #reload(): void {
@@ -225,7 +227,7 @@ class Run {
     this.#log(`${old.process.name} reloads`)
     old.process.isKilled = true
     const page = new Page(this.site, old.process.name, prng.chance(0.7) ? database.messages : [])
-    page.process.pausedUntilMs = clock.ms + prng.logUniform(10, 3000)
+    page.process.pausedUntilMs = clock.ms + logUniform(prng, 10, 3000)
     this.#pages[index] = page
   }
 

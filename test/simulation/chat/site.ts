@@ -1,5 +1,7 @@
 // The application under test: two backend processes behind a load balancer, their database, and the nodes.
+
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Clock, type Process } from '../clock.js'
 import { Assistant } from './assistant.js'
 import { Checker } from './checker.js'
@@ -43,7 +45,7 @@ export class Site {
   readonly fetch = (url: string, init: RequestInit): Promise<Response> => {
     const { clock, prng } = this
     const caller = clock.current
-    const delayMs = (): number => (prng.chance(0.05) ? prng.logUniform(300, 3000) : prng.logUniform(5, 150))
+    const delayMs = (): number => (prng.chance(0.05) ? logUniform(prng, 300, 3000) : logUniform(prng, 5, 150))
 
     return new Promise((resolve, reject) => {
       init.signal?.addEventListener('abort', () => reject(init.signal?.reason))

@@ -1,4 +1,5 @@
 // A client that resumes by Centrifugo's epoch and offset instead of a cursor. It runs the server's real recovery code.
+
 import type { Delivery } from '../../../src/core/step.js'
 import {
   type Backlog,
@@ -9,6 +10,7 @@ import {
   recover,
 } from '../../../src/server/protocols/centrifugo/recovery.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { CursorChain, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Vector } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
@@ -168,7 +170,7 @@ export class CentrifugoClient {
     })
     this.#subscription = subscription
     if (this.#draining) return
-    world.schedule.after(this.#prng.logUniform(20, 5000), () => {
+    world.schedule.after(logUniform(this.#prng, 20, 5000), () => {
       if (this.#subscription === subscription) this.#reconnect()
     })
   }
@@ -202,6 +204,6 @@ export class CentrifugoClient {
   #reconnect(): void {
     this.#subscription?.disconnect()
     this.#subscription = undefined
-    this.#run.world.schedule.after(this.#prng.logUniform(1, this.#draining ? 100 : 3000), () => this.#connect())
+    this.#run.world.schedule.after(logUniform(this.#prng, 1, this.#draining ? 100 : 3000), () => this.#connect())
   }
 }

@@ -1,8 +1,10 @@
 // A workload for nodes that are short of memory: one publisher floods a tenant, and a second one publishes a few
 // messages to the same tenant.
+
 import { patternName } from '../../../src/core/channels/names.js'
 import type { From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { parsePosition } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
@@ -53,7 +55,7 @@ export class Crowding {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.logUniform(5, 40), () => this.#publish())
+    run.world.schedule.after(logUniform(prng, 5, 40), () => this.#publish())
     const number = ++this.#count
     const isLight = number % 25 === 0 && number <= 25 * maxLight
     const channel = isLight || prng.chance(0.2) ? 'chat' : `${prng.pick(['job', 'run'])}.${number}`
@@ -77,7 +79,7 @@ export class Crowding {
   #check(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.logUniform(20, 200), () => this.#check())
+    world.schedule.after(logUniform(prng, 20, 200), () => this.#check())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
     if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return

@@ -1,9 +1,11 @@
 // A workload of ephemeral messages, with its own checks. They go to the channels of the ordinary messages, so the other
 // checkers prove that those are not weakened.
+
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { ephemeralLimits } from '../../../src/core/ephemeral/limits.js'
 import type { DeliveredMessage, Effect } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Violation } from '../checkers/violation.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
@@ -40,7 +42,7 @@ export class Ephemeral {
     private readonly prng: Prng,
   ) {
     this.#listeners = run.world.hosts.map((host) => new Listener(run, prng, host))
-    for (const sender of ['ann', 'bob']) this.#keepSending(sender, prng.logUniform(10, 300), 3)
+    for (const sender of ['ann', 'bob']) this.#keepSending(sender, logUniform(prng, 10, 300), 3)
     if (prng.chance(0.3)) this.#keepSending('flooder', 500, 100)
   }
 
@@ -147,7 +149,7 @@ class Listener {
       onSubscribed: () => {},
       onDelivery: () => {},
       onEphemeral: (incarnation, { messages }) => this.#check(incarnation, messages),
-      onEnd: () => run.world.schedule.after(prng.logUniform(20, 500), () => this.#connect()),
+      onEnd: () => run.world.schedule.after(logUniform(prng, 20, 500), () => this.#connect()),
     })
   }
 

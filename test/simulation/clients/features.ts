@@ -1,7 +1,9 @@
 // A workload for patterns, messages on several channels, and TTLs, with its own tenant and its own checks.
+
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import type { DeliveredMessage, Delivery, From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
@@ -65,7 +67,7 @@ export class Features {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.logUniform(10, 300), () => this.#publish())
+    run.world.schedule.after(logUniform(prng, 10, 300), () => this.#publish())
     const channels = prng.sample(names, 1, prng.chance(0.3) ? 4 : 1).toSorted()
     const ttlMs = prng.chance(0.15) ? prng.integer(50, 2000) : undefined
     const tail = `"n":${this.#sent.size}}`
@@ -105,7 +107,7 @@ export class Features {
   #compare(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.logUniform(30, 600), () => this.#compare())
+    world.schedule.after(logUniform(prng, 30, 600), () => this.#compare())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (incarnation && pausedUntilMs <= world.nowMs) world.input(incarnation, { type: 'tick' })
     if (!incarnation?.alive || !incarnation.engine.ready || pausedUntilMs > world.nowMs) return
@@ -221,7 +223,7 @@ class PatternSubscriber {
       if (this.subscription !== subscription) return
       subscription.disconnect()
       this.subscription = undefined
-      world.schedule.after(prng.logUniform(1, 2000), () => this.#connect())
+      world.schedule.after(logUniform(prng, 1, 2000), () => this.#connect())
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
@@ -244,6 +246,6 @@ class PatternSubscriber {
       onEnd: reconnect,
     })
     this.subscription = subscription
-    if (run.publishing) world.schedule.after(prng.logUniform(200, 6000), reconnect)
+    if (run.publishing) world.schedule.after(logUniform(prng, 200, 6000), reconnect)
   }
 }

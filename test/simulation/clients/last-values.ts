@@ -1,9 +1,11 @@
 // A workload for last values, and the check `last value`: a value stays until a later write replaces or deletes it,
 // whatever happens to its origin. A subscriber receives it exactly once, or receives a gap.
+
 import { patternName } from '../../../src/core/channels/names.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { DeliveredMessage, Delivery, From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { parsePosition } from '../checkers/model.js'
 import type { Views } from '../checkers/views.js'
 import { Violation } from '../checkers/violation.js'
@@ -52,7 +54,7 @@ export class LastValue {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.chance(0.3) ? 0 : prng.logUniform(50, 1500), () => this.#publish())
+    run.world.schedule.after(prng.chance(0.3) ? 0 : logUniform(prng, 50, 1500), () => this.#publish())
     const channel = prng.pick(names.slice(0, prng.integer(1, names.length)))
     const write: Write = { channel, isDeletion: prng.chance(0.2), time: Number.POSITIVE_INFINITY }
     const tail = `"${channel}":${this.#writes.size}}`
@@ -110,7 +112,7 @@ export class LastValue {
   #readAtRandomNode(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.logUniform(10, 200), () => this.#readAtRandomNode())
+    world.schedule.after(logUniform(prng, 10, 200), () => this.#readAtRandomNode())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     if (!incarnation || pausedUntilMs > world.nowMs) return
     world.input(incarnation, { type: 'tick' })

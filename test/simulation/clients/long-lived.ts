@@ -1,8 +1,10 @@
 // A workload for channels with a long age, and the check `long-lived channel`: a subscriber that returns within that
 // age receives each message exactly once and no gap, although the origins of the messages have been retired meanwhile.
+
 import { patternName } from '../../../src/core/channels/names.js'
 import type { Delivery, From, Input, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { RunFacts } from '../checkers/cursor-chain.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
@@ -75,7 +77,7 @@ export class LongLived {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.logUniform(20, 1000), () => this.#publish())
+    run.world.schedule.after(logUniform(prng, 20, 1000), () => this.#publish())
     const sent = { channel: prng.pick(all), sentMs: run.world.nowMs, isAcknowledged: false }
     const tail = `"${sent.channel}":${this.#sent.size}}`
     this.#sent.set(tail, sent)
@@ -132,14 +134,14 @@ export class LongLived {
   #readAtRandomNode(): void {
     const { prng } = this
     const { world } = this.run
-    world.schedule.after(prng.logUniform(10, 200), () => this.#readAtRandomNode())
+    world.schedule.after(logUniform(prng, 10, 200), () => this.#readAtRandomNode())
     const { incarnation, pausedUntilMs } = prng.pick(world.hosts)
     const reader = prng.pick(this.#readers)
     if (!incarnation || pausedUntilMs > world.nowMs || reader.awayUntilMs > world.nowMs) return
     world.input(incarnation, { type: 'tick' })
     if (!incarnation.alive || !incarnation.engine.ready) return
     if (!this.#readPage(incarnation, reader) || prng.chance(0.05))
-      reader.awayUntilMs = world.nowMs + prng.logUniform(100, 40_000)
+      reader.awayUntilMs = world.nowMs + logUniform(prng, 100, 40_000)
   }
 
   /** Checks the healed cluster. */

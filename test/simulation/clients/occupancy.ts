@@ -1,6 +1,8 @@
 // A workload of users who connect to random nodes and disconnect again. After the faults have ended, every node must
 // know exactly who is online.
+
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { Violation } from '../checkers/violation.js'
 import type { Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
@@ -21,7 +23,7 @@ export class Occupants {
   #act(): void {
     const { world, prng } = this
     if (world.nowMs > this.untilMs) return
-    world.schedule.after(prng.logUniform(10, 1000), () => this.#act())
+    world.schedule.after(logUniform(prng, 10, 1000), () => this.#act())
     for (const each of this.#connections) if (prng.chance(0.1) && this.#connections.delete(each)) each.leave()
     const ready = world.incarnations.filter(({ engine }) => engine.ready)
     if (ready.length === 0) return

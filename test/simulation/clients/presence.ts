@@ -1,10 +1,12 @@
 // A workload for one presence room: browser tabs join, update their state and leave, and watchers check the member
 // lists.
+
 import { joinPresenceName, leaseTenantOf } from '../../../src/core/channels/names.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { Delivery, Membership } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { Views } from '../checkers/views.js'
 import { Violation } from '../checkers/violation.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
@@ -127,7 +129,7 @@ class Tab {
   update(): void {
     const { world, prng } = this.presence
     if (!this.isOpen) return
-    world.schedule.after(prng.logUniform(500, 60_000), () => this.update())
+    world.schedule.after(logUniform(prng, 500, 60_000), () => this.update())
     if (this.#isPublishing) return
     const update = this.presence.addUpdate(this.id)
     const name = joinPresenceName(channel, this.id, '', 'update')
@@ -308,7 +310,7 @@ class Watcher {
       subscription.disconnect()
       this.subscription = undefined
       this.sinceMs = notYet
-      world.schedule.after(prng.logUniform(1, 300), () => this.#connect())
+      world.schedule.after(logUniform(prng, 1, 300), () => this.#connect())
     }
     const subscription: Subscription = new Subscription(world, prng, {
       host: prng.pick(world.hosts),
@@ -374,7 +376,7 @@ export class Presence {
         const tab = new Tab(this, id, `tab${i}`, prng.chance(0.7))
         this.#tabs.push(tab)
         world.schedule.after(prng.between(2000, 20_000), () => tab.reload())
-        if (prng.chance(0.7)) world.schedule.after(prng.logUniform(1, 10_000), () => tab.update())
+        if (prng.chance(0.7)) world.schedule.after(logUniform(prng, 1, 10_000), () => tab.update())
         if (id === 'ann') return
         world.schedule.after(prng.between(3000, 25_000), () => (prng.chance(0.5) ? tab.close() : tab.leave()))
       })

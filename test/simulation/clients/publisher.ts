@@ -1,7 +1,9 @@
 // A publisher of the main tenant. It records each attempt in the model, and checks each outcome against the model.
+
 import type { Outcome } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { asRead } from '../../support/byte-slices.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { IssuedCursor } from '../checkers/cursor-chain.js'
 import { type Attempt, Key, type Payload, parsePosition, precedes } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
@@ -185,7 +187,7 @@ export class Publisher {
     let attempts: Attempt[] = []
     new Request(world, {
       host: this.#home,
-      waitLimitMs: this.#prng.chance(0.3) ? this.#prng.logUniform(200, 2000) : publishTimeoutMs + 3000,
+      waitLimitMs: this.#prng.chance(0.3) ? logUniform(this.#prng, 200, 2000) : publishTimeoutMs + 3000,
       deadlineMs: publishTimeoutMs,
       lossRate: settings.load.responseLossRate,
       input: (publisher, incarnation) => {
@@ -353,7 +355,7 @@ export class Publisher {
       throw new Violation('wrong deduplication', `the retry of ${job.payloads[0]} is refused as a key conflict`)
     const hasAttemptsLeft = job.attemptCount < maxAttempts && !(job.producer && this.#prng.chance(0.3))
     if (this.#canRetry(job, result) && hasAttemptsLeft) {
-      this.#run.world.schedule.after(this.#prng.logUniform(5, 600), () => this.#attempt(job))
+      this.#run.world.schedule.after(logUniform(this.#prng, 5, 600), () => this.#attempt(job))
       return
     }
     if (!isStored) this.#retire(job)

@@ -1,6 +1,8 @@
 // A subscriber of the main tenant on a push connection, such as SSE or a WebSocket.
+
 import type { Delivery, From } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { CursorChain, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Vector } from '../checkers/model.js'
 import type { Run } from '../run.js'
@@ -69,7 +71,7 @@ export class PushSubscriber {
     })
     this.#subscription = subscription
     if (this.#draining) return
-    world.schedule.after(this.#prng.logUniform(20, 10_000), () => {
+    world.schedule.after(logUniform(this.#prng, 20, 10_000), () => {
       if (this.#subscription === subscription) this.#disconnect()
     })
   }
@@ -104,6 +106,6 @@ export class PushSubscriber {
 
   #reconnect(): void {
     this.#subscription = undefined
-    this.#run.world.schedule.after(this.#prng.logUniform(1, 500), () => this.#connect())
+    this.#run.world.schedule.after(logUniform(this.#prng, 1, 500), () => this.#connect())
   }
 }

@@ -3,10 +3,12 @@
 //
 // The check `state file`: a ready node has every write that was saved to its own file or to that of another member of
 // its first view, or else a later write. This module records what was saved, and does not trust the files for that.
+
 import type { Subscribe } from '../../../src/core/step.js'
 import { StateJournal } from '../../../src/server/node/state-journal.js'
 import { missing } from '../../../src/shared/missing.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { MemoryDisk } from '../../support/memory-disk.js'
 import { parsePosition } from '../checkers/model.js'
 import type { Views } from '../checkers/views.js'
@@ -109,12 +111,12 @@ export class StateFiles {
   #saveLater(incarnation: Incarnation, member: Member): void {
     const { prng } = this
     const { world } = this.run
-    const delayMs = member.save || member.journal.isRewriting ? prng.logUniform(0.1, 60) : prng.logUniform(50, 1000)
+    const delayMs = member.save || member.journal.isRewriting ? logUniform(prng, 0.1, 60) : logUniform(prng, 50, 1000)
     const operate = (): void => {
       const isBusy = this.#operate(member) && this.#isFaulty
       if (isBusy && prng.chance(0.004)) {
         world.crash(incarnation.host, { silent: true, lost: true })
-        world.schedule.after(prng.logUniform(100, 3000), () => world.start(incarnation.host))
+        world.schedule.after(logUniform(prng, 100, 3000), () => world.start(incarnation.host))
       } else if (isBusy && prng.chance(0.01)) {
         member.volume.disk.crash(() => prng.chance(0.5))
         member.journal.reset()
@@ -128,7 +130,7 @@ export class StateFiles {
   #publish(): void {
     const { prng, run } = this
     if (!run.publishing) return
-    run.world.schedule.after(prng.logUniform(20, 600), () => this.#publish())
+    run.world.schedule.after(logUniform(prng, 20, 600), () => this.#publish())
     const channel = prng.pick(names.slice(0, prng.integer(1, names.length)))
     const tail = `"${channel}":${this.#writes.size}}`
     const write: Write = { channel, tail, isDeletion: prng.chance(0.2), time: Number.POSITIVE_INFINITY }
@@ -170,7 +172,7 @@ export class StateFiles {
 
   #checkRandomNode(): void {
     const { world } = this.run
-    world.schedule.after(this.prng.logUniform(20, 300), () => this.#checkRandomNode())
+    world.schedule.after(logUniform(this.prng, 20, 300), () => this.#checkRandomNode())
     const { incarnation, pausedUntilMs } = this.prng.pick(world.hosts)
     const member = incarnation && this.#members.get(incarnation)
     if (!member || pausedUntilMs > world.nowMs) return

@@ -1,6 +1,8 @@
 // A subscriber of the main tenant that uses long polling.
+
 import type { Delivery, From, Subscribe } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import { CursorChain, type IssuedCursor, type NodeSnapshot } from '../checkers/cursor-chain.js'
 import type { Attempt, Vector } from '../checkers/model.js'
 import { Violation } from '../checkers/violation.js'
@@ -47,7 +49,7 @@ export class Subscriber {
     this.#hops = prng.chance(0.7)
     this.#tryton = prng.chance(0.15)
     this.#limit = this.#tryton ? 1 : prng.pick([1, 2, 3, 10, 1000])
-    this.#waitMs = prng.chance(0.15) ? 0 : prng.logUniform(50, 5000)
+    this.#waitMs = prng.chance(0.15) ? 0 : logUniform(prng, 50, 5000)
     this.#home = prng.pick(run.world.hosts)
     this.start = this.#tryton ? 'recent' : prng.pick(['now', 'now', 'earliest', 'recent', 'published', 'borrowed'])
     this.chain = new CursorChain(
@@ -74,7 +76,7 @@ export class Subscriber {
     const waitMs = this.#draining ? 0 : this.#waitMs
     new Request(world, {
       host: this.#home,
-      waitLimitMs: this.#prng.chance(0.1) ? this.#prng.logUniform(20, 1000) : waitMs + 2000,
+      waitLimitMs: this.#prng.chance(0.1) ? logUniform(this.#prng, 20, 1000) : waitMs + 2000,
       deadlineMs: waitMs,
       lossRate: this.#draining ? 0 : settings.load.responseLossRate,
       input: (subscriber, incarnation) => this.#input(subscriber, incarnation, waitMs),
@@ -129,12 +131,12 @@ export class Subscriber {
   }
 
   #onResult(result: Result): void {
-    let pauseMs = this.#prng.logUniform(1, 300)
+    let pauseMs = logUniform(this.#prng, 1, 300)
     if (result === 'unreachable' && this.#prng.chance(0.3)) this.#home = this.#prng.pick(this.#run.world.hosts)
     if (typeof result !== 'string' && result.type === 'page') {
       this.#process(result.delivery)
       if (this.#draining) pauseMs = 1
-      else pauseMs = this.#prng.chance(0.5) ? 0 : this.#prng.logUniform(1, 500)
+      else pauseMs = this.#prng.chance(0.5) ? 0 : logUniform(this.#prng, 1, 500)
     } else if (typeof result !== 'string' && result.type === 'refuse') {
       if (!['not_ready', 'draining', 'overloaded'].includes(result.code))
         throw new Violation('bad response', `${this.chain.name} is refused: ${result.code}, ${result.reason}`)

@@ -1,6 +1,8 @@
 // One push connection of a client to a node, with network latency and backpressure.
+
 import type { Delivery, Effect, From, Membership } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
 
@@ -78,7 +80,7 @@ export class Subscription {
         break
       case 'page':
         if (!this.#missed) this.#send(incarnation, effect.delivery)
-        this.#world.schedule.after(this.#prng.logUniform(0.1, 20), () => this.#poll())
+        this.#world.schedule.after(logUniform(this.#prng, 0.1, 20), () => this.#poll())
         break
       case 'refuse':
         this.#end(effect.code)
@@ -103,7 +105,7 @@ export class Subscription {
     }
     this.#incarnation = incarnation
     this.#poll()
-    this.#world.schedule.after(this.#prng.logUniform(50, 3000), () => this.#refreshCursors())
+    this.#world.schedule.after(logUniform(this.#prng, 50, 3000), () => this.#refreshCursors())
   }
 
   #poll(): void {
@@ -135,7 +137,7 @@ export class Subscription {
     this.#world.whenRunning(incarnation, () =>
       this.#world.input(incarnation, { type: 'refreshCursors', subscribers: [this] }),
     )
-    this.#world.schedule.after(this.#prng.logUniform(50, 1000), () => this.#refreshCursors())
+    this.#world.schedule.after(logUniform(this.#prng, 50, 1000), () => this.#refreshCursors())
   }
 
   #onSubscribed(cursor: string, incarnation: Incarnation): void {
@@ -156,7 +158,7 @@ export class Subscription {
   #fillBuffer(): void {
     if (this.#full) return
     this.#full = true
-    this.#world.schedule.after(this.#prng.logUniform(1, 500), () => {
+    this.#world.schedule.after(logUniform(this.#prng, 1, 500), () => {
       this.#full = false
       if (this.#missed) this.#poll()
     })

@@ -1,5 +1,7 @@
 // The kinds of faults, and the random plan of faults for a run. `fault-injector.ts` executes that plan.
+
 import type { Prng } from '../../../src/tools/verify/prng.js'
+import { logUniform } from '../../support/log-uniform.js'
 import type { Weakness } from './incarnation.js'
 
 /** When a fault begins, and how long it lasts. */
@@ -99,7 +101,7 @@ export const planFaults = (plan: FaultPlan, prng: Prng): Fault[] => {
     atMs += prng.exponential(plan.everyMs)
   )
     faults.push(
-      ...createFaults(prng.pick(plan.kinds), { atMs, forMs: prng.logUniform(20, plan.longestMs) }, plan, prng),
+      ...createFaults(prng.pick(plan.kinds), { atMs, forMs: logUniform(prng, 20, plan.longestMs) }, plan, prng),
     )
   return faults
 }
@@ -111,19 +113,19 @@ const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng):
     case 'crash':
       return [crash(host, span, prng)]
     case 'twice': {
-      const laterMs = span.atMs + prng.logUniform(1, 2000)
+      const laterMs = span.atMs + logUniform(prng, 1, 2000)
       return [crash(host, span, prng), crash(other, { atMs: laterMs, forMs: span.forMs }, prng)]
     }
     case 'amnesia':
       return amnesia(span, plan, prng)
     case 'blackout':
       return Array.from({ length: plan.hosts }, (_, i) =>
-        crash(i, { atMs: span.atMs + prng.logUniform(0.1, 50), forMs: span.forMs + prng.logUniform(1, 500) }, prng),
+        crash(i, { atMs: span.atMs + logUniform(prng, 0.1, 50), forMs: span.forMs + logUniform(prng, 1, 500) }, prng),
       )
     case 'pause':
       return [{ kind, host, ...span }]
     case 'suspend':
-      return [{ kind, host, lagMs: prng.chance(0.5) ? 0 : prng.logUniform(10, 10_000), ...span }]
+      return [{ kind, host, lagMs: prng.chance(0.5) ? 0 : logUniform(prng, 10, 10_000), ...span }]
     case 'cut':
       return other === host ? [] : [{ kind, a: host, b: other, oneWay: prng.chance(0.4), ...span }]
     case 'reset':
@@ -135,7 +137,7 @@ const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng):
     case 'swizzle':
       return plan.hosts < 2 ? [] : swizzle(span, plan, prng)
     case 'slow':
-      return [{ kind, host, byMs: prng.logUniform(5, 600), ...span }]
+      return [{ kind, host, byMs: logUniform(prng, 5, 600), ...span }]
     case 'weak':
       return [{ kind, host, weakness: drawWeakness(prng), ...span }]
     case 'jump':
@@ -143,7 +145,7 @@ const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng):
         {
           kind,
           host,
-          byMs: (prng.chance(0.5) ? 1 : -1) * prng.logUniform(10, plan.maxJumpMs),
+          byMs: (prng.chance(0.5) ? 1 : -1) * logUniform(prng, 10, plan.maxJumpMs),
           atMs: span.atMs,
           forMs: 0,
         },
@@ -152,11 +154,11 @@ const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng):
       return Array.from({ length: plan.hosts }, (_, i) => ({
         kind,
         host: i,
-        atMs: span.atMs + prng.logUniform(1, 2000),
+        atMs: span.atMs + logUniform(prng, 1, 2000),
         forMs: 0,
       }))
     case 'leave':
-      return [{ kind, host, drainMs: prng.logUniform(1, 1000), ...span }]
+      return [{ kind, host, drainMs: logUniform(prng, 1, 1000), ...span }]
   }
 }
 
@@ -197,18 +199,18 @@ export const planRepeatedPauses = (hosts: number, untilMs: number, prng: Prng): 
 }
 
 const drawWeakness = (prng: Prng): Weakness => ({
-  farMs: prng.logUniform(1, 80),
-  bytesPerMs: prng.logUniform(30, 3000),
-  recordMs: prng.chance(0.5) ? prng.logUniform(0.5, 30) : 0,
+  farMs: logUniform(prng, 1, 80),
+  bytesPerMs: logUniform(prng, 30, 3000),
+  recordMs: prng.chance(0.5) ? logUniform(prng, 0.5, 30) : 0,
 })
 
 /** Plans a host that is weak until all faults end. It also crashes, restarts or is paused from time to time. */
 export const planWeakHost = (host: number, untilMs: number, prng: Prng): Fault[] => {
   const faults: Fault[] = [
-    { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.logUniform(1, 8000), forMs: untilMs },
+    { kind: 'weak', host, weakness: drawWeakness(prng), atMs: logUniform(prng, 1, 8000), forMs: untilMs },
   ]
   for (let atMs = prng.between(4000, 10_000); atMs < untilMs; atMs += prng.between(12_000, 25_000)) {
-    const span = { atMs, forMs: prng.logUniform(200, 8000) }
+    const span = { atMs, forMs: logUniform(prng, 200, 8000) }
     faults.push(
       prng.pick<Fault>([
         crash(host, span, prng),
@@ -239,7 +241,7 @@ const amnesia = ({ atMs, forMs }: Span, { hosts }: FaultPlan, prng: Prng): Fault
   const awayMs = prng.between(2000, 6000)
   return [
     { kind: 'partition', side, atMs, forMs: awayMs },
-    crash(restarted, { atMs: atMs + awayMs, forMs: prng.logUniform(1, 500) }, prng),
+    crash(restarted, { atMs: atMs + awayMs, forMs: logUniform(prng, 1, 500) }, prng),
     { kind: 'partition', side: [...side, restarted], atMs: atMs + awayMs, forMs: 2000 + forMs },
   ]
 }

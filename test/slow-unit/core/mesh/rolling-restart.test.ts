@@ -1,7 +1,9 @@
 // Rolling restarts on a network with jitter, on which transfers often break before they have sent their floors.
+
 import { test } from 'tap'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { fileOf, journalOf } from '../../../scenarios/state-file.js'
+import { logUniform } from '../../../support/log-uniform.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
 import { ScriptedNetwork } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
@@ -15,7 +17,7 @@ const resumes = (seed: number): boolean => {
   const arrivals = new Map<string, number>()
   net.delay = (from, to) => {
     const link = from.id + to.id
-    const arrivalMs = Math.max(arrivals.get(link) ?? 0, net.ms + Math.floor(prng.logUniform(1, 150)))
+    const arrivalMs = Math.max(arrivals.get(link) ?? 0, net.ms + Math.floor(logUniform(prng, 1, 150)))
     arrivals.set(link, arrivalMs)
     return arrivalMs - net.ms
   }

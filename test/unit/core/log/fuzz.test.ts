@@ -5,6 +5,7 @@ import type { Delivery, From } from '../../../../src/core/step.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
 import { compare } from '../../../support/compare.js'
 import { fuzz, must } from '../../../support/fuzz.js'
+import { logUniform } from '../../../support/log-uniform.js'
 import { mutated } from '../../../support/mutate.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 
@@ -46,7 +47,7 @@ const twin = (text: string): Cursor | undefined => {
 }
 
 const wide = (prng: Prng): number =>
-  prng.chance(0.1) ? Number.MAX_SAFE_INTEGER - prng.below(2) : Math.floor(prng.logUniform(1, 2 ** 53)) - 1
+  prng.chance(0.1) ? Number.MAX_SAFE_INTEGER - prng.below(2) : Math.floor(logUniform(prng, 1, 2 ** 53)) - 1
 
 const anyId = (prng: Prng): NodeId => Array.from({ length: 14 }, () => prng.pick([...alphabet])).join('') as NodeId
 

@@ -3,6 +3,7 @@ import type { UnknownOutcomeError } from '../../../../src/sdk/client/core/errors
 import { outboxLimits } from '../../../../src/sdk/client/core/outbox.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
 import { fuzz, must } from '../../../support/fuzz.js'
+import { logUniform } from '../../../support/log-uniform.js'
 import { type Consumer, errorReply, type Health, type Sent, servers, World } from './world.js'
 
 // Seeded runs of the client's core with faults of nodes, proxies and tokens. Each run is stopped at some moment, and a
@@ -65,11 +66,11 @@ const plan = (world: World, prng: Prng, chains: Chain[], sent: Sent[], isOn: () 
   often(6, (own) => {
     const server = own.pick(servers)
     world.set(server, own.pick(illnesses))
-    world.after(own.logUniform(10, 15_000), () => world.set(server, 'up'))
+    world.after(logUniform(own, 10, 15_000), () => world.set(server, 'up'))
   })
   often(4, (own) => {
     world.tokenFunction = own.pick(['fails', 'hangs', 'slow', 'forges'])
-    world.after(own.logUniform(100, 8000), () => Object.assign(world, { tokenFunction: 'works' }))
+    world.after(logUniform(own, 100, 8000), () => Object.assign(world, { tokenFunction: 'works' }))
   })
   often(1, (own) => world.blocked.set(own.pick(['ws', 'sse']), own.pick(['hangs', 'fails'])))
   often(1, (own) => Object.assign(world, { floor: own.integer(world.floor, world.log.length) }))

@@ -1,8 +1,10 @@
 // Random frames and requests on a WebSocket.
+
 import { test } from 'tap'
 import type { Prng } from '../../../../../src/tools/verify/prng.js'
 import { fuzz, must } from '../../../../support/fuzz.js'
 import { compressedRsv, deflated } from '../../../../support/inflater.js'
+import { logUniform } from '../../../../support/log-uniform.js'
 import { mutated, pieces } from '../../../../support/mutate.js'
 import { NodeClient } from '../../../../support/node-client.js'
 import type { JsonFrame, SocketReader } from '../../../../support/push-clients.js'
@@ -86,7 +88,7 @@ const oddFrame = (prng: Prng): Buffer => {
   if (kind === 10) return frame(opcode.text, deflated(' '.repeat(prng.below(200_000))), { rsv: compressedRsv })
   if (kind < 5) return framed(oddRequest(prng), prng)
   if (kind === 5) return frame(prng.below(16), 'x'.repeat(prng.below(200)), { fin: prng.chance(0.7) })
-  if (kind === 6) return frame(opcode.text, 'x', { length: BigInt(Math.floor(prng.logUniform(1, 2 ** 62))) })
+  if (kind === 6) return frame(opcode.text, 'x', { length: BigInt(Math.floor(logUniform(prng, 1, 2 ** 62))) })
   if (kind === 7)
     return closing(prng.pick([999, 1000, 1005, 3000, 4400, 65_535]), prng.chance(0.3) ? Buffer.from([0xc0]) : '')
   if (kind === 8) return frame(opcode.text, '{}', { rsv: prng.below(8), masked: prng.chance(0.5) })
