@@ -5,10 +5,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/sdk/client/client.js'
 import type { CarillonError } from '../src/sdk/client/core/errors.js'
-import { getErrorMessage } from '../src/sdk/client/core/failure.js'
 import type { OpenIo } from '../src/sdk/client/io.js'
 import { optionNames } from '../src/server/config/options.js'
 import { toKebabCase, toVariableName } from '../src/server/config/sources.js'
+import { getErrorMessage } from '../src/shared/error-message.js'
 import {
   type Calls,
   type Counts,

@@ -1,6 +1,7 @@
 // The entry point of the client library in browsers.
+
+import { getErrorMessage } from '../../shared/error-message.js'
 import { type AnyChannels, Client } from './client.js'
-import { getErrorMessage } from './core/failure.js'
 import type { ConnectOptions } from './core/options.js'
 import { createNetworkIo, type Platform, type WebSocketLike } from './io.js'
 

@@ -4,12 +4,12 @@
 // one timer and the functions of io.ts. Applications create a client with `connect`; a node embedded in an application
 // uses the same class over an in-process transport.
 
+import { getErrorMessage } from '../../shared/error-message.js'
 import { type ConnectionStatus, StatusTracker } from './connection-status.js'
 import type { ApiRequest } from './core/api-call.js'
 import { checkEphemeral } from './core/ephemeral.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
-import { getErrorMessage } from './core/failure.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { SubscriptionTarget } from './core/multiplexer-entry.js'
 import type { ClientEffect } from './core/network.js'

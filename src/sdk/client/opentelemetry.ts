@@ -2,10 +2,10 @@
 // spans, following OpenTelemetry's semantic conventions for messaging. It wraps the public methods of `Client`, so a
 // program that does not import it pays nothing, and does not need `@opentelemetry/api`.
 import { context, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, TraceFlags, trace } from '@opentelemetry/api'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { Client } from './client.js'
 import { CarillonError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
-import { getErrorMessage } from './core/failure.js'
 import type { PublishOptions } from './core/outbox.js'
 
 /**

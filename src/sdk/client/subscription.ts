@@ -1,10 +1,11 @@
 // The public `Subscription` class, which `Client.subscribe` creates. A subscription queues the events that arrive from
 // a node, and hands them to the application one at a time, through `for await` or a handler. It advances and saves its
 // cursor only after an event has been processed.
+
+import { getErrorMessage } from '../../shared/error-message.js'
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError, type RefusedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
-import { getErrorMessage } from './core/failure.js'
 import type { ClientInput } from './core/machine.js'
 import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/multiplexer-entry.js'
 import { createDeferred } from './deferred.js'

@@ -1,6 +1,6 @@
 // `SubscriptionSource`, the state behind `useSubscription`, and the `Progress` that one source passes on to the next.
 import { CarillonError } from 'carillon/client'
-import { getErrorMessage } from '../client/core/failure.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { maxTimerMs } from '../client/portable.js'
 import type { BusEvent, Gap, Handler, Message, RefusedError, SubscribeOptions } from '../client/public.js'
 import type { Shared } from './context.js'

@@ -3,8 +3,8 @@
 // Only HS256, RS256 and ES256 are accepted, and the type of a key decides which of them applies.
 import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
-import { messageOf } from '../runtime/error-message.js'
 import { algorithmOf } from './jwt.js'
 import type { Key, KeySource, TokenHeader } from './secrets.js'
 
@@ -249,7 +249,7 @@ export class RemoteKeys implements KeySource {
       return true
     } catch (error) {
       if (!this.known) throw error
-      if (startsFetch) this.#onFailure(messageOf(error))
+      if (startsFetch) this.#onFailure(getErrorMessage(error))
       return false
     }
   }
@@ -266,7 +266,7 @@ export class RemoteKeys implements KeySource {
       if (response.status !== 200) throw new Error(`status ${response.status} instead of 200`)
       this.#applyKeySet({ url, text, atMs })
     } catch (error) {
-      const why = messageOf((error as Error).cause ?? error)
+      const why = getErrorMessage((error as Error).cause ?? error)
       this.#failure = new KeysUnavailable(`--jwks-url fails: ${why}`, { cause: error })
       throw this.#failure
     }

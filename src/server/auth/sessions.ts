@@ -1,10 +1,10 @@
 // Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Revocations } from '../../core/channels/revocations.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
-import { messageOf } from '../runtime/error-message.js'
 import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } from './bearer.js'
 import { readTimeClaim } from './jwt.js'
 import { checkUserSub, Permissions, type RawClaims } from './permissions.js'
@@ -149,7 +149,7 @@ export class SessionAuthenticator implements Authenticator {
       const isValidNow = fromMs <= nowMs && nowMs < session.untilMs
       return isValidNow ? session : undefined
     } catch (error) {
-      this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })
+      this.report({ event: 'authenticate_failed', detail: { reason: getErrorMessage(error) } })
       throw new NodeError('auth_unavailable', 'the session could not be checked')
     } finally {
       clearTimeout(timer)

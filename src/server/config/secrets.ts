@@ -2,13 +2,13 @@
 // webhook secrets and the NATS login. A node calls it at start-up and on each reload.
 import type { X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import { parseApiKey } from '../auth/api-keys.js'
 import { parseKeyFile, RemoteKeys, secretKeys } from '../auth/keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
 import type { KeySource, Secrets } from '../auth/secrets.js'
 import type { NatsLogin } from '../cluster/transport.js'
-import { messageOf } from '../runtime/error-message.js'
 import { readText } from '../runtime/text-file.js'
 import { certificateEnds, formatDay, parseCertificates, parsePrivateKey, type Tls } from '../runtime/tls.js'
 import type { Options } from './options.js'
@@ -45,7 +45,7 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   try {
     createSecureContext({ cert, key, ca })
   } catch (error) {
-    refuse(tlsCert, `can't be used: ${messageOf(error)}`)
+    refuse(tlsCert, `can't be used: ${getErrorMessage(error)}`)
   }
   return { cert, key, peerCa: ca }
 }

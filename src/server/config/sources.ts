@@ -4,8 +4,8 @@
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import { extname } from 'node:path'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
-import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
 import { didYouMean, findBrokenRule, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
@@ -259,7 +259,7 @@ export const planReload = (before: Options, after: Options): Reload => {
     const options = resolveOptions({ ...before, ...newValues })
     return { options, applied, pendingRestart }
   } catch (error) {
-    throw badOption(`${pendingRestart.join(', ')} can change only at a restart; until then, ${messageOf(error)}`)
+    throw badOption(`${pendingRestart.join(', ')} can change only at a restart; until then, ${getErrorMessage(error)}`)
   }
 }
 

@@ -4,9 +4,9 @@ import { type FileHandle, open, readFile, readlink, realpath, rename, rm, stat }
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../../core/retention/saved-state.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError, refuseOption } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
-import { messageOf } from '../runtime/error-message.js'
 import { lockFile } from '../runtime/file-lock.js'
 import { type Disk, parseFile, StateJournal } from './state-journal.js'
 
@@ -91,7 +91,7 @@ export class StateFile {
     try {
       if (this.#content) journal.load(this.#content)
     } catch (error) {
-      this.#refuse(error instanceof NodeError ? error.message : `cannot be read: ${messageOf(error)}`)
+      this.#refuse(error instanceof NodeError ? error.message : `cannot be read: ${getErrorMessage(error)}`)
     }
     this.#content = undefined
     this.#journal = journal
@@ -211,7 +211,7 @@ const describe = ({ syscall, code, errno }: NodeJS.ErrnoException): string => `$
 const explain = (error: unknown, verb: 'used' | 'saved'): string => {
   if (error instanceof NodeError) return error.message
   const remedy = remedies.find(([pattern]) => pattern.test(describe(error as Error)))?.[1]
-  return `cannot be ${verb} (${messageOf(error)}): ${remedy ?? 'the disk is failing: repair it, or mount it again'}`
+  return `cannot be ${verb} (${getErrorMessage(error)}): ${remedy ?? 'the disk is failing: repair it, or mount it again'}`
 }
 
 /** Returns a handler for `catch` that ignores these errors, and throws all others. */

@@ -4,11 +4,11 @@
 import type { Engine } from '../../core/engine.js'
 import { detachBlock } from '../../core/log/block.js'
 import type { Effect, Input } from '../../core/step.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import type { Report } from '../../shared/report.js'
 import type { ClusterTransport } from '../cluster/transport.js'
 import type { ResultHandler } from '../http/node-handle.js'
 import { clock, WakeTimer } from '../runtime/clock.js'
-import { messageOf } from '../runtime/error-message.js'
 import { sliceFairly } from '../runtime/fair-slices.js'
 
 interface LoopContext {
@@ -188,7 +188,7 @@ export class StepLoop {
     this.hasFailed = true
     this.#closed = true
     this.context.logError({ err: error }, 'node_failed')
-    this.#reportFailure(`the node stops because of a bug in Carillon; please report it: ${messageOf(error)}`)
+    this.#reportFailure(`the node stops because of a bug in Carillon; please report it: ${getErrorMessage(error)}`)
   }
 }
 

@@ -6,9 +6,9 @@ import https from 'node:https'
 import type { GaugeValues } from '../../core/metric-names.js'
 import type { OccupancyTracker } from '../../core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed, type WebhookResponse } from '../../core/occupancy/webhook-feed.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import type { NodeHandle } from '../http/node-handle.js'
 import { clock } from '../runtime/clock.js'
-import { messageOf } from '../runtime/error-message.js'
 import type { LiveConfig } from './live-config.js'
 
 /**
@@ -114,7 +114,7 @@ export class WebhookSender {
       return { status, retryAfterMs, storedVersion: headers['stored-version']?.toString(), reason: `status ${status}` }
     } catch (error) {
       // If the host has several addresses, the error has only a code, and no message.
-      return { status: 0, reason: messageOf(error) || `${Object(error).code}` }
+      return { status: 0, reason: getErrorMessage(error) || `${Object(error).code}` }
     } finally {
       clearTimeout(timer)
     }

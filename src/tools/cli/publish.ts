@@ -5,8 +5,8 @@ import { setMaxListeners } from 'node:events'
 import type { TextDecoder } from 'node:util'
 import { type Command, Option } from 'commander'
 import { type Published, UnknownOutcomeError } from '../../sdk/client/index.js'
-import { messageOf } from '../../server/runtime/error-message.js'
 import { decoderFor } from '../../server/runtime/text-file.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { awaitOutcome, createClient, toCommandError } from './client.js'
 import { collect, createClientCommand, isObject, numberParser, type ServerFlags, secondsParser } from './flags.js'
 import { CommandError, ignoreClosedOutput, print, printMessage } from './terminal.js'
@@ -92,7 +92,7 @@ class LinePublisher {
       await this.#publishAll()
     } catch (error) {
       const cause = this.#stop.signal.reason ?? error
-      const { exitCode, message } = cause instanceof CommandError ? cause : new CommandError(1, messageOf(cause))
+      const { exitCode, message } = cause instanceof CommandError ? cause : new CommandError(1, getErrorMessage(cause))
       const unknown = this.#unknown.length > 0 ? ` Outcome unknown: ${this.#unknown.join(', ')}.` : ''
       throw new CommandError(
         exitCode,

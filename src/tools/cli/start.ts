@@ -11,7 +11,7 @@ import { containerLimit } from '../../server/node/process-memory.js'
 import { notifySystemd } from '../../server/node/systemd.js'
 import { startWorker } from '../../server/node/worker.js'
 import type { Workers } from '../../server/node/workers.js'
-import { messageOf } from '../../server/runtime/error-message.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import { addNodeFlags, configOption, createCommand } from './flags.js'
 import { CommandError, ignoreClosedOutput, printMessage } from './terminal.js'
@@ -125,7 +125,7 @@ const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> =
     await node.reload(resolveOptions(readOptions(flags, process.env)))
   } catch (error) {
     const why = toCommandError(error)
-    node.report({ event: 'reload_failed', detail: { reason: messageOf(why) } })
+    node.report({ event: 'reload_failed', detail: { reason: getErrorMessage(why) } })
   }
 }
 

@@ -4,7 +4,7 @@
 import { randomUUID } from 'node:crypto'
 import { RefusedError } from '../../sdk/client/core/errors.js'
 import { AttemptError, requestNode } from '../../sdk/client/direct-request.js'
-import { messageOf } from '../../server/runtime/error-message.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import type { ResultEvent } from './checker/history.js'
 import { attemptTimeoutMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
@@ -197,7 +197,7 @@ const publishByHttp = async (context: RunContext, { url }: VerifiedNode, body: s
     const { text } = await requestNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptTimeoutMs })
     return toAcknowledgedOutcome(JSON.parse(text))
   } catch (error) {
-    const why = messageOf(error)
+    const why = getErrorMessage(error)
     if (error instanceof RefusedError) return { outcome: 'refused', why, isFinal: true }
     if (error instanceof AttemptError && !error.failure.inDoubt) return { outcome: 'refused', why }
     return { outcome: 'unknown', why }

@@ -6,8 +6,8 @@ import type { Status } from '../../core/status.js'
 import { RefusedError } from '../../sdk/client/core/errors.js'
 import { requestNode } from '../../sdk/client/direct-request.js'
 import { LocalCluster, type NodePlan } from '../../server/node/local-cluster.js'
-import { messageOf } from '../../server/runtime/error-message.js'
 import type { ProcessEvents } from '../../server/runtime/supervised-process.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import { checkHistory, type Verdict } from './checker/verdict.js'
 import { attemptTimeoutMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
@@ -296,7 +296,7 @@ export const probe = (urls: readonly string[], tenant: string, token?: string): 
       return { url, name: await fetchName(url, token) }
     } catch (error) {
       if (error instanceof RefusedError) throw error
-      throw new UnavailableError(messageOf(error), { cause: error })
+      throw new UnavailableError(getErrorMessage(error), { cause: error })
     }
   }
   return Promise.all(urls.map(target))

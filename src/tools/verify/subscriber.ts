@@ -2,7 +2,7 @@
 
 import type { Message } from '../../sdk/client/core/event.js'
 import { createDeferred } from '../../sdk/client/deferred.js'
-import { messageOf } from '../../server/runtime/error-message.js'
+import { getErrorMessage } from '../../shared/error-message.js'
 import type { ReadStart } from './checker/history.js'
 import { computeChecksum, nameFinalMessage, sleep, type VerifiedNode } from './context.js'
 import type { PublisherOptions } from './publisher.js'
@@ -106,7 +106,7 @@ export class CheckedSubscriber {
       }
     } catch (error) {
       if (current.signal.aborted) return
-      context.recorder.add({ type: 'failed', ...location, why: messageOf(error) })
+      context.recorder.add({ type: 'failed', ...location, why: getErrorMessage(error) })
       await sleep(random.between(pauseMs.min, pauseMs.max))
     } finally {
       clearTimeout(timer)

@@ -54,8 +54,6 @@ export interface HttpReply {
   readonly redirectedTo?: string | undefined
 }
 
-export const getErrorMessage = (error: unknown): string => (error instanceof Error ? error.message : String(error))
-
 /**
  * True if an error code looks like Carillon's. Cloud gateways return errors of the same shape, but with numeric or
  * capitalized codes.

@@ -2,10 +2,11 @@
 // other nodes until they are confirmed or time out. Retries never duplicate a message, because the client numbers its
 // messages like Kafka's idempotent producer (KIP-98). `ClientMachine` calls `Outbox` on each step.
 
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { parseJson } from '../../../shared/parse-json.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
-import { type BatchError, type Failure, getErrorMessage, type HttpReply, parseErrorReply } from './failure.js'
+import { type BatchError, type Failure, type HttpReply, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import { publishedChannelLimits, type Tokens } from './tokens.js'
 

@@ -2,9 +2,10 @@
 // when the client needs another channel. Each call of the token function names all channels in use, and its result
 // replaces all tokens.
 
+import { getErrorMessage } from '../../../shared/error-message.js'
 import type { Claims } from './claims.js'
 import { CarillonError } from './errors.js'
-import { type Failure, getErrorMessage } from './failure.js'
+import type { Failure } from './failure.js'
 import { Grants } from './grants.js'
 import { type Network, noToken } from './network.js'
 

@@ -14,9 +14,9 @@ import {
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { Survey } from '../../../core/peer-messages.js'
 import type { Status } from '../../../core/status.js'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Coverage } from '../../../shared/inspection.js'
-import { messageOf } from '../../runtime/error-message.js'
 
 export const surveyLimits = {
   /**
@@ -151,7 +151,7 @@ export class Surveys {
       else if (!route && survey.asker !== this.ports.self.id)
         this.#flood(survey, (reply) => this.ports.send(reply, from))
     } catch (error) {
-      this.ports.onFailure(messageOf(error))
+      this.ports.onFailure(getErrorMessage(error))
     }
   }
 
@@ -163,9 +163,9 @@ export class Surveys {
     this.#routes.set(keyOf(query), route)
     this.ports.send(query)
     this.#runHandler(query.text)
-      .catch((error) => this.ports.onFailure(messageOf(error)))
+      .catch((error) => this.ports.onFailure(getErrorMessage(error)))
       .then((text) => route({ ...query, isReply: true, text: text ?? JSON.stringify(this.#describeSelf()) }))
-      .catch((error) => this.ports.onFailure(messageOf(error)))
+      .catch((error) => this.ports.onFailure(getErrorMessage(error)))
   }
 
   /**

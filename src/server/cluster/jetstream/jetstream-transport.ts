@@ -13,8 +13,8 @@ import type { CounterValues } from '../../../core/metric-names.js'
 import type { CoreOptions } from '../../../core/options.js'
 import type { Survey } from '../../../core/peer-messages.js'
 import type { Effect } from '../../../core/step.js'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { clock, random } from '../../runtime/clock.js'
-import { messageOf } from '../../runtime/error-message.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { ClusterTransport, ClusterTransportOptions, CreateClusterTransport, NatsLogin } from '../transport.js'
 import { decode, encode } from '../wire/codec.js'
@@ -181,7 +181,7 @@ class JetStreamTransport implements ClusterTransport {
       if (this.#closed) await connection.close()
       else await this.#setUpConnection(connection)
     } catch (error) {
-      this.#connectLater(messageOf(error))
+      this.#connectLater(getErrorMessage(error))
     }
   }
 
@@ -308,7 +308,7 @@ class JetStreamTransport implements ClusterTransport {
       result = await this.#run(this.#access, request, report)
     } catch (error) {
       if (isPermanent(error)) this.#reportRefused(request.tenant, error.message)
-      result = createFailure(request, messageOf(error))
+      result = createFailure(request, getErrorMessage(error))
     }
 
     if (result.type === 'saved' && result.refused) {

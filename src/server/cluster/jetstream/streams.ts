@@ -24,7 +24,7 @@ import {
   type TenantEvent,
 } from '../../../core/jetstream-messages.js'
 import { createJetStreamId, type NodeId } from '../../../core/log/node-id.js'
-import { messageOf } from '../../runtime/error-message.js'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { encodeBatch } from './codec.js'
 import {
   checkVersion,
@@ -346,6 +346,6 @@ export const store = async (
       }
     // Other errors leave the outcome unknown: NATS also refuses a message whose duplicate it is still replicating.
     const hasNoResponders = error instanceof nats.transport.RequestError && error.isNoResponders()
-    return hasNoResponders ? failed('no NATS server has the stream') : failed(messageOf(error), false)
+    return hasNoResponders ? failed('no NATS server has the stream') : failed(getErrorMessage(error), false)
   }
 }

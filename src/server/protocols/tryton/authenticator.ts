@@ -5,6 +5,7 @@ import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import type { Revocations } from '../../../core/channels/revocations.js'
 import type { CounterValues } from '../../../core/metric-names.js'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Report } from '../../../shared/report.js'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
@@ -12,7 +13,6 @@ import { refuseRevokedChannel } from '../../auth/revocation-errors.js'
 import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
-import { messageOf } from '../../runtime/error-message.js'
 import { FairQueue, QueueFullError } from '../../runtime/fair-queue.js'
 import { doctorHeader } from './doctor.js'
 import { busPath } from './routes.js'
@@ -278,7 +278,8 @@ class OutageReporter {
   /** Records a failed session check, and logs it if it starts an outage. */
   recordFailure(database: string, error: unknown): void {
     this.failures++
-    if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { reason: messageOf(error), database } })
+    if (!this.#since)
+      this.report({ event: 'trytond_unavailable', detail: { reason: getErrorMessage(error), database } })
     this.#since = { database: this.#since?.database ?? database, lastMs: performance.now() }
   }
 

@@ -6,10 +6,10 @@ import type pg from 'pg'
 import { detachBlock } from '../../../core/log/block.js'
 import type { NewMessage } from '../../../core/log/record.js'
 import type { FeedStatus } from '../../../core/status.js'
+import { getErrorMessage } from '../../../shared/error-message.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { JsonReader } from '../../json/reader.js'
-import { messageOf } from '../../runtime/error-message.js'
 import { itemFields, toNewMessage } from '../publishing.js'
 import { PublishQueue, type PublishQueueDependencies, publishQueueDefaults } from './publish-queue.js'
 
@@ -155,7 +155,8 @@ export class DatabaseBridge {
       await this.#query(client, `LISTEN "${channel}"`)
       if (socket !== this.#socket) return
 
-      const check = () => this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, messageOf(error)))
+      const check = () =>
+        this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, getErrorMessage(error)))
       this.#timer = setInterval(check, this.#dependencies.options.checkMs)
       // Keep listening if a later probe cannot be sent, as when the server has no free connection.
       const probe = () => this.#probe(client, socket).catch(() => {})
@@ -165,7 +166,7 @@ export class DatabaseBridge {
       this.#failures = 0
       this.#dependencies.report({ event: 'tryton_listening', detail: { database: this.database } })
     } catch (error) {
-      this.#reconnect(socket, messageOf(error))
+      this.#reconnect(socket, getErrorMessage(error))
     }
   }
 

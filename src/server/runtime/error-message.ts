@@ -1,2 +1,0 @@
-/** Returns the message of an error, or the text of any other thrown value. */
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
