@@ -6,6 +6,7 @@ import type { Test } from 'tap'
 import { formatVerdict } from '../../src/tools/cli/verify.js'
 import type { Verdict } from '../../src/tools/verify/checker/verdict.js'
 import type { VerifiedNode } from '../../src/tools/verify/context.js'
+import { inTime } from '../support/until.js'
 
 /** The options with which nodes retain every message of a test, so that the checker can demand all of them. */
 export const retainAll = { 'retention-seconds': 3600, 'retention-count': 100_000 }
@@ -29,13 +30,13 @@ export const underLoad = async (t: Test, cluster: Cluster, operate: () => Promis
   const env = { NODE_EXTRA_CA_CERTS: cluster.ca, CARILLON_TEST_SEED: process.env['CARILLON_TEST_SEED'] }
   const child = fork(new URL('load-process.js', import.meta.url), [JSON.stringify(cluster)], { env })
   const exited = once(child, 'exit').then(([code]) => Promise.reject(new Error(`the load has exited with ${code}`)))
-  const receive = async () => (await Promise.race([once(child, 'message'), exited]))[0]
+  const receive = async (what: string) => (await inTime(what, Promise.race([once(child, 'message'), exited])))[0]
 
   try {
-    await receive()
+    await receive('messages flow')
     await operate()
     child.send('finish')
-    const verdict: Verdict = await receive()
+    const verdict: Verdict = await receive('the load has a verdict')
     const { acknowledged, deliveries, gaps, late } = verdict.counts
     const summary = `no message is lost, repeated or reordered (${acknowledged} published, ${deliveries} delivered)`
     const found = { ok: verdict.ok, complete: verdict.complete, gaps, late }

@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import type { Test } from 'tap'
 import { Prng } from '../../src/tools/verify/prng.js'
 import { seed } from './seed.js'
-import { waitLimitMs } from './until.js'
+import { inTime } from './until.js'
 
 /** `CARILLON_FUZZ_ROUND` runs only the round with that number. */
 const { CARILLON_FUZZ_ROUND: round, CARILLON_FUZZ_LONG: long = '0' } = process.env
@@ -19,14 +19,6 @@ interface Rounds {
 
 /** Lets timers and sockets run after this many synchronous rounds. */
 const stretch = 200
-
-const inTime = async (played: Promise<void>): Promise<void> => {
-  let timer: NodeJS.Timeout | undefined
-  const hang = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error('it hangs')), waitLimitMs)
-  })
-  await Promise.race([played, hang]).finally(() => clearTimeout(timer))
-}
 
 /** Heap growth beyond this is a leak. */
 const heapBytes = 48 * 2 ** 20
@@ -57,7 +49,7 @@ export const fuzz = async (
   for (let n = first; n < first + count; n++) {
     try {
       const played = play(new Prng(`${seed}/${name}/${n}`), n)
-      if (played) await inTime(played)
+      if (played) await inTime('the round ends', played)
     } catch (error) {
       throw failed(name, n, error)
     }

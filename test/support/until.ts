@@ -22,3 +22,10 @@ export const until = async <T>(
     await new Promise((resolve) => setTimeout(resolve, pauseMs))
   }
 }
+
+/** Waits for a promise. Throws after `waitLimitMs`. */
+export const inTime = async <T>(what: string, promise: Promise<T>): Promise<T> => {
+  const { promise: late, reject } = Promise.withResolvers<never>()
+  const timer = setTimeout(() => reject(new Error(`not within ${waitLimitMs} ms: ${what}`)), waitLimitMs)
+  return await Promise.race([promise, late]).finally(() => clearTimeout(timer))
+}

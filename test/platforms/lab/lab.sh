@@ -63,6 +63,7 @@ trap finish EXIT
 
 until [ -e run/boxes/lab/up ]; do
   kill -0 $box 2>/dev/null || fail "the box has not started: $(cat run/logs/box-lab.log)"
+  [ $((SECONDS - startSeconds)) -lt 300 ] || fail "the box is not up after five minutes: $(cat run/logs/box-lab.log)"
   sleep 0.2
 done
 
@@ -71,5 +72,5 @@ settings=()
 for name in CARILLON_UPGRADE_FROM CARILLON_PLATFORMS_REVISION TAP_GREP; do
   if [ -n "${!name:-}" ]; then settings+=("$name=${!name}"); fi
 done
-"$here/enter.sh" lab /carillon/test/platforms/lab/start.sh
+timeout --foreground --verbose 30m "$here/enter.sh" lab /carillon/test/platforms/lab/start.sh
 "$here/enter.sh" lab env --chdir /carillon CARILLON_PLATFORMS=/lab/run/platforms "${settings[@]}" "$@"
