@@ -71,8 +71,19 @@ export interface Roster {
 }
 
 /**
+ * The settings that nodes compare, by name. Most values are short digests; the core reads only the numbers that are
+ * named here. A setting that has no effect on a node is absent. See `server/config/shared-settings.ts`.
+ */
+export interface SharedSettings {
+  readonly [name: string]: number
+  readonly quorum?: number
+  readonly maxObserverLag?: number
+  readonly suspectTimeoutMs?: number
+}
+
+/**
  * Statistics that a node shares with the other nodes, for status pages and load balancing. The core only passes them
- * on, and reads no field except `removed`.
+ * on, and reads no field except `settings` and `removed`.
  */
 export interface NodeInfo {
   readonly version: string
@@ -98,8 +109,7 @@ export interface NodeInfo {
    * Otherwise empty.
    */
   readonly catch_up: string
-  /** A short digest of each setting that must be equal on all nodes. See `server/config/shared-settings.ts`. */
-  readonly settings: readonly number[]
+  readonly settings: SharedSettings
   /**
    * The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. An
    * observer that stops lists itself.

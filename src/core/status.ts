@@ -189,7 +189,7 @@ export const noInfo: NodeInfo = {
   published_per_second: 0,
   delivered_per_second: 0,
   catch_up: '',
-  settings: [],
+  settings: {},
   removed: [],
 }
 

@@ -1,6 +1,6 @@
 // Scenarios of observers, and of the members that they follow.
 
-import { maxRememberedObservers, observerLagSetting } from '../../src/core/mesh/absent-observers.js'
+import { maxRememberedObservers } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
@@ -305,7 +305,7 @@ const observeSecond = (lagSeconds: number) => {
   const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   const observer = net.observe('o', [b], { maxObserverLagMs: 1000 * lagSeconds })
-  const settings = Array(observerLagSetting + 1).fill(lagSeconds)
+  const settings = { maxObserverLag: lagSeconds }
   net.step(observer, { type: 'info', info: { ...noInfo, settings } })
   net.pass(2000)
   return { net, a, b, observer }

@@ -1,5 +1,4 @@
 // Scenarios of two simultaneous faults under `--quorum` (rule R11 of src/core/mesh/README.md).
-import { quorumSetting } from '../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
@@ -232,7 +231,7 @@ export const partitionWhileGrowing = scenario(
     const old = net.start(['a', 'b'], majority)
     const grown = [...'cde'].map((name) => net.add(name, { quorum: 3, founder: false }))
     for (const node of net.nodes) {
-      const settings = Array(quorumSetting + 1).fill(old.includes(node) ? 2 : 3)
+      const settings = { quorum: old.includes(node) ? 2 : 3 }
       net.step(node, { type: 'info', info: { ...noInfo, settings } })
       for (const other of net.nodes) net.link(node, other)
     }

@@ -8,9 +8,6 @@
 import type { NodeId } from '../log/node-id.js'
 import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
 
-/** The position of the digest of `--quorum` in `NodeInfo.settings`. */
-export const quorumSetting = 12
-
 /** A node that would be a member of the proposed view. */
 export interface Voter extends NamedNode {
   /** The view that the voter installed last. Its ballot is 0 if the voter has never installed a view. */

@@ -6,9 +6,6 @@ import type { ObserverState } from '../peer-messages.js'
 import type { AbsentObserver } from '../status.js'
 import type { QuorumLease } from './quorum-lease.js'
 
-/** The position of `--max-observer-lag`, in seconds, in `NodeInfo.settings`. */
-export const observerLagSetting = 16
-
 /** The most observers that a member remembers. Beyond that, it forgets the one that has been absent for longest. */
 export const maxRememberedObservers = 4096
 
@@ -56,7 +53,7 @@ export class AbsentObservers {
     const mayFollowMissingMember = this.#isMemberMissing
     for (const [key, sighting] of this.#sightings) {
       if (mayFollowMissingMember) sighting.followedMs = now.ms
-      const lagSeconds = sighting.observer.info.settings[observerLagSetting]
+      const lagSeconds = sighting.observer.info.settings.maxObserverLag
       const lagMs = lagSeconds ? 1000 * lagSeconds : options.maxObserverLagMs
       // The observer may have moved to a member that this node has yet to suspect.
       const servingMs = lagMs + options.suspectTimeoutMs

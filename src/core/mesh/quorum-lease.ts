@@ -4,11 +4,7 @@
 // when it resumes after a pause. So a member with users serves only while a quorum has recently listed it. The other
 // members thus know when it cannot be serving any more, and a revocation need not wait for its confirmation.
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { quorumSetting } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
-
-/** The position of `--suspect-timeout`, in milliseconds, in `NodeInfo.settings`. */
-export const suspectTimeoutSetting = 19
 
 /** In a healthy cluster, the latest heartbeat of a member may be this many intervals old. */
 const slackHeartbeats = 2
@@ -61,12 +57,12 @@ export class QuorumLease {
     const { needsLease, viewChange, detector, options, info, now } = this.mesh
     const settings = detector.get(id)?.state.info.settings ?? info.settings
     const isMajority = 2 * options.quorum > viewChange.roster.nodes.length
-    const hasSameQuorum = settings[quorumSetting] === info.settings[quorumSetting]
+    const hasSameQuorum = settings.quorum === info.settings.quorum
     const isExcluded = viewChange.view.members.length >= options.quorum && !viewChange.view.members.includes(id)
     if (!needsLease || !isMajority || !hasSameQuorum || !isExcluded) return Number.POSITIVE_INFINITY
 
     // One more heartbeat interval allows for the difference between two readings of the cluster's clock.
-    const timeoutMs = settings[suspectTimeoutSetting] || options.suspectTimeoutMs
+    const timeoutMs = settings.suspectTimeoutMs ?? options.suspectTimeoutMs
     const leaseMs = timeoutMs + (slackHeartbeats + 1) * options.heartbeatMs
     return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))
   }

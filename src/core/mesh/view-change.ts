@@ -9,7 +9,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { assessQuorum, isForeignTo, type Quorum, quorumSetting } from '../cluster/quorum.js'
+import { assessQuorum, isForeignTo, type Quorum } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -326,10 +326,10 @@ export class ViewChange {
       const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? gossiped?.view)
       return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
-    // Collect the digests of every node's `--quorum`. If they differ, the cluster is being resized.
+    // Collect every node's `--quorum`. If they differ, the cluster is being resized.
     const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isDead(id, this.#nowMs))
     const infos = [this.mesh.info, ...peers.map(({ state }) => state.info)]
-    const quorums = infos.flatMap((info) => info.settings[quorumSetting] ?? [])
+    const quorums = infos.flatMap((info) => info.settings.quorum ?? [])
 
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
       quorum: options.quorum,

@@ -3,13 +3,9 @@
 import { createHash } from 'node:crypto'
 import type { TokenLimits } from '../../core/channels/revocations.js'
 import { coreDefaults } from '../../core/options.js'
+import type { SharedSettings } from '../../core/peer-messages.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from './options.js'
-
-/**
- * The placeholder digest for a setting that has no effect on a node. Comparisons skip it, so it never causes a warning.
- */
-const irrelevant = 0
 
 /**
  * Hashes a setting to 16 bits. That is enough to detect a difference in all but one of 65,535 cases, and far too little
@@ -41,9 +37,6 @@ const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly 
 
 export const trackingSettings = '--track-channels or --track-users'
 
-const tokenLifetime = '--max-token-lifetime'
-const tokenLeeway = '--jwt-leeway'
-
 interface SharedSetting {
   /** The name of the setting in warnings. */
   readonly name: string
@@ -58,95 +51,105 @@ interface SharedSetting {
 }
 
 /** The settings that a node applies only if it checks the access of clients itself. */
-const authSettings: readonly SharedSetting[] = [
+const authSettings: Readonly<Record<string, SharedSetting>> = {
   // Compare only the kind of authentication and not its URL, because each node may use a different Tryton server
   // (trytond).
-  { name: '--auth', decidesAccess: true, read: ({ auth }) => auth.split('=')[0] },
-  {
+  auth: { name: '--auth', decidesAccess: true, read: ({ auth }) => auth.split('=')[0] },
+  jwtKeys: {
     name: 'the keys that verify tokens',
     decidesAccess: true,
     read: ({ auth, jwtKeyFile, jwtSecretFile, jwtSecret, jwksUrl }, secrets) =>
       auth === 'jwt' ? [readEntries(secrets, jwtKeyFile || jwtSecretFile, jwtSecret), jwksUrl] : undefined,
   },
-  {
+  jwtIssuer: {
     name: '--jwt-issuer',
     decidesAccess: true,
     read: ({ auth, jwtIssuer }) => (auth === 'jwt' ? jwtIssuer : undefined),
   },
-  {
+  jwtAudience: {
     name: '--jwt-audience',
     decidesAccess: true,
     read: ({ auth, jwtAudience }) => (auth === 'jwt' ? jwtAudience : undefined),
   },
-  {
+  revokedTokens: {
     name: '--revoked-tokens',
     read: ({ auth, revokedTokens }, secrets) => (auth === 'jwt' ? readEntries(secrets, revokedTokens) : undefined),
   },
-  {
+  apiKeys: {
     name: 'the API keys',
     decidesAccess: true,
     read: ({ auth }, { apiKeys }) =>
       auth === 'none' ? undefined : apiKeys.map((line) => line.split(/\s+/).sort()).sort(),
   },
-  { name: '--cors-origin', decidesAccess: true, read: ({ corsOrigin }) => corsOrigin.toSorted() },
-]
+  corsOrigin: { name: '--cors-origin', decidesAccess: true, read: ({ corsOrigin }) => corsOrigin.toSorted() },
+}
 
-/**
- * All settings that must be equal on all nodes. Nodes compare the digests by position, so add new settings at the end
- * of this list to stay compatible with older versions.
- */
-const sharedSettings: readonly SharedSetting[] = [
+/** All settings that nodes compare, by their keys in `SharedSettings`. */
+const sharedSettings: Readonly<Record<string, SharedSetting>> = {
   ...authSettings,
-  { name: '--retention-seconds', read: ({ retentionSeconds }) => retentionSeconds },
-  { name: '--retention-count', read: ({ retentionCount }) => retentionCount },
-  // The default follows each node's container, so it may differ. It has the digest of earlier releases' default.
-  { name: '--retention-bytes', read: ({ retentionBytes }) => retentionBytes || coreDefaults.retentionBytes },
-  { name: '--channel-retention', read: ({ channelRetention }) => channelRetention },
-  { name: '--max-message-bytes', read: ({ maxMessageBytes }) => maxMessageBytes },
-  { name: '--quorum', read: ({ observe, quorum }) => (observe.length > 0 ? undefined : quorum) },
-  { name: trackingSettings, read: ({ trackChannels, trackUsers }) => [trackChannels.toSorted(), trackUsers] },
-  {
+  retentionSeconds: { name: '--retention-seconds', read: ({ retentionSeconds }) => retentionSeconds },
+  retentionCount: { name: '--retention-count', read: ({ retentionCount }) => retentionCount },
+  // The default follows each node's container, so it may differ. It counts as equal to the core's default.
+  retentionBytes: {
+    name: '--retention-bytes',
+    read: ({ retentionBytes }) => retentionBytes || coreDefaults.retentionBytes,
+  },
+  channelRetention: { name: '--channel-retention', read: ({ channelRetention }) => channelRetention },
+  maxMessageBytes: { name: '--max-message-bytes', read: ({ maxMessageBytes }) => maxMessageBytes },
+  quorum: {
+    name: '--quorum',
+    isNumber: true,
+    read: ({ observe, quorum }) => (observe.length > 0 ? undefined : quorum),
+  },
+  tracking: { name: trackingSettings, read: ({ trackChannels, trackUsers }) => [trackChannels.toSorted(), trackUsers] },
+  webhook: {
     name: '--webhook-url or its secrets',
     read: ({ webhookUrl, webhookSecretFile }, secrets) =>
       webhookUrl === '' ? undefined : [webhookUrl, readEntries(secrets, webhookSecretFile)],
   },
-  {
+  jetstreamRetentionSeconds: {
     name: '--jetstream-retention-seconds',
     read: ({ jetstream, jetstreamRetentionSeconds }) => (jetstream === '' ? undefined : jetstreamRetentionSeconds),
   },
   // This tells members for how long an observer serves clients after it has lost its link.
-  { name: '--max-observer-lag', isNumber: true, mayDiffer: true, read: ({ maxObserverLag }) => maxObserverLag },
-  { name: tokenLifetime, isNumber: true, read: ({ maxTokenLifetime }) => maxTokenLifetime },
-  { name: tokenLeeway, isNumber: true, mayDiffer: true, read: ({ jwtLeeway }) => jwtLeeway },
+  maxObserverLag: {
+    name: '--max-observer-lag',
+    isNumber: true,
+    mayDiffer: true,
+    read: ({ maxObserverLag }) => maxObserverLag,
+  },
+  maxTokenLifetime: { name: '--max-token-lifetime', isNumber: true, read: ({ maxTokenLifetime }) => maxTokenLifetime },
+  jwtLeeway: { name: '--jwt-leeway', isNumber: true, mayDiffer: true, read: ({ jwtLeeway }) => jwtLeeway },
   // This tells members for how long an excluded member serves clients. See `core/mesh/quorum-lease.ts`.
-  { name: '--suspect-timeout', isNumber: true, mayDiffer: true, read: ({ suspectTimeout }) => 1000 * suspectTimeout },
-]
-
-const positionOf = (name: string): number => sharedSettings.findIndex((setting) => setting.name === name)
+  suspectTimeoutMs: {
+    name: '--suspect-timeout',
+    isNumber: true,
+    mayDiffer: true,
+    read: ({ suspectTimeout }) => 1000 * suspectTimeout,
+  },
+}
 
 /** Returns the highest limits for tokens among these nodes, so that a revocation outlasts the tokens at each of them. */
-export const findTokenLimits = (nodes: readonly { readonly settings?: readonly number[] }[]): TokenLimits => {
-  const highestMs = (name: string): number =>
-    1000 * Math.max(0, ...nodes.map(({ settings }) => settings?.[positionOf(name)] ?? 0))
-  return { lifetimeMs: highestMs(tokenLifetime), leewayMs: highestMs(tokenLeeway) }
+export const findTokenLimits = (nodes: readonly { readonly settings?: SharedSettings }[]): TokenLimits => {
+  const highestMs = (key: string): number => 1000 * Math.max(0, ...nodes.map(({ settings }) => settings?.[key] ?? 0))
+  return { lifetimeMs: highestMs('maxTokenLifetime'), leewayMs: highestMs('jwtLeeway') }
 }
 
 /**
- * Returns the digest of each setting that must be equal on all nodes, by name. If `checksAccess` is false, this node
- * does not apply the access-control options, and they are not compared.
+ * Returns the settings that this node sends to the others. If `checksAccess` is false, this node does not apply the
+ * access-control options, and they are left out.
  */
-export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): Map<string, number> => {
-  const digests = new Map<string, number>()
-  for (const setting of sharedSettings) {
-    const isApplied = checksAccess || !authSettings.includes(setting)
+export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): SharedSettings => {
+  const digests: Record<string, number> = {}
+  for (const [key, setting] of Object.entries(sharedSettings)) {
+    const isApplied = checksAccess || !(key in authSettings)
     const value = isApplied ? setting.read(options, secrets) : undefined
-    if (value === undefined) digests.set(setting.name, irrelevant)
-    else digests.set(setting.name, setting.isNumber ? Math.ceil(Number(value)) : digest(value))
+    if (value !== undefined) digests[key] = setting.isNumber ? Math.ceil(Number(value)) : digest(value)
   }
   return digests
 }
 
-const accessPositions = sharedSettings.flatMap(({ decidesAccess }, position) => (decidesAccess ? [position] : []))
+const accessKeys = Object.keys(authSettings).filter((key) => authSettings[key]?.decidesAccess)
 
 /**
  * The result of `accessOf` for a node that does not use the access-control settings, for example because the
@@ -155,23 +158,27 @@ const accessPositions = sharedSettings.flatMap(({ decidesAccess }, position) => 
 export const noAccessSettings = ''
 
 /** Returns a string that represents the node's access-control settings, for comparing them between nodes. */
-export const accessOf = (digests: readonly number[] = []): string =>
-  digests[0] ? String(accessPositions.map((i) => digests[i])) : noAccessSettings
+export const accessOf = (settings: SharedSettings = {}): string =>
+  'auth' in settings ? String(accessKeys.map((key) => settings[key])) : noAccessSettings
+
+/** Returns the names of the settings that must be equal, have an effect on both nodes, and differ. */
+const listDifferences = (own: SharedSettings, theirs: SharedSettings): string[] =>
+  Object.entries(sharedSettings)
+    .filter(([key, { mayDiffer }]) => !mayDiffer && key in own && key in theirs && own[key] !== theirs[key])
+    .map(([, { name }]) => name)
 
 /**
- * Compares this node's setting digests (`own`) with those of other nodes, and returns warnings about the differences.
+ * Compares this node's settings (`own`) with those of other nodes, and returns warnings about the differences.
  * Nodes that differ in the same settings share one warning.
  */
 export const compareSettings = (
-  own: ReadonlyMap<string, number>,
-  others: readonly { readonly name: string; readonly settings?: readonly number[] }[],
+  own: SharedSettings,
+  others: readonly { readonly name: string; readonly settings?: SharedSettings }[],
 ): readonly string[] => {
-  const nodesByDifference = new Map<string, readonly string[]>()
-  for (const { name, settings = [] } of others) {
-    const differing = [...own].filter(([, ownDigest], i) => ownDigest && settings[i] && ownDigest !== settings[i])
-    const names = differing.map(([setting]) => setting)
-    const difference = names.filter((setting) => !sharedSettings[positionOf(setting)]?.mayDiffer).join(', ')
-    if (difference !== '') nodesByDifference.set(difference, [...(nodesByDifference.get(difference) ?? []), name])
+  const nodesByDifference = new Map<string, string[]>()
+  for (const { name, settings = {} } of others) {
+    const difference = listDifferences(own, settings).join(', ')
+    if (difference !== '') nodesByDifference.getOrInsert(difference, []).push(name)
   }
   return [...nodesByDifference].map(
     ([difference, names]) =>

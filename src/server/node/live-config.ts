@@ -2,6 +2,7 @@
 // them atomically.
 
 import type { GaugeName, GaugeValues } from '../../core/metric-names.js'
+import type { SharedSettings } from '../../core/peer-messages.js'
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
@@ -18,7 +19,7 @@ export class LiveConfig {
   readonly peerSecrets: Uint8Array[] = []
   secrets: Secrets = { secrets: [], apiKeys: [] }
   #certificateEnds: readonly CertificateEnd[] = []
-  #settings: { readonly checksAccess: boolean; readonly digests: ReadonlyMap<string, number> } | undefined
+  #settings: { readonly checksAccess: boolean; readonly digests: SharedSettings } | undefined
 
   constructor(
     public options: Options,
@@ -69,7 +70,7 @@ export class LiveConfig {
    * Returns the hashes of the settings that all nodes must share. They are cached, because the monitor asks every
    * second, and the list of revoked tokens may be megabytes long.
    */
-  digest(checksAccess: boolean): ReadonlyMap<string, number> {
+  digest(checksAccess: boolean): SharedSettings {
     if (this.#settings?.checksAccess !== checksAccess)
       this.#settings = { checksAccess, digests: digestSettings(this.options, this.secrets, checksAccess) }
     return this.#settings.digests

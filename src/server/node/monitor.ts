@@ -4,6 +4,7 @@
 
 import { balancerLimits, MixedBalancer, type Moves, measureSkew } from '../../core/balancer.js'
 import type { NodeId } from '../../core/log/node-id.js'
+import type { SharedSettings } from '../../core/peer-messages.js'
 import type { Status } from '../../core/status.js'
 import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
@@ -16,7 +17,7 @@ interface MonitoredNode extends NodeHandle {
   readonly http: ClientPort
   readonly balances: boolean
   /** A digest of each setting that must be equal on all nodes, as computed by `digestSettings`. */
-  readonly settings: ReadonlyMap<string, number>
+  readonly settings: SharedSettings
 }
 
 /**
@@ -186,7 +187,7 @@ export class Monitor {
       weight: declinesClients ? 0 : processes,
       ...this.#rates,
       catch_up: status.catch_up ?? '',
-      settings: [...settings.values()],
+      settings,
       removed: [...this.#removals.keys()],
     }
     this.node.step({ type: 'info', info })
@@ -198,7 +199,7 @@ export class Monitor {
    */
   #assess(subscribers: number, isFull: boolean, nowMs: number): Health {
     const status = this.node.status()
-    const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
+    const own = { id: status.id, access: accessOf(this.node.settings) }
     // Include the members that are marked as partitioned (unreachable). Just after a change of cluster membership,
     // healthy members briefly still have that state.
     const others = listLoads(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)

@@ -1,6 +1,7 @@
 // The life cycle of a node: a `NodeRuntime` assembles the parts, and starts, reloads and stops them in the right order.
 // The parts are the loop that runs the engine, the transport that links it to other nodes, the client port and the
 // monitor. `create-node.ts` constructs it.
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from 'pino'
 import type { Purges } from '../../core/channels/purges.js'
@@ -8,6 +9,7 @@ import type { Revocations, TokenLimits } from '../../core/channels/revocations.j
 import type { Engine } from '../../core/engine.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { GaugeValues } from '../../core/metric-names.js'
+import type { SharedSettings } from '../../core/peer-messages.js'
 import type { Status } from '../../core/status.js'
 import type { Input, Membership } from '../../core/step.js'
 import { NodeError } from '../../shared/errors.js'
@@ -223,7 +225,7 @@ export class NodeRuntime implements NodeHandle {
 
   get tokenLimits(): TokenLimits {
     const { members, observers = [] } = this.status()
-    return findTokenLimits([{ settings: [...this.settings.values()] }, ...members, ...observers])
+    return findTokenLimits([this, ...members, ...observers])
   }
 
   get checkedWallMs(): number {
@@ -242,7 +244,7 @@ export class NodeRuntime implements NodeHandle {
     return this.config.options.balance === 'on'
   }
 
-  get settings(): ReadonlyMap<string, number> {
+  get settings(): SharedSettings {
     return this.config.digest(this.http.isReachable && !this.#parts.authenticate)
   }
 

@@ -49,6 +49,7 @@ import {
   maxOrigins,
   nodeId,
   oneOf,
+  record,
   struct,
   text,
   where,
@@ -98,7 +99,7 @@ export const nodeInfo = struct<NodeInfo>({
   published_per_second: count,
   delivered_per_second: count,
   catch_up: text(256),
-  settings: list(count, maxSettings),
+  settings: record(text(64), count, maxSettings),
   removed: list(nodeId, maxNodes),
 })
 

@@ -94,6 +94,15 @@ const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   },
 })
 
+/** Returns a field for an object with at most `max` properties of any name. It is encoded as a list of pairs. */
+export const record = <T>(name: Field<string>, value: Field<T>, max: number): Field<Readonly<Record<string, T>>> => {
+  const entries = list(pair(name, value), max)
+  return {
+    pack: (object) => entries.pack(Object.entries(object)),
+    parse: (raw) => Object.fromEntries(entries.parse(raw)),
+  }
+}
+
 export type FieldCodecs<T> = { readonly [Name in keyof T]: Field<T[Name]> }
 
 /** Returns a field that encodes an object as an array of its properties, in the order in which `fields` lists them. */

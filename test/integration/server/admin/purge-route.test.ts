@@ -3,7 +3,6 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { purgeLimits } from '../../../../src/core/channels/purges.js'
-import { observerLagSetting } from '../../../../src/core/mesh/absent-observers.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { parseApiKey } from '../../../../src/server/auth/api-keys.js'
@@ -104,7 +103,7 @@ test('a purge and a revocation name an observer that has lost its link, but not 
   const stopped = await observe('stopped', b.address)
   const observersAt = (node: typeof a) => node.status().observers ?? []
   const isKnown = ({ ready, settings }: ReturnType<typeof observersAt>[number]) =>
-    ready && settings?.[observerLagSetting] === 3600
+    ready && settings?.maxObserverLag === 3600
   await until('the limits of both are known', () => observersAt(a).filter(isKnown).length === 2)
   const bus = await clientOf(t, a, { purge: true, revoke: true, publish: '*' })
 

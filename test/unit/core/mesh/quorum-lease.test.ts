@@ -1,7 +1,6 @@
 // An excluded member stops serving users before the others confirm a revocation without it.
 import { test } from 'tap'
 import { describeCluster, findServingMs } from '../../../../src/core/coverage.js'
-import { suspectTimeoutSetting } from '../../../../src/core/mesh/quorum-lease.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { digestSettings } from '../../../../src/server/config/shared-settings.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
@@ -63,9 +62,9 @@ test('a member that is cut off keeps no publish waiting beyond its lease', (t) =
   t.end()
 })
 
-test('the lease reads the suspect timeout from its place among the settings', (t) => {
+test('a node shares its suspect timeout, from which the others compute its lease', (t) => {
   const settings = digestSettings(resolveOptions({ suspectTimeout: 7 }), { secrets: [], apiKeys: [] }, true)
-  t.equal([...settings.values()][suspectTimeoutSetting], 7000)
+  t.equal(settings.suspectTimeoutMs, 7000)
   t.end()
 })
 

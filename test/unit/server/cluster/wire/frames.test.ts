@@ -43,7 +43,7 @@ const closed = [{ origin: b, seq: 2, view }]
 const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
 const rates = { published_per_second: 5, delivered_per_second: 6, catch_up: 'far' }
 const load = { subscribers: 2, polls: 1, capacity: 5, processes: 3, weight: 1 }
-const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: [7], removed: [b] }
+const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: { quorum: 7 }, removed: [b] }
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 

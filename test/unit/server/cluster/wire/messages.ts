@@ -51,7 +51,7 @@ const info = fc.record({
   published_per_second: count,
   delivered_per_second: count,
   catch_up: fc.string({ maxLength: 20 }),
-  settings: fc.array(small, { maxLength: 16 }),
+  settings: fc.dictionary(fc.string({ maxLength: 16 }), small, { maxKeys: 16, noNullPrototype: true }),
   removed: ids,
 })
 
