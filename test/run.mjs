@@ -20,9 +20,30 @@ const allFiles = listFiles('test')
 
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 
+/** Like `filesIn`, for a path that a suite lists. Throws if it has no test, as after a rename. */
+const requireFilesIn = (path) => {
+  const files = filesIn(path)
+  if (files.length === 0) throw new Error(`test/run.mjs lists ${path}, which has no test`)
+  return files
+}
+
 const isUnit = (file) => file.startsWith('test/unit/')
 
+const usesSeedRanges = (file) => readFileSync(file, 'utf8').includes('/seed-ranges.js')
+
 const usesRecordedFiles = (file) => readFileSync(file, 'utf8').includes('/support/recorded.js')
+
+/**
+ * The interop tests that seldom catch a fault in a change, for the time that they take: they follow other people's
+ * programs through restarts and faults. `.ci/run nightly` runs them.
+ */
+const slowInterop = ['client-programs', 'proxies', 'react-native'].flatMap((path) =>
+  requireFilesIn(`test/interop/${path}`),
+)
+
+const mutantTests = filesIn('test/simulation').filter((file) => file.endsWith('/mutants.test.ts'))
+
+const without = (files, excluded) => files.filter((file) => !excluded.includes(file))
 
 const production = { CARILLON_TEST_PRODUCTION: '1' }
 const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
@@ -41,10 +62,13 @@ const suites = {
   quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: unitShards + 1, minutes: 12 },
   integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
   process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
-  interop: { files: filesIn('test/interop'), jobs: 3, minutes: 8 },
-  // `.ci/run` gives these two suites only the CPU time that the others leave.
+  interop: { files: without(filesIn('test/interop'), slowInterop), jobs: 3, minutes: 8 },
+  'slow-interop': { files: slowInterop, jobs: 3, minutes: 8 },
+  // `.ci/run` gives these four suites only the CPU time that the others leave.
   'slow-unit': { files: filesIn('test/slow-unit'), jobs: 2, minutes: 60 },
-  simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
+  simulation: { files: without(filesIn('test/simulation'), mutantTests), jobs: 2, minutes: 60 },
+  mutants: { files: mutantTests, jobs: 2, minutes: 60 },
+  seeds: { files: allFiles.filter(usesSeedRanges), jobs: 2, minutes: 60, env: { CARILLON_ALL_SEEDS: '1' } },
   soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
   platforms: { files: filesIn('test/platforms'), jobs: 2, minutes: 60 },
   releases: { files: filesIn('test/releases'), jobs: 3, minutes: 15 },
@@ -205,7 +229,9 @@ const results = [...(await runAll(light, lightJobs, isAlone)), ...(await runAll(
 
 for (const { name, suite } of results.filter(({ failed }) => failed > 0)) {
   const env = { CARILLON_TEST_SEED: 1, ...suite.env, ...process.env }
-  const settings = ['CARILLON_TEST_SEED', 'CARILLON_FUZZ_LONG', 'CARILLON_SOAK_MINUTES'].filter((key) => key in env)
+  const settings = ['CARILLON_TEST_SEED', 'CARILLON_ALL_SEEDS', 'CARILLON_FUZZ_LONG', 'CARILLON_SOAK_MINUTES'].filter(
+    (key) => key in env,
+  )
   console.log(`failed: ${settings.map((key) => `${key}=${env[key]}`).join(' ')} npm test -- ${name}`)
 }
 const sum = (count) => results.reduce((total, result) => total + result[count], 0)

@@ -5,6 +5,12 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
+    inputs:
+      steps:
+        description: The steps of .ci/run, as a JSON list
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -12,11 +18,11 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
-        step: [check, quick, integration, process, interop, simulation, fuzz]
+        step: ${{ fromJSON(inputs.steps || '["check", "quick", "integration", "process", "interop", "simulation"]') }}
     container:
       image: node:26-bookworm
       # An init process reaps the nodes that tests kill.
@@ -25,15 +31,15 @@ jobs:
       - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v3
-        if: matrix.step == 'interop'
+        if: matrix.step == 'interop' || matrix.step == 'nightly'
         with:
           init-shell: none
       - uses: actions/setup-go@v7
-        if: matrix.step == 'interop'
+        if: matrix.step == 'interop' || matrix.step == 'nightly'
         with:
           go-version: '1.27'
       - uses: actions/setup-java@v6
-        if: matrix.step == 'interop'
+        if: matrix.step == 'interop' || matrix.step == 'nightly'
         with:
           distribution: temurin
           java-version: '25'

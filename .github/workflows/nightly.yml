@@ -1,5 +1,5 @@
-# What is too long or too variable for each change: all random tests with a fresh seed, the coverage, the soak, the real
-# releases, and the guides on real platforms. A failure prints the command that repeats it with its seed.
+# What is too long or too variable for each change: all random tests with a fresh seed, the slow suites, the coverage,
+# the soak, the real releases, and the guides on real platforms. A failure prints the command that repeats it.
 name: Nightly
 
 on:
@@ -20,7 +20,9 @@ jobs:
       matrix:
         include:
           - name: fresh seeds
-            run: CARILLON_TEST_SEED=random .ci/run quick fuzz interop process integration simulation
+            run: CARILLON_TEST_SEED=random .ci/run
+          - name: slow suites
+            run: CARILLON_TEST_SEED=random .ci/run nightly
           - name: coverage
             run: npm ci && test/interop/install.sh && npm run coverage
           - name: soak

@@ -12,6 +12,11 @@ env:
   REGISTRY: ${{ vars.REGISTRY }}
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+    with:
+      steps: '["nightly"]'
+
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 20
@@ -77,7 +82,7 @@ jobs:
 
   # A separate job, so that the build tools never run beside the registry's password.
   publish:
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:

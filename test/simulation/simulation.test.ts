@@ -1,9 +1,11 @@
-// Runs a fixed number of seeds of the profiles, beginning with `CARILLON_TEST_SEED`, and some seeds that once failed.
+// Runs a fixed number of seeds of the profiles, beginning with `CARILLON_TEST_SEED`, and the seeds that once failed.
 import { test } from 'tap'
 import { seed as firstSeed } from '../support/seed.js'
 import { runAll, type Task, type TaskResult, tasksFor } from './jobs.js'
+import { mutants } from './mutants/index.js'
+import { countSeeds } from './seed-ranges.js'
 
-/** How many consecutive seeds run with each profile. */
+/** How many consecutive seeds run with each profile in the suite `seeds`. */
 const shares: readonly (readonly [profile: string, count: number])[] = [
   ['swarm', 50],
   ['crashes', 30],
@@ -59,7 +61,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
 ]
 
 test('no seed violates a guarantee', async (t) => {
-  const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, firstSeed, count))
+  const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, firstSeed, countSeeds(count)))
   // An observer changes sides in a partition, and drops a message that it has delivered to other subscribers.
   tasks.push(...tasksFor('agesshort', 940_018, 1))
   // A subscriber has read all of a log that was discarded early, and resumes at a node that joined afterwards.
@@ -70,6 +72,13 @@ test('no seed violates a guarantee', async (t) => {
   tasks.push(...tasksFor('weakswarm', 920_004, 1))
   // All ready nodes crash, but a member that was paused before it became ready survives.
   tasks.push(...tasksFor('producers', 930_006, 1))
+  // Each of these seeds fails without some rule of the core.
+  for (const { caughtBy } of Object.values(mutants)) {
+    if (typeof caughtBy === 'string') continue
+    const [profile, seed] = caughtBy
+    const isListed = tasks.some((task) => task.profile === profile && task.seed === seed)
+    if (!isListed) tasks.push(...tasksFor(profile, seed, 1))
+  }
   let runs = 0
   const on = ({ verdict, isNondeterministic }: TaskResult): undefined => {
     runs++

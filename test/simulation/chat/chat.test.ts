@@ -1,27 +1,16 @@
 import { test } from 'tap'
+import { countSeeds } from '../seed-ranges.js'
 import { chatMutants, loadChat } from './mutants.js'
 import { simulateChat } from './simulate.js'
 
-const seeds = Array.from({ length: 100 }, (_, index) => index + 1)
+const range = Array.from({ length: countSeeds(100) }, (_, index) => index + 1)
+// The seed of a mutant fails without that mutant's rule.
+const seeds = new Set([...range, ...Object.values(chatMutants).map(({ seed }) => seed)])
 
 test('no question is lost, no approved tool runs twice, and every tab ends up showing what is saved', async (t) => {
   const subject = await loadChat()
   for (const seed of seeds) {
     const { violation } = await simulateChat(subject, seed)
     t.equal(violation, undefined, `npm run simulate:chat -- ${seed}`)
-  }
-})
-
-test('the same seeds fail without any one rule', async (t) => {
-  for (const [name, mutant] of Object.entries(chatMutants)) {
-    const subject = await loadChat(name)
-    let found: string | undefined
-    for (const seed of [mutant.seed, ...seeds]) {
-      found = (await simulateChat(subject, seed)).violation
-      if (found === undefined) continue
-      if (seed !== mutant.seed) t.comment(`update mutants.ts: ${name} is now caught by seed ${seed}`)
-      break
-    }
-    t.ok(found, `${name}: ${found?.split(':')[0] ?? 'not caught'}`)
   }
 })
