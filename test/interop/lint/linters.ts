@@ -5,7 +5,7 @@ import { extname, join } from 'node:path'
 import { readText } from '../../support/paths.js'
 import { requireConda } from '../debian.js'
 
-export const exempt = readText('test/interop/lint/exempt.txt').match(/^[^#\n].*/gm) ?? []
+export const exempt: readonly string[] = readText('test/interop/lint/exempt.txt').match(/^[^#\n].*/gm) ?? []
 
 const languages = {
   python: { extensions: ['.py', '.pyi'], shebang: /^#!.*\bpython/ },
