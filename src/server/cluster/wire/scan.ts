@@ -3,8 +3,8 @@
 import { isUtf8 } from 'node:buffer'
 import { badFrame } from './peer-error.js'
 
-/** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has six levels. */
-const maxDepth = 8
+/** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has nine levels. */
+const maxDepth = 9
 /**
  * The maximum number of values in one frame. A value may take only one byte on the wire, but takes at least eight bytes
  * in memory.

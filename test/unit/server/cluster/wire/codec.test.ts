@@ -90,7 +90,7 @@ test('structures that no message has are refused before they are built', (t) => 
     ['nothing', '', 'cut off'],
     ['an array of four billion', 'dd ff ff ff ff', 'cut off'],
     ['nested arrays of sixty thousand', 'dc ff ff'.repeat(50), 'cut off'],
-    ['nine levels', deep(9), 'too deep'],
+    ['ten levels', deep(10), 'too deep'],
     ['a hundred thousand levels', deep(100_000), 'too deep'],
     ['more values than a message has', `dd 00 08 00 00 ${'c0'.repeat(2 ** 19)}`, 'too many values'],
     ['a map', '81 a1 61 01', 'a map'],
