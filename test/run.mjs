@@ -20,26 +20,42 @@ const allFiles = listFiles('test')
 
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 
-/** Like `filesIn`, for a path that a suite lists. Throws if it has no test, as after a rename. */
-const requireFilesIn = (path) => {
-  const files = filesIn(path)
-  if (files.length === 0) throw new Error(`test/run.mjs lists ${path}, which has no test`)
-  return files
-}
-
 const isUnit = (file) => file.startsWith('test/unit/')
 
 const usesSeedRanges = (file) => readFileSync(file, 'utf8').includes('/seed-ranges.js')
 
 const usesRecordedFiles = (file) => readFileSync(file, 'utf8').includes('/support/recorded.js')
 
+/** Returns the tests for these names in a folder. A name is a folder, or a file without `.test.ts`. */
+const findTests = (folder, names) =>
+  names.flatMap((name) => {
+    const files = [...filesIn(`${folder}/${name}`), ...filesIn(`${folder}/${name}.test.ts`)]
+    if (files.length === 0) throw new Error(`test/run.mjs lists ${folder}/${name}, which has no test`)
+    return files
+  })
+
 /**
- * The interop tests that seldom catch a fault in a change, for the time that they take: they follow other people's
- * programs through restarts and faults. `.ci/run nightly` runs them.
+ * The tests that seldom catch a fault in a change, for the time that they take. They follow other people's programs
+ * through restarts and faults, build the applications of the guides, or put a node under load. `.ci/run nightly` runs
+ * them.
  */
-const slowInterop = ['client-programs', 'proxies', 'react-native'].flatMap((path) =>
-  requireFilesIn(`test/interop/${path}`),
-)
+const slowInterop = [
+  ...findTests('test/interop', ['client-programs', 'compression', 'proxies', 'react-native']),
+  ...findTests('test/interop/browser', ['example', 'page-life', 'status-details']),
+  ...findTests('test/interop/centrifugo', ['verify']),
+  ...findTests('test/interop/chat', ['next', 'workerd']),
+  ...findTests('test/interop/docs', ['application', 'co-editing', 'documents', 'live-cursors', 'load-balancing']),
+  ...findTests('test/interop/docs', ['outage', 'outbox', 'tanstack-query', 'testing', 'types', 'webhooks']),
+  ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership']),
+  ...findTests('test/interop/kubernetes', ['one-address', 'rollout']),
+  ...findTests('test/interop/python', ['document', 'streams']),
+  ...findTests('test/interop/react', ['random']),
+  ...findTests('test/interop/tryton', ['comparison', 'document']),
+]
+const slowProcess = [
+  ...findTests('test/process', ['connection-costs', 'container', 'socket-buffers']),
+  ...findTests('test/process/tools/cli', ['bench', 'bench-servers']),
+]
 
 const mutantTests = filesIn('test/simulation').filter((file) => file.endsWith('/mutants.test.ts'))
 
@@ -61,7 +77,8 @@ const unitShards = 4
 const suites = {
   quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: unitShards + 1, minutes: 12 },
   integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
-  process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
+  process: { files: without(filesIn('test/process'), slowProcess), jobs: 3, minutes: 8 },
+  'slow-process': { files: slowProcess, jobs: 3, minutes: 8 },
   interop: { files: without(filesIn('test/interop'), slowInterop), jobs: 3, minutes: 8 },
   'slow-interop': { files: slowInterop, jobs: 3, minutes: 8 },
   // `.ci/run` gives these four suites only the CPU time that the others leave.
