@@ -222,6 +222,9 @@ export const families: readonly Family[] = [
 
 const maxProcessAgeMs = 5000
 
+/** The library always samples the event loop's utilization. It is not exported, so the timer should seldom fire. */
+const utilizationSampleMs = 86_400_000
+
 /**
  * How often the lag of the event loop is sampled. The default of 10 ms would take a third of an idle node's CPU time.
  */
@@ -277,7 +280,15 @@ export class Metrics {
     if (this.#process) return this.#process
     const { Registry, collectDefaultMetrics } = loadLibrary()
     this.#process = new Registry()
-    collectDefaultMetrics({ register: this.#process, eventLoopMonitoringPrecision: lagSampleMs })
+    collectDefaultMetrics({
+      register: this.#process,
+      eventLoopMonitoringPrecision: lagSampleMs,
+      eventLoopUtilizationTimeout: utilizationSampleMs,
+    })
+
+    // promtool refuses these names, because they include the metric's type.
+    for (const type of ['summary', 'histogram'])
+      this.#process.removeSingleMetric(`nodejs_eventloop_utilization_${type}`)
 
     // Node.js reports the whole time between two samples as the lag, so the interval itself must be subtracted.
     for (const kind of ['min', 'max', 'mean', 'p50', 'p90', 'p99']) {
