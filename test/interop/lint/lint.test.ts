@@ -1,6 +1,6 @@
 // Checks the Python code and the shell scripts. `npm run fix:python` repairs what ruff can.
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'tap'
 import { fromRoot, root } from '../../support/paths.js'
@@ -56,5 +56,12 @@ test('a new shell script must quote its variables', (t) => {
   t.match(runShellcheck(checkoutWith('test/new.sh', '#!/bin/sh\nls $1\n')), 'SC2086')
   t.match(runShellcheck(checkoutWith('test/new.sh', '#!/bin/sh\nname=a\nls $name\n')), 'SC2248')
   t.match(runShellcheck(checkoutWith('bin/new', '#!/usr/bin/env bash\nls $1\n')), 'SC2086', 'found by its first line')
+  t.end()
+})
+
+test('a link to a folder is not read as a script', (t) => {
+  const cwd = checkoutWith('test/new.sh', '#!/bin/sh\nls "$1"\n')
+  symlinkSync('test', join(cwd, 'link'))
+  t.equal(runShellcheck(cwd), '')
   t.end()
 })

@@ -1,6 +1,6 @@
 // Finds the Python and shell files of a checkout, and runs their linters.
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { readText } from '../../support/paths.js'
 import { requireConda } from '../debian.js'
@@ -19,7 +19,8 @@ export const listFiles = (cwd: string, language: keyof typeof languages): string
   const all = execFileSync('git', args, { cwd, encoding: 'utf8' }).split('\0').slice(0, -1)
   const isInLanguage = (file: string): boolean =>
     extensions.includes(extname(file)) || shebang.test(readFileSync(join(cwd, file), 'latin1'))
-  return all.filter((file) => !exempt.includes(file) && existsSync(join(cwd, file)) && isInLanguage(file))
+  const isFile = (file: string) => statSync(join(cwd, file), { throwIfNoEntry: false })?.isFile()
+  return all.filter((file) => !exempt.includes(file) && isFile(file) && isInLanguage(file))
 }
 
 /** Runs a tool, and returns its findings. They are empty if it succeeds. */
