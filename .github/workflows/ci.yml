@@ -8,9 +8,8 @@ on:
   workflow_call:
     inputs:
       steps:
-        description: The steps of .ci/run, as a JSON list
+        description: The steps of .ci/run, as a JSON list. Without it, those for each change
         type: string
-        required: true
 
 permissions:
   contents: read
@@ -18,7 +17,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:

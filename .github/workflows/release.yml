@@ -14,6 +14,9 @@ env:
 jobs:
   test:
     uses: ./.github/workflows/ci.yml
+
+  slow-test:
+    uses: ./.github/workflows/ci.yml
     with:
       steps: '["nightly"]'
 
@@ -82,7 +85,7 @@ jobs:
 
   # A separate job, so that the build tools never run beside the registry's password.
   publish:
-    needs: [test, build]
+    needs: [test, slow-test, build]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
