@@ -45,11 +45,11 @@ const slowInterop = [
   ...findTests('test/interop/centrifugo', ['verify']),
   ...findTests('test/interop/chat', ['next', 'workerd']),
   ...findTests('test/interop/docs', ['application', 'co-editing', 'documents', 'live-cursors', 'load-balancing']),
-  ...findTests('test/interop/docs', ['outage', 'outbox', 'tanstack-query', 'testing', 'types', 'webhooks']),
+  ...findTests('test/interop/docs', ['outage', 'outbox', 'snippets', 'tanstack-query', 'testing', 'types', 'webhooks']),
   ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership']),
   ...findTests('test/interop/kubernetes', ['one-address', 'rollout']),
   ...findTests('test/interop/python', ['document', 'streams']),
-  ...findTests('test/interop/react', ['random']),
+  ...findTests('test/interop/react', ['hooks', 'random']),
   ...findTests('test/interop/tryton', ['comparison', 'document']),
 ]
 const slowProcess = [
