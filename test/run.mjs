@@ -53,7 +53,7 @@ const slowInterop = [
   ...findTests('test/interop/tryton', ['comparison', 'document']),
 ]
 const slowProcess = [
-  ...findTests('test/process', ['connection-costs', 'container', 'socket-buffers']),
+  ...findTests('test/process', ['connection-costs', 'container']),
   ...findTests('test/process/tools/cli', ['bench', 'bench-servers']),
 ]
 
