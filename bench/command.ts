@@ -160,7 +160,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     )
 
   // Refuse flags that contradict each other.
-  if (kill && nodes < 2) refuse('--kill requires --nodes 2 or more')
+  if (kill && nodes < 3) refuse('--kill requires --nodes 3 or more, so that a majority remains')
   if (kill && overload) refuse('--kill cannot be used with --overload')
   if (flags.overloadDuration && !overload) refuse('--overload-duration requires --overload, such as --overload 3')
   if (isVisiting && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)

@@ -27,7 +27,10 @@ export const coreDefaults = {
   isWorker: false,
   /** True if the node authenticates clients. On JetStream, only such a node reads the revocations. */
   hasUsers: false,
-  /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
+  /**
+   * The minimum: the fewest members with which this node serves, until the input `minimum` changes it. A view also needs
+   * a majority of the previous members. With 1, the node is a cluster of one, and its shell must link it to no member.
+   */
   quorum: 1,
   bootstrapMs: 2000,
   heartbeatMs: 250,
@@ -46,8 +49,8 @@ export const coreDefaults = {
    */
   pauseBacklogMs: 1000,
   /**
-   * A node that has been silent for this long is forgotten. Until then, the cluster assumes that the node may be
-   * running behind a network partition, and still serving clients.
+   * The log of a node that has been silent for this long may be discarded. Until then, the cluster assumes that the
+   * node may return with records. The node stays in the roster until an operator removes it.
    */
   deadNodeTimeoutMs: 86_400_000,
   /** How long the status shows a node that has stopped cleanly. */

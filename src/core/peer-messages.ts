@@ -46,22 +46,21 @@ export interface ClockTimes {
 export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 
 export interface RosterNode extends NamedNode {
-  /**
-   * How long this voting node had been silent when the roster was made. A member that starts later counts on from this
-   * duration, so that restarts do not postpone `--dead-node-timeout`.
-   */
-  readonly silentMs: number
+  /** True if the node's name is new in the cluster, and no view with it is known to be installed yet. */
+  readonly isNew: boolean
 }
 
 /**
- * The nodes that may vote on membership changes when `--quorum` is set. The list has the latest incarnation of every
- * node that was admitted to the cluster, and has neither left nor been removed. Each view has its own roster. A node
- * adopts that roster as soon as it holds all messages that the view starts with.
+ * The nodes that may vote on membership changes. The list has the latest incarnation of every node that was admitted to
+ * the cluster, and has neither left nor been removed. Each view has its own roster. A node adopts that roster as soon
+ * as it holds all messages that the view starts with.
  */
 export interface Roster {
   /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
   readonly founder: NodeId
-  /** The voting nodes. The list is empty at a node that has just started, and if `--quorum` is not set. */
+  /** The view to which this roster belongs. */
+  readonly view: ViewId
+  /** The voting nodes. The list is empty at a node that has just started, and in a cluster of one. */
   readonly nodes: readonly RosterNode[]
   /**
    * True if acknowledged messages may have been lost, and subscribers have not been told yet. Subscribers receive a gap
@@ -76,7 +75,6 @@ export interface Roster {
  */
 export interface SharedSettings {
   readonly [name: string]: number
-  readonly quorum?: number
   readonly maxObserverLag?: number
   readonly suspectTimeoutMs?: number
 }
@@ -152,6 +150,10 @@ export interface MemberState extends KnownMember {
    */
   readonly currentWith: readonly NodeId[]
   readonly roster: Roster
+  /** The fewest members with which this node serves. */
+  readonly minimum: number
+  /** The nodes that have repeatedly stalled this node's commits. See `core/mesh/stalls.ts`. */
+  readonly blamed: readonly NodeId[]
   readonly info: NodeInfo
   /** The observers that follow this node, directly or through other observers. */
   readonly observers: readonly ObserverState[]
@@ -333,7 +335,7 @@ export interface Sync extends View {
    */
   readonly retired: readonly Retirement[]
   /**
-   * Used only with `--quorum`: for each absent node, the sequence number at which a quorum has declared that node's log
+   * For each absent node, the sequence number at which a quorum has declared that node's log
    * to end. Records after that number are dropped, unless some member has already committed them.
    */
   readonly closed: readonly ClosedLog[]

@@ -21,8 +21,12 @@ export interface Status {
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
   readonly members: readonly MemberStatus[]
+  /** At a member of the mesh, how many nodes it needs: a majority of its cluster, and at least its minimum. */
+  readonly quorum?: number
   /** The peer addresses at which a node is running but rejects connections from this node, each with the reason. */
   readonly refusals?: readonly DialRefusal[]
+  /** While the node is not ready, the addresses of `--join` or `--observe` that lead to no link, with their errors. */
+  readonly unreached?: readonly DialRefusal[]
   /** Problems with the configuration, each as a sentence that includes the remedy. */
   readonly warnings?: readonly string[]
   /** A warning that subscribers have been spread unevenly over the nodes for some time. */

@@ -196,6 +196,8 @@ export type Input =
   | { readonly type: 'drain'; readonly share?: number }
   /** Replaces the information that this node shares about itself with the other nodes. */
   | { readonly type: 'info'; readonly info: NodeInfo }
+  /** Replaces the option `quorum`, after a reload or when the node has found its own address among those to join. */
+  | { readonly type: 'minimum'; readonly minimum: number }
   /** An event from JetStream. */
   | { readonly type: 'log'; readonly event: LogEvent }
   /** The node leaves the cluster, and tells the other nodes so. */

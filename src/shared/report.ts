@@ -76,7 +76,7 @@ export const reportLevels = {
   keys_unavailable: 'warn',
   /** Another node has crashed or stopped responding. */
   member_lost: 'warn',
-  /** A node acknowledges messages too slowly, and is excluded from the cluster. */
+  /** A node acknowledges messages too slowly or keeps pausing, and is excluded from the cluster. */
   member_stalled: 'warn',
   /** Messages were evicted early, because memory is full. */
   messages_evicted: 'warn',
@@ -120,6 +120,8 @@ export const reportLevels = {
   trytond_misconfigured: 'warn',
   /** trytond does not respond, so sessions cannot be checked. */
   trytond_unavailable: 'warn',
+  /** The node has not been ready for some seconds. The reason names the nodes and addresses that it waits for. */
+  waiting_for_peers: 'warn',
   /** A request to `--webhook-url` has failed. The node retries. */
   webhook_failed: 'warn',
   /** The `authenticate` function of an embedded node has failed. */

@@ -7,7 +7,7 @@ import type { Options } from '../../src/index.js'
 import { readSecrets } from '../../src/server/config/secrets.js'
 import { resolveOptions } from '../../src/server/config/validate.js'
 import { Authority, type Certificate } from '../support/certificates.js'
-import { startNode } from '../support/test-nodes.js'
+import { joinList, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 import { requirePackage } from './debian.js'
 
@@ -43,7 +43,7 @@ test('silent connections before the TLS handshake do not keep a node from joinin
     t.teardown(() => socket.destroy())
     await once(socket.resume(), 'connect')
   }
-  const two = await startNode(t, { ...tls, join: [one.address] })
+  const two = await startNode(t, { ...tls, join: joinList(one) })
   await until('the new node is ready', () => two.ready)
   t.equal(two.status().view.members.length, 2)
 })

@@ -103,7 +103,7 @@ test('three nodes with Compose', async (t) => {
   await terminal.run(guide('docker compose up --build'))
   t.match(await terminal.retry(guide('carillon status')), /is ready: 3 nodes/)
 
-  const cluster: Cluster = { targets: listTargets(urls), token: await readBackendKey(), quorum: 2 }
+  const cluster: Cluster = { targets: listTargets(urls), token: await readBackendKey() }
   const listContainers = () => Promise.all(nodes.map((node) => terminal.run(`docker compose ps --all --quiet ${node}`)))
   const replaceNodes = guide('docker compose build')
   const waitForAll = () => terminal.retry(`carillon health --server ${urls.join()}`)

@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-# Stands in until a release is tagged. It is the commit that introduced the newest version of the peer protocol.
-untagged=$(git log -1 --format=%h --diff-filter=A --no-renames -- ../unit/server/cluster/wire/frames)
+# Stands in until a release is tagged. It is the last commit that changed the frames of the peer protocol.
+untagged=$(git log -1 --format=%h --diff-filter=AM --no-renames -- ../unit/server/cluster/wire/frames)
 
 tag=$(git tag --merged HEAD --no-contains HEAD --sort=-creatordate --list 'v*' | sed -n 1p)
 echo "${CARILLON_UPGRADE_FROM:-${tag:-$untagged}}"

@@ -50,7 +50,7 @@ test(`a release of ${earlierRelease}`, async (t) => {
 
   await t.test('scaling to five members and back to three loses nothing', (t) =>
     underLoad(t, cluster, async () => {
-      await release.upgrade({ replicaCount: 5 })
+      for (const replicaCount of [4, 5]) await release.upgrade({ replicaCount })
       // For the next test, the members also move to one host.
       const { host } = await release.readPod('carillon-0')
       await release.upgrade({ replicaCount: 3, nodeSelector: { 'kubernetes.io/hostname': host } })

@@ -6,7 +6,7 @@ import type { Cluster } from './load.js'
 /** An operation starts after this many deliveries, so that there is a history to lose. */
 const deliveriesBefore = 50
 
-const { targets, token, quorum = 1 }: Cluster = JSON.parse(process.argv[2] ?? '')
+const { targets, token, isOnJetStream = false }: Cluster = JSON.parse(process.argv[2] ?? '')
 const finish = new AbortController()
 process.once('message', () => finish.abort())
 process.once('disconnect', () => process.exit(1))
@@ -22,7 +22,7 @@ const verdict = await verify({
   nodes: { targets, areOwn: true },
   tenant: 'main',
   token,
-  quorum,
+  isOnJetStream,
   seed: process.env['CARILLON_TEST_SEED'] ?? '1',
   // The platform's own processes need most of the CPU time.
   rate: 15,

@@ -15,7 +15,7 @@ export interface Cluster {
   readonly targets: readonly VerifiedNode[]
   /** An API key that may publish and subscribe. */
   readonly token: string
-  readonly quorum?: number
+  readonly isOnJetStream?: boolean
   /** The file with the certificate of the nodes' CA. */
   readonly ca?: string
 }

@@ -121,7 +121,7 @@ export class Release extends Terminal {
     const ca = join(this.home, 'carillon-secrets/carillon-tls/ca.crt')
     Object.assign(this.env, { CARILLON_SERVER: url, CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: ca })
     await this.retry(`carillon health --server ${targets.map(({ url }) => url).join()}`)
-    return { targets, token, ca, ...(!this.values.jetstream && { quorum: 2 }) }
+    return { targets, token, ca, isOnJetStream: Boolean(this.values.jetstream) }
   }
 
   async create(object: Manifest): Promise<void> {

@@ -50,7 +50,6 @@ const readPids = (): Promise<string[]> => Promise.all(hosts.map(readPid))
 const readCluster = async (): Promise<Cluster> => ({
   targets: listTargets(hosts.map((host) => `https://${host}:7400`)),
   token: await terminal.run("head -n 1 api-keys | cut -d ' ' -f 1"),
-  quorum: 2,
   ca: join(terminal.folder, 'ca.pem'),
 })
 

@@ -6,7 +6,7 @@ import { run } from '../support/cli.js'
 import { NodeClient } from '../support/node-client.js'
 import { startProcess } from '../support/node-processes.js'
 import { askAnew } from '../support/request.js'
-import { agreed, reload, secret, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
+import { agreed, joinList, reload, secret, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const limits = { monitor: { checkMs: 20, reloadGraceMs: 0 } }
@@ -24,7 +24,7 @@ const publishAt = ({ url }: NodeRuntime, key: string, more = {}): Promise<Respon
 
 const startPair = async (t: Test, options: TestOptions) => {
   const older = await startNode(t, { ...shared, name: 'older' })
-  const newer = await startNode(t, { ...shared, ...options, name: 'newer', join: [older.address] })
+  const newer = await startNode(t, { ...shared, ...options, name: 'newer', join: joinList(older) })
   await agreed([older, newer])
   return { older, newer }
 }
@@ -72,10 +72,11 @@ test('other settings do not cost a node its clients', async (t) => {
   t.equal(await statusAt(newer), 200)
 })
 
-test('the doctor says why a node is out of rotation, and the last node takes clients whatever its settings', async (t) => {
+test('the doctor says why a node is out of rotation, and a remaining node takes clients whatever its settings', async (t) => {
   const { older, newer } = await startPair(t, { jwtSecret: otherSecret })
   const { stdout } = await run(['doctor', '--server', older.url], '', { CARILLON_TOKEN: token })
   t.match(stdout, /^error +newer: it gets no new clients/m)
+  await agreed([older, newer, await startNode(t, { ...shared, jwtSecret: 'j'.repeat(32), join: joinList(older) })])
   await older.close()
   await until('it takes clients', async () => (await statusAt(newer)) === 200)
 })
@@ -105,7 +106,7 @@ test('a node that has just reloaded waits for the others, unless it already had 
 
 test('if all nodes differ, each serves those it knows, and the oldest stays with the proxy', async (t) => {
   const { older, newer } = await startPair(t, { apiKey: `${token}-1` })
-  const third = await startNode(t, { ...shared, apiKey: `${token}-2`, join: [older.address] })
+  const third = await startNode(t, { ...shared, apiKey: `${token}-2`, join: joinList(older) })
   await agreed([older, newer, third])
   for (const [i, node] of [newer, third].entries()) t.equal((await publishAt(node, `${token}-${i + 1}`)).status, 200)
   older.monitor.announce()
@@ -115,7 +116,10 @@ test('if all nodes differ, each serves those it knows, and the oldest stays with
 test('a full node is taken out of rotation only while the others have capacity for its subscribers', async (t) => {
   const small = new NodeClient(t, await startNode(t, { secret, limits, maxStreamingConnections: 10 }))
   await agreed([small.node])
-  for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
+  const fill = async (): Promise<void> => {
+    for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
+  }
+  await fill()
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
   const { stdout } = await run(['doctor', '--server', small.url])
   t.match(
@@ -128,8 +132,11 @@ test('a full node is taken out of rotation only while the others have capacity f
   t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
   const other = new NodeClient(
     t,
-    await startNode(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] }),
+    await startNode(t, { secret, limits, maxStreamingConnections: 11, join: joinList(small.node) }),
   )
+  await agreed([small.node, other.node])
+  // The node has ended its connections while it waited for a second member.
+  await fill()
   await until('it is out of rotation', async () => (await statusAt(small.node)) === 503)
   other.events('channel=a')
   await until('it is needed again', async () => (await statusAt(small.node)) === 200)
@@ -169,7 +176,7 @@ test('workers add up their capacity, and share the health of their node', async 
     '--max-streaming-connections',
     '10',
     '--join',
-    older.address,
+    ...joinList(older),
   ])
   await node.workers(2)
   await node.answers('/readyz', 200)

@@ -9,7 +9,7 @@ import { type Client, connect, type PresenceOptions, type SubscriptionStatus } f
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { suspectFlags } from '../support/limits.js'
-import { ProcessCluster } from '../support/node-processes.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { ask, expectStatus } from '../support/request.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
@@ -148,7 +148,7 @@ test('close() leaves without any grace, also behind a proxy, and a room that is 
 })
 
 test('a state outlasts a rolling restart, and returns after a restart of all nodes', async (t) => {
-  const cluster = await ProcessCluster.launch(2, ['--presence-timeout', '8'])
+  const cluster = await ProcessCluster.launch(3, ['--presence-timeout', '8'])
   t.teardown(() => cluster.stop())
   const watcher = watch(open(t, cluster.urls), 'room')
   // This client cannot set the state again, so only the nodes can keep it.
@@ -184,10 +184,18 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
   await until('Ann is back with her state', () => JSON.stringify(watcher.presence.members) === restored)
 })
 
-test('a watcher does not keep the list of a node that has crashed during a partition', async (t) => {
-  const cluster = await ProcessCluster.launch(2, suspectFlags)
+/** Crashes all nodes but a paused one, which lacks their latest messages, and starts them again. */
+const loseMajority = async ({ nodes }: ProcessCluster, paused: TestProcess): Promise<void> => {
+  const others = nodes.filter((node) => node !== paused)
+  await Promise.all(others.map((node) => node.kill()))
+  paused.resume()
+  for (const node of others) node.start()
+}
+
+test('a watcher does not keep the list of a majority that has lost its memory', async (t) => {
+  const cluster = await ProcessCluster.launch(3, suspectFlags)
   t.teardown(() => cluster.stop())
-  const [a, b] = cluster.nodes as [ProcessCluster['nodes'][0], ProcessCluster['nodes'][0]]
+  const [a, b] = cluster.nodes as [TestProcess, TestProcess]
   // The cursors must name both nodes, or the watchers would get a gap.
   for (const { url } of [a, b]) await open(t, [url], { discover: false }).publish('news', {})
   // Behind this proxy, a client cannot tell that its node has changed.
@@ -197,23 +205,20 @@ test('a watcher does not keep the list of a node that has crashed during a parti
     watch(open(t, [`http://${host}:${proxy.port}`], { transport, discover: false }), 'room'),
   )
   a.pause()
-  await until('b goes on alone', async () =>
-    (await ask(b.url, 'GET', '/cluster')).text.includes(`"members":["${b.name}"]`),
-  )
+  await until('the others go on', () => b.joined(2))
   const ann = open(t, [b.url], { discover: false }).presence('room', { member: 'ann' })
   for (const watcher of watchers) await watcher.sees('+ann')
   void ann.close({ grace: true })
-  await b.kill()
-  a.resume()
+  await loseMajority(cluster, a)
   proxy.lay(Number(new URL(a.url).port))
   for (const watcher of watchers) await watcher.sees('-ann')
   t.pass('every transport has the list of a')
 })
 
-test('an update that was lost with a partitioned node is repeated, and a repeat replaces no later update', async (t) => {
-  const cluster = await ProcessCluster.launch(2, suspectFlags)
+test('an update that was lost with a majority is repeated, and a repeat replaces no later update', async (t) => {
+  const cluster = await ProcessCluster.launch(3, suspectFlags)
   t.teardown(() => cluster.stop())
-  const [a, b] = cluster.nodes as [ProcessCluster['nodes'][0], ProcessCluster['nodes'][0]]
+  const [a, b] = cluster.nodes as [TestProcess, TestProcess]
   const proxy = await TcpProxy.open(t)
   proxy.lay(Number(new URL(b.url).port))
   const watcher = watch(open(t, [a.url], { discover: false }), 'room')
@@ -222,12 +227,9 @@ test('an update that was lost with a partitioned node is repeated, and a repeat 
   await ann.update({ status: 'here' })
   await watcher.sees('ann=here')
   a.pause()
-  await until('b goes on alone', async () =>
-    (await ask(b.url, 'GET', '/cluster')).text.includes(`"members":["${b.name}"]`),
-  )
+  await until('the others go on', () => b.joined(2))
   await ann.update({ status: 'away' })
-  await b.kill()
-  a.resume()
+  await loseMajority(cluster, a)
   proxy.lay(Number(new URL(a.url).port))
   await watcher.sees('ann=away')
 

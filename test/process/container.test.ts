@@ -23,8 +23,7 @@ const patient = { headerTimeoutMs: 600_000 }
 test('nodes in unequal containers form a cluster without a warning, and say what fits', async (t) => {
   const start = (flags: readonly string[], limitMib: number) =>
     startProcess(t, flags, { ...containerEnv(limitMib), CARILLON_SECRET: secret })
-  const small = await start(['--name', 'small'], 1024)
-  await until('the first node is ready', () => small.joined(1))
+  const small = await start(['--name', 'small', '--quorum', '2'], 1024)
   const large = await start(['--name', 'large', '--join', `${host}:${small.peerPort}`], 2048)
   await until('both are ready', async () => (await small.joined(2)) && large.joined(2))
   t.match(small.said, /"users":10800,"raise_users":"--max-streaming-connections","messages":1\d{6},/)

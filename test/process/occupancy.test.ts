@@ -22,7 +22,7 @@ import {
   untilUserIs,
   watchAll,
 } from '../support/occupancy.js'
-import { agreed, embed, graceful, secret, startNode, startNodes } from '../support/test-nodes.js'
+import { agreed, embed, graceful, joinList, secret, startNode, startNodes } from '../support/test-nodes.js'
 import { until, waitLimitMs } from '../support/until.js'
 
 tap.jobs = 4
@@ -59,7 +59,7 @@ test('a reload, a move, a pause between polls and a rolling restart cause no eve
   const nodes: NodeRuntime[] = []
   for (const name of ['node-1', 'node-2', 'node-3']) {
     const join = nodes.map(({ address }) => address)
-    nodes.push(await startNode(t, { ...slow, name, listen: `${host}:${await freePort()}`, join }))
+    nodes.push(await startNode(t, { ...slow, name, listen: `${host}:${await freePort()}`, join, quorum: 2 }))
   }
   await agreed(nodes)
   const urls = nodes.map(({ url }) => url)
@@ -92,12 +92,13 @@ test('a reload, a move, a pause between polls and a rolling restart cause no eve
 
 test('the last heartbeat of a member, an observer and each worker says that it has stopped', async (t) => {
   const own = { ...options, ...graceful }
-  const [survivor, member] = (await startNodes(t, 2, own)) as [NodeRuntime, NodeRuntime]
+  const [survivor, member, other] = (await startNodes(t, 3, own)) as [NodeRuntime, NodeRuntime, NodeRuntime]
   const table = survivor.occupancy?.table as OccupancyTable
   const [apply, heartbeats] = [table.apply.bind(table), new Map<string, string | undefined>()]
   table.apply = (channel, nowMs) => {
     const tail = channel.ring.at(0)?.tail
-    if (tail?.startsWith('"') && !channel.name.startsWith(survivor.id)) heartbeats.set(channel.name, tail)
+    const isStaying = [survivor, other].some(({ id }) => channel.name.startsWith(id))
+    if (tail?.startsWith('"') && !isStaying) heartbeats.set(channel.name, tail)
     apply(channel, nowMs)
   }
   const observer = await startNode(t, { ...own, observe: [survivor.address] })
@@ -112,7 +113,7 @@ test('the last heartbeat of a member, an observer and each worker says that it h
     }
   }
   await Promise.all([member.close(), observer.close(), workers.stop()])
-  await until('the survivor is alone', () => survivor.status().view.members.length === 1)
+  await until('two members are left', () => survivor.status().view.members.length === 2)
   t.strictSame([...heartbeats.values()], Array(5).fill('"stopped"'))
 })
 
@@ -263,10 +264,10 @@ test('a poll counts its user once, however many subscriptions it has', async (t)
 })
 
 test('nobody is offline while a node has other tracking options', async (t) => {
-  const node = await startNode(t, options)
+  const [node] = (await startNodes(t, 2, options)) as [NodeRuntime]
   const backend = clientOf(t, [node.url], backendClaims)
   await untilUserIs(backend, 'ann', 'offline')
-  const other = await startNode(t, { ...options, trackUsers: false, join: [node.address] })
+  const other = await startNode(t, { ...options, trackUsers: false, join: joinList(node) })
   await until('the mismatch', () => node.health.hasTrackingMismatch)
   await untilUserIs(backend, 'ann', 'unknown')
   t.match(await post(node.url, 'occupancy/watch', { kind: 'users' }), { complete: false })

@@ -46,7 +46,13 @@ test('nodes behind one virtual address become one cluster, wherever their first 
   }).listen(port, host)
   t.teardown(() => balancer.close())
   const start = (i: number, resolveMs: number, join = [`${host}:${port}`]) =>
-    startNode(t, { name: `node-${i}`, peerListen: `${host}:${peerPorts[i]}`, join, limits: { peer: { resolveMs } } })
+    startNode(t, {
+      name: `node-${i}`,
+      peerListen: `${host}:${peerPorts[i]}`,
+      join,
+      quorum: 2,
+      limits: { peer: { resolveMs } },
+    })
   const first = await start(0, 600_000, [])
   route = [1, 1, 0]
   const second = await start(1, 600_000)

@@ -12,7 +12,7 @@ import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { production } from '../support/limits.js'
 import { startProcess } from '../support/node-processes.js'
-import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
+import { agreed, joinList, poll, publish, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 /** Opens a connection of each kind, as a client that never closes one. Returns a function that names the open ones. */
@@ -74,7 +74,7 @@ test('a node founds no cluster while DNS fails temporarily', async (t) => {
   syncBuiltinESMExports()
   const running = await startNode(t, { secret })
   await publish(running, 'a', {})
-  const name = running.address.replace(host, 'peers.test')
+  const name = joinList(running).join().replace(host, 'peers.test')
   const options = { secret, join: [name], limits: { core: { bootstrapMs: 0 }, peer: { resolveMs: 50 } } }
 
   const node = await startNode(t, options)
@@ -85,7 +85,8 @@ test('a node founds no cluster while DNS fails temporarily', async (t) => {
   t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 1)
 
   code = 'ENOTFOUND'
-  await t.resolves(agreed([await startNode(t, options)]), 'a name that does not exist has no nodes')
+  const alone = await startNode(t, { ...options, quorum: 1 })
+  await t.resolves(agreed([alone]), 'a name that does not exist has no nodes')
 
   code = 'EAI_AGAIN'
   const first = await startNode(t, options)
@@ -117,7 +118,7 @@ test('a node survives a reload while its modules are loading', async (t) => {
   await t.resolves(cli.shows(/"started"/, 'stderr'))
 })
 
-test('a partition while a cluster grows from three nodes to five leaves one side serving', async (t) => {
+test('in a partition of five nodes, two stop serving even if they meet their own --quorum', async (t) => {
   const plans = await Promise.all([...'abcde'].map(async (name) => ({ name, peerPort: await freePort() })))
   const network = new ProxyNetwork(plans)
   await network.open()
@@ -131,15 +132,15 @@ test('a partition while a cluster grows from three nodes to five leaves one side
         join,
         peerListen: `${host}:${peerPort}`,
         advertise: `${join[i]}`,
-        quorum: i < 2 ? 2 : 3,
         suspectTimeout: production.suspectTimeout,
       }),
     ),
   )
   await agreed(nodes)
+  for (const node of nodes.slice(0, 2)) node.applyConfig({ ...node.config.options, quorum: 2 }, node.config.secrets)
   for (const node of 'ab') network.cut({ kind: 'hold', node, others: [...'cde'], ms: 0 })
   await agreed(nodes.slice(2))
-  await t.resolves(until('the nodes with the old quorum stop', () => nodes.slice(0, 2).every(({ ready }) => !ready)))
+  await t.resolves(until('the two nodes stop', () => nodes.slice(0, 2).every(({ ready }) => !ready)))
   await network.heal()
   await until('all nodes are ready', () => nodes.every(({ ready }) => ready))
   await agreed(nodes)

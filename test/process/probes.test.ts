@@ -50,7 +50,8 @@ for (const workers of [0, 2])
 
 test('a worker is not ready as soon as its member is not, and gives its reason', async (t) => {
   const proxy = await TcpProxy.open(t)
-  const node = await startProcess(t, ['--workers', '1', '--max-observer-lag', '600', '--join', `${host}:${proxy.port}`])
+  const alone = ['--quorum', '1', '--join', `${host}:${proxy.port}`]
+  const node = await startProcess(t, ['--workers', '1', '--max-observer-lag', '600', ...alone])
   await node.answers('/readyz', 200)
   const foreign = await startNode(t, { cluster: 'another' })
   proxy.lay(Number(foreign.address.split(':')[1]))

@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { connect } from '../../src/sdk/client/index.js'
+import { run } from '../support/cli.js'
 import { suspectFlags } from '../support/limits.js'
 import { ClusterCommand, ProcessCluster } from '../support/node-processes.js'
 import { Inbox } from '../support/push-clients.js'
@@ -21,15 +22,27 @@ test('a node with too few members says so, also through its workers, and serves 
   t.match(await publish(), { status: 200 })
 })
 
-test('a trial cluster of three or more has a quorum, unless the user sets another', async (t) => {
+test('a trial cluster needs a majority, unless the user sets a higher quorum', async (t) => {
   for (const [size, flags, quorum] of [
     [3, [], 2],
-    [3, ['--quorum', '1'], 1],
-    [2, [], 1],
+    [3, ['--quorum', '3'], 3],
+    [2, [], 2],
+    [1, [], 1],
   ] as const)
     await t.test(`${size} nodes ${flags.join(' ')}`, async (t) => {
       const { urls } = await ClusterCommand.start(t, size, undefined, flags)
       t.match(JSON.parse((await ask(urls[0] ?? '', 'GET', '/cluster')).text), { quorum, ready: true })
+    })
+})
+
+test('a trial cluster refuses a quorum that would leave a node out', async (t) => {
+  for (const [nodes, quorum] of [
+    ['2', '1'],
+    ['5', '2'],
+  ])
+    t.match(await run(['cluster', '--port', '0', '--peer-port', '0', '--nodes', `${nodes}`, '--quorum', `${quorum}`]), {
+      code: 2,
+      stderr: `--quorum ${quorum} is too low for ${nodes} nodes`,
     })
 })
 

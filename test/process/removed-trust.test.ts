@@ -15,7 +15,7 @@ import { closeOf, greet, handshakeOf, peerHeaders } from '../integration/server/
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { production } from '../support/limits.js'
-import { agreed, reload, startNode } from '../support/test-nodes.js'
+import { agreed, joinList, reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 import { idOf } from '../unit/server/cluster/mesh/support.js'
 
@@ -27,8 +27,8 @@ const [old, young] = ['the secret that counted last year', 'the secret that coun
 const checkExclusion = async (t: Test, before: Partial<Options>, after: Partial<Options>): Promise<void> => {
   const common = { ...before, suspectTimeout: production.suspectTimeout }
   const one = await startNode(t, { ...common, name: 'one' })
-  const two = await startNode(t, { ...common, name: 'two', join: [one.address] })
-  const member = await startNode(t, { ...common, name: 'member', join: [one.address] })
+  const two = await startNode(t, { ...common, name: 'two', join: joinList(one) })
+  const member = await startNode(t, { ...common, name: 'member', join: joinList(one) })
   const observer = await startNode(t, { ...common, name: 'observer', observe: [two.address] })
   await agreed([one, two, member])
   await until('the observer follows', () => observer.ready)
@@ -57,7 +57,7 @@ test('a member and an observer lose their links when their CA is removed', (t) =
 test('a connection from before the removal of a CA is closed after its handshake', async (t) => {
   const folder = t.testdir()
   const [before, after] = [mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young'))]
-  const node = await startNode(t, { ...before, cluster: 'test' })
+  const node = await startNode(t, { ...before, cluster: 'test', quorum: 2 })
   const { host, port } = checkAddress(node.address)
   const own = { cert: readFileSync(before.tlsCert), key: readFileSync(before.tlsKey), rejectUnauthorized: false }
   const early = connect(port, host)

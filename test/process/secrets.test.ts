@@ -154,7 +154,11 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   const at = (i: number): string => `${host}:${ports[i]}`
   const listen = (i: number, name: string): string[] => ['--listen', at(i), '--peer-listen', at(i + 1), '--name', name]
   const own = ['--auth', 'jwt', '--secret-file', join(folder, 'peer'), '--api-key-file', join(folder, 'tokens')]
-  const one = await start(t, [...listen(0, 'json'), ...own, '--jwt-secret-file', join(folder, 'jwt')], {})
+  const one = await start(
+    t,
+    [...listen(0, 'json'), '--quorum', '2', ...own, '--jwt-secret-file', join(folder, 'jwt')],
+    {},
+  )
   const two = await start(t, [...listen(2, 'text'), '--join', at(1), '--log-format', 'text', '--auth', 'jwt'], {
     CARILLON_SECRET: secrets.peer,
     CARILLON_JWKS_URL: `http://${at(6)}/keys`,
@@ -163,6 +167,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   await start(t, [...listen(4, 'foreign'), '--join', `${at(1)},${at(3)}`], { CARILLON_SECRET: secrets.otherCluster })
   const [port = 0, , other = 0] = ports
   await until('two nodes are linked', () => /linked peer=json/.test(two.stderr))
+  await until('they serve', async () => (await fetch(`http://${at(0)}/readyz`)).ok)
 
   const authorization = { Authorization: `Bearer ${secrets.good}` }
   const issued = await fetch(`http://${at(0)}/main/bus/ticket`, { method: 'POST', headers: authorization })

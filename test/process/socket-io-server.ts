@@ -7,7 +7,6 @@ import { createAdapter } from '../../src/sdk/socket-io/index.js'
 // A server of Socket.IO with a node inside. It sends numbered events to two rooms, and obeys its parent process.
 
 const node = await createNode({ ...JSON.parse(process.argv[2] ?? ''), channelRetention: ['socket.io=100000'] })
-await node.whenReady()
 const http = createServer()
 const io = new Server(http, { adapter: createAdapter(node), connectionStateRecovery: { skipMiddlewares: false } })
 io.use((_socket, next) => setTimeout(next, 30))
@@ -34,7 +33,7 @@ const commands = {
     await node.close()
     return count
   },
-  members: () => node.peers.length,
+  members: () => (node.ready ? node.peers.length : 0),
   sockets: async () => (await io.fetchSockets()).length,
 }
 

@@ -26,7 +26,7 @@ class Process {
     const [proxy, peerPort] = [await TcpProxy.open(t), await freePort()]
     const join = others.map((other) => `${host}:${other.proxy.port}`)
     const addresses = { peerListen: `${host}:${peerPort}`, advertise: `${host}:${proxy.port}`, join }
-    const options = JSON.stringify({ name, logLevel: 'error', ...addresses })
+    const options = JSON.stringify({ name, logLevel: 'error', quorum: 2, ...addresses })
     proxy.lay(peerPort)
     const child = fork(fromRoot('dist/test/process/socket-io-server.js'), [options])
     t.teardown(() => child.kill('SIGKILL'))
@@ -97,11 +97,12 @@ const watch = (t: Test, url: string, room: string) => {
 test('clients recover exactly, or are told that they did not', async (t) => {
   const servers: Process[] = []
   for (const name of ['a', 'b', 'c']) servers.push(await Process.start(t, name, servers))
-  const { url, cutAtClients, closeRemains } = await balance(t, servers)
-  const clients = Array.from({ length: 20 }, (_, i) => watch(t, url, i % 2 === 0 ? 'x' : 'y'))
   const askAll = (command: Command) => Promise.all(servers.map((server) => server.ask(command)))
   const membersAre = (count: number) =>
     until(`${count} members`, async () => (await askAll('members')).every((each) => each === count))
+  await membersAre(3)
+  const { url, cutAtClients, closeRemains } = await balance(t, servers)
+  const clients = Array.from({ length: 20 }, (_, i) => watch(t, url, i % 2 === 0 ? 'x' : 'y'))
   /** Waits until each client has new events. */
   const flowing = async (some = clients): Promise<void> => {
     const before = some.map(({ events }) => events.length)
@@ -131,7 +132,6 @@ test('clients recover exactly, or are told that they did not', async (t) => {
       await flowing()
       await run(t)
     })
-  await membersAre(3)
   await until('all sockets', async () => (await askAll('sockets')).every((count) => count === 20))
 
   await phase('clients recover after a disconnect that the server does not notice', async (t) => {
@@ -150,6 +150,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
   await phase('clients recover through a rolling restart', async (inner) => {
     for (const name of ['d', 'e', 'f']) {
       const next = await Process.start(t, name, servers)
+      await until(`${name} is a member`, async () => (await next.ask('members')) > 0)
       await next.ask('start')
       servers.push(next)
       const old = name === 'f' ? undefined : servers.shift()
@@ -165,13 +166,11 @@ test('clients recover exactly, or are told that they did not', async (t) => {
       proxy.lay(1)
       proxy.cut()
     }
-    await membersAre(1)
-    await flowing()
+    await membersAre(0)
     // Some clients stay, some change the side, and some are away until the partition has healed.
     const [moving, away] = [clients.slice(7, 13), clients.slice(13)]
     for (const { client } of away) client.io.reconnection(false)
     for (const { client } of [...moving, ...away]) client.io.engine.close()
-    await flowing(moving)
     for (const { proxy, peerPort } of servers) proxy.lay(peerPort)
     await membersAre(3)
     await flowing(moving)

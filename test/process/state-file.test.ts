@@ -8,7 +8,7 @@ import { run } from '../support/cli.js'
 import { ClusterCommand, startProcess } from '../support/node-processes.js'
 import { askAnew } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
-import { agreed, secret, startNode } from '../support/test-nodes.js'
+import { agreed, joinList, secret, startNode } from '../support/test-nodes.js'
 
 const jwtSecret = 'k'.repeat(32)
 const admin = await signToken({ sub: 'ops', admin: true }, jwtSecret)
@@ -42,7 +42,7 @@ test('revoke warns if no node has a state file, and names the nodes that could n
     stderr: /lost if all nodes stop.*--state-file or JetStream/,
   })
   const joining = ['b', 'c'].map((name) =>
-    startNode(t, { ...access, name, join: [a.address], stateFile: join(folder, name) }),
+    startNode(t, { ...access, name, join: joinList(a), stateFile: join(folder, name) }),
   )
   const [b, c] = await Promise.all(joining)
   await agreed([a, ...(await Promise.all(joining))])

@@ -10,7 +10,7 @@ const program = carillon
 /** Two nodes that never suspect each other. While one is paused, no publish of the other is acknowledged. */
 const pair = async (t: Test, drainTimeout: number): Promise<readonly [TestProcess, TestProcess]> => {
   const flags = ['--suspect-timeout', '300', '--publish-timeout', '300', '--drain-timeout', `${drainTimeout}`]
-  const cluster = await ProcessCluster.launch(2, flags, [program, program])
+  const cluster = await ProcessCluster.launch(3, flags, [program, program, program])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()
@@ -48,11 +48,11 @@ test('after SIGTERM, a pending publish gets its response, subscribers are told, 
   })
   two.resume()
   const reply = await publishing
-  t.match({ ...reply, text: JSON.parse(reply?.text ?? '{}') }, { status: 200, text: { replicas: 2 } })
+  t.match({ ...reply, text: JSON.parse(reply?.text ?? '{}') }, { status: 200, text: { replicas: 3 } })
   t.equal((await events.events.find(({ type }) => type === 'end')).type, 'end')
   t.equal((await socket.closed).code, 1001)
   t.match(await stopped, { code: 0, signal: null })
-  await until('the other one knows', () => two.joined(1))
+  await until('the other one knows', () => two.joined(2))
   const kept = await ask(two.url, 'POST', '/main/bus/poll', { channels: ['a'], cursor: 'earliest', timeout: 0 })
   t.match(JSON.parse(kept.text), { messages: [{ message: { n: 1 } }] })
 })

@@ -12,7 +12,7 @@ import { Cli } from '../support/cli.js'
 import { limitsEnv } from '../support/limits.js'
 import { expectStatus } from '../support/request.js'
 import type { TestOptions } from '../support/test-nodes.js'
-import { agreed, namesInView, reload, secret, startNode } from '../support/test-nodes.js'
+import { agreed, joinList, namesInView, reload, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const optionsOf = ({ cert, key }: Certificate): TestOptions => ({ tlsCert: cert, tlsKey: key })
@@ -95,9 +95,9 @@ test('peers with certificates of one CA need no secret; others are refused', asy
   const make = (name: string, certificate: Certificate, more: TestOptions = {}): Promise<NodeRuntime> =>
     startNode(t, { name, ...optionsOf(certificate), peerCa, ...more })
   const one = await make('one', authority.issue('one'))
-  const two = await make('two', authority.issue('two'), { join: [one.address] })
+  const two = await make('two', authority.issue('two'), { join: joinList(one) })
   await agreed([one, two])
-  const quick = { join: [one.address], limits: { core: { bootstrapMs: 500 } } }
+  const quick = { join: joinList(one), limits: { core: { bootstrapMs: 500 } } }
   const forged = await make('forged', foreign.issue('forged'), { ...quick, peerCa: foreign.file })
   const trusting = await make('trusting', foreign.issue('trusting'), quick)
   const plain = await startNode(t, { name: 'plain', ...quick })
@@ -161,7 +161,7 @@ test('peers rotate their certificates and then their CA, without a view change',
   copyFileSync(old.file, peerCa)
   const [one, two] = [old.issue('one'), old.issue('two')]
   const first = await startNode(t, { name: 'first', ...optionsOf(one), peerCa })
-  const second = await startNode(t, { name: 'second', ...optionsOf(two), peerCa, join: [first.address] })
+  const second = await startNode(t, { name: 'second', ...optionsOf(two), peerCa, join: joinList(first) })
   const nodes = [first, second] as const
   await agreed(nodes)
   const renewAll = async (): Promise<void> => {
@@ -187,11 +187,11 @@ test('peers rotate their certificates and then their CA, without a view change',
   t.match(JSON.parse(published.text), { replicas: 2 })
   t.strictSame(first.status().view, view)
   const third = young.issue('third')
-  const guest = await startNode(t, { name: 'third', ...optionsOf(third), peerCa, join: [second.address] })
+  const guest = await startNode(t, { name: 'third', ...optionsOf(third), peerCa, join: joinList(second) })
   await agreed([...nodes, guest])
   const stale = old.issue('stale')
   const late = await startNode(t, {
-    ...{ name: 'late', ...optionsOf(stale), peerCa, join: [first.address], limits: { core: { bootstrapMs: 300 } } },
+    ...{ name: 'late', ...optionsOf(stale), peerCa, join: joinList(first), limits: { core: { bootstrapMs: 300 } } },
   })
   await until('it knows why', () => late.status().refusals?.length === 1)
   t.strictSame(namesInView(late), ['late'])
@@ -222,7 +222,7 @@ test('with a secret and certificates that the system trusts, peers check host na
   const doubting = await startNode(t, {
     secret,
     ...optionsOf(good),
-    join: [one.address],
+    join: joinList(one),
     limits: { core: { bootstrapMs: 300 } },
   })
   const [two, deceived] = await Promise.all([launch(one.address), launch(elsewhere.address)])

@@ -146,7 +146,5 @@ test('a node whose frames have changed without a new protocol number does not se
   t.equal(readiness.status, 503)
   t.match(readiness.text, /protocol error.*versions/)
   t.equal((await ask(three.url, 'POST', '/main/bus/publish', { channel: 'a', message: {} })).status, 503)
-  await two.stop()
-  await until('the oldest node goes on alone', () => one.joined(1))
-  t.equal((await ask(one.url, 'GET', '/readyz')).status, 200)
+  for (const { url } of [one, two]) t.equal((await ask(url, 'GET', '/readyz')).status, 200)
 })

@@ -12,7 +12,9 @@ test('a name that does not resolve is a warning in the log and in the status', a
   const cli = new Cli(['start', ...ports, '--join', 'nowhere.invalid:7500'], limitsEnv({ core: { bootstrapMs: 100 } }))
   t.teardown(() => cli.kill())
   // On a machine without a DNS server, the failure is temporary.
-  const effect = (await resolveHost('nowhere.invalid').catch(isTemporary)) ? 'waits for a DNS server' : 'runs alone'
+  const effect = (await resolveHost('nowhere.invalid').catch(isTemporary))
+    ? 'waits for a DNS server'
+    : 'has no other address to try'
   const warning = `nowhere.invalid does not resolve; this node ${effect}: check --join and DNS`
   await cli.shows(new RegExp(`"level":40,.*"reason":"${warning}"`), 'stderr')
   const [, url] = await cli.shows(/"url":"([^"]+)"/, 'stderr')

@@ -1,6 +1,7 @@
 // Scenarios of membership: which nodes belong to the cluster when nodes start, restart or cannot read each other's
 // frames.
 import { coreDefaults } from '../../src/core/options.js'
+import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
@@ -22,13 +23,15 @@ const stopCleanly = (node: ScriptedNode): void => {
 export const startTogether = scenario('new nodes that meet each other first join the cluster, and cause no gap', () => {
   for (const names of ['de', 'def']) {
     const net = new ScriptedNetwork()
-    const [a] = net.start(['a', 'b'], majority) as Two
+    const [a, b] = net.start(['a', 'b'], majority) as Two
     a.publish(message('a', 'kept'))
     net.pass(100)
     const cursor = tipOf(a)
     const added = [...names].map((name) => net.add(name, joining))
     for (const node of added) for (const other of added) net.link(node, other)
     net.pass(1700)
+    // Five nodes need a minimum of three, which the two members can have only while the new nodes join.
+    if (names.length === 3) for (const node of [a, b, ...added]) net.step(node, { type: 'minimum', minimum: 3 })
     for (const node of added) net.link(node, a)
     net.until(() => net.nodes.every((node) => node.engine.ready && node.view === `ab${names}`))
     if (net.nodes.some((node) => read(node, cursor).gap)) return `${names} start together, and subscribers get a gap`
@@ -52,30 +55,24 @@ export const frozenNodeFounds = scenario('new nodes found a cluster if all membe
   return c.engine.ready ? undefined : `the new nodes never serve: ${c.status.unready}`
 })
 
-/** c crashes. The others then restart in turns, so often that none of them runs for `--dead-node-timeout`. */
-export const forgetAcrossRestarts = scenario(
-  'a crashed node is forgotten after --dead-node-timeout, although the others restart in between',
+/** b and c are silent for longer than `--dead-node-timeout`. A new node would complete the minimum. */
+export const timeoutGivesNoMajority = scenario(
+  'a minority never serves after a timeout, but keeps its messages when the others are removed',
   () => {
-    const deadNodeTimeoutMs = 35_000
+    const options = { ...majority, deadNodeTimeoutMs: 5000 }
     const net = new ScriptedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c'], { ...majority, deadNodeTimeoutMs }) as Three
-    let [older, younger] = [a, b]
-    net.kill(c)
-    const endMs = net.ms + deadNodeTimeoutMs
-    const isListed = (): boolean => younger.status.members.some(({ name }) => name === 'c')
-    while (net.ms < endMs - 12_000) {
-      net.pass(10_000)
-      stopCleanly(older)
-      const next = net.add(older.name, { ...joining, deadNodeTimeoutMs })
-      net.link(next, younger)
-      net.until(() => next.engine.ready)
-      older = younger
-      younger = next
-    }
-    net.pass(endMs - net.ms - 1000)
-    if (!isListed()) return 'the crashed node is forgotten too early'
-    net.pass(3000)
-    return isListed() ? 'the crashed node is still listed after --dead-node-timeout' : undefined
+    const [a, b, c] = net.start(['a', 'b', 'c'], options) as Three
+    a.publish(message('a', 'kept'))
+    net.pass(100)
+    for (const node of [b, c]) net.kill(node)
+    const d = net.add('d', { ...options, founder: false })
+    net.link(d, a)
+    net.pass(3 * options.deadNodeTimeoutMs)
+    if (!a.status.unready?.endsWith('carillon remove b c')) return `a does not wait for b and c: ${a.status.unready}`
+    const dead = a.status.members.filter(({ name }) => 'bc'.includes(name))
+    net.step(a, { type: 'info', info: { ...noInfo, removed: dead.map(({ id }) => id) } })
+    net.pass(5000)
+    return d.engine.ready && d.texts().join() === 'kept' ? undefined : `d is ${d.state}, and has ${d.texts()}`
   },
 )
 

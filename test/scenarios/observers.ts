@@ -215,7 +215,8 @@ export const memberIsCutOff = scenario(
     net.pass(suspectTimeoutMs + 1500)
     a.publish(message('a', 'majority'))
     net.pass(1000)
-    if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'the partitioned member is ready'
+    if (!/1 of the 2 members/.test(JSON.stringify(c.reports)) || c.engine.ready)
+      return 'the partitioned member is ready'
     if (observer.texts().length !== 1) return 'the observer keeps following the partitioned member'
     const cursor = tipOf(a)
     for (const other of [a, b]) net.heal(c, other)

@@ -1,4 +1,4 @@
-// Scenarios of two simultaneous faults under `--quorum` (rule R11 of src/core/mesh/README.md).
+// Scenarios of quorums: two simultaneous faults, and resizes (rules R10 to R12 of src/core/mesh/README.md).
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
@@ -223,22 +223,72 @@ export const droppedRecordMeetsOldView = scenario(
   },
 )
 
-/** The cluster grows from three nodes to five. A partition separates the two nodes that still have the old quorum. */
-export const partitionWhileGrowing = scenario(
-  'only the majority serves in a partition while the cluster grows from three nodes to five',
+/** Five nodes lower their minimum, in order to shrink. A partition separates two of them. */
+export const partitionWhileShrinking = scenario(
+  'only the majority serves in a partition, although the minority has its minimum',
   () => {
     const net = new ScriptedNetwork()
-    const old = net.start(['a', 'b'], majority)
-    const grown = [...'cde'].map((name) => net.add(name, { quorum: 3, founder: false }))
-    for (const node of net.nodes) {
-      const settings = { quorum: old.includes(node) ? 2 : 3 }
-      net.step(node, { type: 'info', info: { ...noInfo, settings } })
-      for (const other of net.nodes) net.link(node, other)
-    }
-    net.until(() => net.nodes.every((node) => node.engine.ready && node.view === 'abcde'))
-    for (const node of old) for (const other of grown) net.cut(node, other)
-    net.pass(20_000)
+    const nodes = net.start([...'abcde'], { quorum: 3 })
+    for (const node of nodes) net.step(node, { type: 'minimum', minimum: 2 })
+    for (const node of nodes.slice(0, 2)) for (const other of nodes.slice(2)) net.cut(node, other)
+    net.pass(10_000)
     const serving = net.nodes.flatMap(({ name, engine }) => (engine.ready ? name : [])).join('')
     return serving === 'cde' ? undefined : `the nodes that serve are ${serving}`
   },
 )
+
+export const fifthNodeWaits = scenario('a fifth node waits until all members have raised their minimum', () => {
+  const net = new ScriptedNetwork()
+  const members = net.start([...'abcd'], majority)
+  const e = net.add('e', { quorum: 3, founder: false })
+  for (const member of members) net.link(e, member)
+  for (const member of members) {
+    net.pass(2000)
+    if (!e.status.unready?.includes('--quorum 3')) return `e is ${e.state}: ${e.status.unready}`
+    net.step(member, { type: 'minimum', minimum: 3 })
+  }
+  net.pass(2000)
+  return e.engine.ready ? undefined : `e still waits: ${e.status.unready}`
+})
+
+/** Only its proposer, d and e accept the view that adds d and e. Then a partition separates them from the others. */
+export const partitionWhileGrowing = scenario(
+  'the new nodes of a failed view change give no minority a majority',
+  () => {
+    const net = new ScriptedNetwork()
+    const members = net.start(['a', 'b', 'c'], { quorum: 3 })
+    const [proposer, ...others] = members.toSorted((x, y) => (x.id < y.id ? -1 : 1)) as Three
+    const added = [...'de'].map((name) => net.add(name, { quorum: 3, founder: false }))
+    // The new nodes catch up together, and only once they have direct links.
+    net.lose = (_from, _to, { type }) => type === 'page' || type === 'relay'
+    for (const node of added) for (const other of net.nodes) net.link(node, other)
+    net.pass(1000)
+    const synced = new Set<ScriptedNode>()
+    net.lose = (from, to, { type }) => {
+      if (type === 'synced') synced.add(from)
+      return type === 'sync' && others.includes(to)
+    }
+    net.until(() => synced.size === 2)
+    for (const node of others) {
+      net.step(node, { type: 'minimum', minimum: 2 })
+      for (const other of [proposer, ...added]) net.cut(node, other)
+    }
+    net.lose = () => false
+    net.pass(15_000)
+    const wrong = net.nodes.find((node) => node.engine.ready !== others.includes(node))
+    return wrong && `${wrong.name} is ${wrong.state}`
+  },
+)
+
+/** With a minimum of two, one other member's heartbeats do not show that a cluster of five still has this node. */
+export const leaseNeedsMajority = scenario("a member's lease needs a majority, not only its minimum", () => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start([...'abcde'], { quorum: 3, hasUsers: true })
+  const [a, b] = nodes as Three
+  for (const node of nodes) net.step(node, { type: 'minimum', minimum: 2 })
+  for (const node of [a, b]) for (const other of nodes.slice(2)) net.cut(node, other)
+  // The younger node leaves it to the older one to propose a view, and so takes longer to find that it has no quorum.
+  net.pass(coreDefaults.suspectTimeoutMs + 3 * coreDefaults.heartbeatMs)
+  const subscriber = b.poll('earliest', ['a'])
+  return b.refusals.has(subscriber) ? undefined : 'the minority serves users after its lease should have ended'
+})

@@ -17,6 +17,8 @@ import * as orphans from '../scenarios/orphans.js'
 import * as presence from '../scenarios/presence.js'
 import * as purges from '../scenarios/purges.js'
 import * as quorum from '../scenarios/quorum.js'
+import * as quorumModel from '../scenarios/quorum-model.js'
+import * as stalls from '../scenarios/stalls.js'
 import * as stateFile from '../scenarios/state-file.js'
 import * as views from '../scenarios/views.js'
 import * as webhooks from '../scenarios/webhooks.js'
@@ -35,6 +37,8 @@ export const scenarios = {
   ...presence,
   ...webhooks,
   ...quorum,
+  ...quorumModel,
+  ...stalls,
   ...orphans,
   ...copiedIds,
   ...firstView,

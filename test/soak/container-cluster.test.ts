@@ -12,7 +12,8 @@ import { until } from '../support/until.js'
 const flags = ['--channel-retention', 'value:*=newest:1d', '--retention-seconds', '3600', '--presence-timeout', '600']
 
 const start = (t: Test, name: string, mib: number, peers: readonly TestProcess[] = []): Promise<TestProcess> => {
-  const join = peers.length > 0 ? ['--join', peers.map(({ peerPort }) => `${host}:${peerPort}`).join()] : []
+  const join =
+    peers.length > 0 ? ['--join', peers.map(({ peerPort }) => `${host}:${peerPort}`).join()] : ['--quorum', '2']
   return startProcess(t, ['--name', name, ...flags, ...join], { ...containerEnv(mib), CARILLON_SECRET: secret })
 }
 

@@ -4,7 +4,7 @@ import { signToken, type TokenClaims } from '../../src/index.js'
 import { type Client, connect, type TransportName } from '../../src/sdk/client/index.js'
 import { startProcess } from './node-processes.js'
 import { ask } from './request.js'
-import { secret, startNode } from './test-nodes.js'
+import { joinList, secret, startNode } from './test-nodes.js'
 import { unhurried } from './unhurried.js'
 import { until } from './until.js'
 
@@ -42,7 +42,7 @@ export const startWays = async (
   const shared = { ...options, auth: 'jwt', jwtSecret, apiKey, secret } as const
   const member = await startNode(t, shared)
   const observer = await startNode(t, { ...shared, observe: [member.address] })
-  const own = ['--join', member.address, '--workers', '2', '--auth', 'jwt']
+  const own = ['--join', ...joinList(member), '--workers', '2', '--auth', 'jwt']
   const workers = await startProcess(t, [...own, ...flags], secrets)
   const urls = { 'a member': member.url, 'an observer': observer.url, workers: workers.url }
   const isReady = async (url: string) => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200

@@ -55,6 +55,8 @@ export class ScriptedNode {
   /** How long its machine was suspended. Its monotonic clock stopped meanwhile, but its wall clock did not. */
   suspendedMs = 0
   isSuspended = false
+  /** While its process is paused, its clocks go on, and its inputs wait. */
+  isPaused = false
 
   constructor(
     readonly net: ScriptedNetwork,
@@ -274,12 +276,13 @@ export class ScriptedNetwork {
 
   #advance(): void {
     this.ms++
-    const due = this.#inFlight.filter(({ atMs }) => atMs <= this.ms)
-    this.#inFlight = this.#inFlight.filter(({ atMs }) => atMs > this.ms)
+    const isDue = ({ atMs, to }: PendingInput): boolean => atMs <= this.ms && !to.isPaused
+    const due = this.#inFlight.filter(isDue)
+    this.#inFlight = this.#inFlight.filter((pending) => !isDue(pending))
     for (const { to, input } of due) if (to.up) this.step(to, input)
     for (const node of this.nodes) {
       if (node.isSuspended) node.suspendedMs++
-      else if (node.up && node.engine.wakeAt <= node.now.ms) this.step(node, { type: 'tick' })
+      else if (node.up && !node.isPaused && node.engine.wakeAt <= node.now.ms) this.step(node, { type: 'tick' })
     }
   }
 }

@@ -1,7 +1,9 @@
 // Starts nodes in the test's own process. `node-processes.ts` starts them as processes. Both use `limits.ts`.
 
+import { computeMajority } from '../../src/core/cluster/quorum.js'
 import type { Status } from '../../src/core/status.js'
 import { createNode, type Node, type NodeOptions, type Options } from '../../src/index.js'
+import { isClusterOfOne } from '../../src/server/cluster/mesh/minimum.js'
 import type { LimitOverrides } from '../../src/server/config/limits.js'
 import { resolveOptions } from '../../src/server/config/validate.js'
 import { startNode as start } from '../../src/server/node/create-node.js'
@@ -32,9 +34,10 @@ export const startNode = async (t: Teardown, { limits, ...options }: TestOptions
   return node
 }
 
-/** Reloads secrets and certificates, like SIGHUP. */
+/** Reloads secrets and certificates, like SIGHUP. The node keeps its peers, unless `given` has others. */
 export const reload = async (node: NodeRuntime, { limits: _, ...given }: TestOptions): Promise<void> => {
-  await node.reload(resolveOptions({ ...quiet, ...freePorts, ...given }))
+  const { join, quorum } = node.config.options
+  await node.reload(resolveOptions({ ...quiet, ...freePorts, join, quorum, ...given }))
 }
 
 export const namesInView = (node: NodeRuntime): readonly string[] => [...node.status().view.members].sort()
@@ -46,16 +49,29 @@ export const agreed = (nodes: readonly NodeRuntime[]): Promise<boolean> => {
   return until(`one view of ${all}`, () => nodes.every(agrees))
 }
 
+/**
+ * Returns the `join` list for a node that joins this one. A cluster of one is first reloaded with a quorum of 2, so it
+ * keeps its messages, but does not serve until the other node is a member.
+ */
+export const joinList = (node: NodeRuntime): string[] => {
+  const { options, secrets } = node.config
+  if (isClusterOfOne(options)) node.applyConfig({ ...options, quorum: 2 }, secrets)
+  return [node.address]
+}
+
 /** Starts nodes of one cluster, which join by the address of the first. */
 export const startNodes = async (
   t: Teardown,
   count: number,
   options: TestOptions = {},
 ): Promise<readonly NodeRuntime[]> => {
-  const founder = await startNode(t, { name: 'node-1', ...options, secret })
-  const nodes = [founder]
+  // The first node starts as a cluster of one, and so need not spend seconds on looking for a running cluster.
+  const first = await startNode(t, { name: 'node-1', ...options, secret, quorum: 0 })
+  const { quorum = computeMajority(count) } = options
+  if (quorum > 1) first.applyConfig({ ...first.config.options, quorum }, first.config.secrets)
+  const nodes = [first]
   for (let i = 2; i <= count; i++) {
-    nodes.push(await startNode(t, { name: `node-${i}`, ...options, secret, join: [founder.address] }))
+    nodes.push(await startNode(t, { name: `node-${i}`, ...options, secret, quorum, join: [first.address] }))
   }
   await agreed(nodes)
   return nodes
@@ -80,9 +96,10 @@ export const embed = async (
 /** Starts the members of one cluster, and waits until each sees all. */
 export const embedCluster = async (t: Teardown, count: number, options: NodeOptions = {}): Promise<Node[]> => {
   const nodes: Node[] = []
+  const quorum = computeMajority(count)
   for (let i = 1; i <= count; i++) {
     const join = nodes.map(({ address }) => address)
-    nodes.push(await embed(t, { name: `node-${i}`, peerListen: '127.0.0.1:0', join, ...options }))
+    nodes.push(await embed(t, { name: `node-${i}`, peerListen: '127.0.0.1:0', join, quorum, ...options }))
   }
   await until('one view', () => nodes.every(({ ready, peers }) => ready && peers.length === count))
   return nodes

@@ -18,7 +18,7 @@ fullnameOverride: ""
 commonLabels: {}
 
 # replicaCount is the number of cluster members. The quorum is a majority of them, so 2 is rejected
-# unless you use JetStream.
+# unless you use JetStream. Above 3, raise it by one at a time.
 replicaCount: 3
 
 # oneMemberPerHost makes members refuse to share a host, so that the loss of one host cannot stop the cluster. Set it in

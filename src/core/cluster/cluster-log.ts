@@ -36,7 +36,7 @@ import type { FailureDetector, PeerState } from './failure-detector.js'
 import { Followers } from './followers.js'
 import { PageReceiver } from './page-receiver.js'
 import { PageSender } from './page-sender.js'
-import type { Quorum } from './quorum.js'
+import type { Admissions, Quorum } from './quorum.js'
 import { ReadBarrier } from './read-barrier.js'
 import { Staging } from './staging.js'
 import { Tombstones } from './tombstones.js'
@@ -48,7 +48,10 @@ import { Tombstones } from './tombstones.js'
 const joinPropagationMs = 2000
 
 /** The inputs that concern other nodes. */
-export type PeerInput = Exclude<LogInput, { readonly type: 'refreshCursors' | 'tick' | 'drain' | 'info' | 'leave' }>
+export type PeerInput = Exclude<
+  LogInput,
+  { readonly type: 'refreshCursors' | 'tick' | 'drain' | 'info' | 'minimum' | 'leave' }
+>
 
 const leaseExpired: Refusal = { code: 'not_ready', reason: 'this node has lost contact with the quorum of its cluster' }
 
@@ -59,6 +62,8 @@ const leaseExpired: Refusal = { code: 'not_ready', reason: 'this node has lost c
 export abstract class ClusterLog {
   draining = false
   info = noInfo
+  /** The fewest members with which this node serves. See `CoreOptions.quorum`. */
+  minimum: number
   readonly isStarting = false
   /** True once this node has copied all messages of its cluster, or has founded the cluster. */
   isCaughtUp = false
@@ -90,6 +95,7 @@ export abstract class ClusterLog {
     this.now = now
     this.self = self
     this.options = options
+    this.minimum = options.quorum
     this.random = random
     this.results = results
     this.onEphemeral = onEphemeral
@@ -183,10 +189,10 @@ export abstract class ClusterLog {
     return this.#unavailability ?? (this.isCaughtUp ? undefined : this.notCaughtUp)
   }
 
-  /** True for a member with users and a quorum, and for its workers. See `core/mesh/quorum-lease.ts`. */
+  /** True for a member with users and other members, and for its workers. See `core/mesh/quorum-lease.ts`. */
   get needsLease(): boolean {
-    const { hasUsers, quorum, isWorker } = this.options
-    return hasUsers && quorum > 1 && (isWorker || !this.isObserver)
+    const { hasUsers, isWorker } = this.options
+    return hasUsers && this.minimum > 1 && (isWorker || !this.isObserver)
   }
 
   /** The refusal for reads and publishes while this node may lack a revocation that has been confirmed without it. */
@@ -316,6 +322,9 @@ export abstract class ClusterLog {
       case 'info':
         this.info = input.info
         break
+      case 'minimum':
+        this.minimum = input.minimum
+        break
       case 'leave':
         this.leave()
         break
@@ -358,6 +367,7 @@ export interface MemberContext extends ClusterLog {
   readonly clock: HybridLogicalClock
   readonly detector: FailureDetector
   readonly durable: { readonly isRestoring: boolean }
+  readonly stalls: { readonly blamed: readonly NodeId[]; readonly leftOut: readonly NodeId[] }
   readonly lacksRooms: boolean
   readonly viewChange: {
     readonly view: View
@@ -369,7 +379,9 @@ export interface MemberContext extends ClusterLog {
     readonly hasLeftView: boolean
     readonly isCopying: boolean
     readonly tooFew: number | undefined
+    readonly quorum: number
     quorumWith(members: readonly NodeId[]): Quorum
+    admissionsAmong(candidates: readonly NodeId[]): Admissions
     isBusyWithout(leader: PeerState | undefined): boolean
   }
   readonly catchUp: { readonly leader: PeerState | undefined; readonly currentWith: readonly NodeId[] }

@@ -6,7 +6,7 @@
 // because only an agreed view excludes a member (rules R6 and R9).
 import type { NodeId } from '../log/node-id.js'
 import { type CoreOptions, shownMs } from '../options.js'
-import type { Heartbeat, MemberState, Roster } from '../peer-messages.js'
+import type { Heartbeat, MemberState } from '../peer-messages.js'
 
 /**
  * What this node knows about one incarnation of another node. A restart creates a new incarnation, with the same name
@@ -59,6 +59,8 @@ export class PeerState {
    */
   excludedUntilMs = 0
   excludedMs = 0
+  /** True while the peer is left out of every proposed view because it keeps pausing. See `core/mesh/stalls.ts`. */
+  isLeftOut = false
   /** The last time at which this node saw that the peer was late in acknowledging the records of some member. */
   lateMs = Number.NEGATIVE_INFINITY
   /**
@@ -113,7 +115,11 @@ export class PeerState {
    * a proposal.
    */
   mayJoin(nowMs: number): boolean {
-    return nowMs >= this.excludedUntilMs && nowMs >= this.busyUntilMs
+    return !this.isExcluded(nowMs) && nowMs >= this.busyUntilMs
+  }
+
+  isExcluded(nowMs: number): boolean {
+    return this.isLeftOut || nowMs < this.excludedUntilMs
   }
 
   /**
@@ -162,16 +168,8 @@ export class FailureDetector {
    * heartbeat arrives.
    */
   readonly #links = new Set<NodeId>()
-  /**
-   * Nodes that an operator has removed, but that this node has never seen. The roster of voting nodes (`--quorum`) may
-   * still list them.
-   */
+  /** Nodes that an operator has removed, but that this node has never seen. The roster may still list them. */
   readonly #removedUnknown = new Set<NodeId>()
-  /**
-   * For each node that is listed as a voter but has never sent this node a heartbeat, the time from which its silence
-   * is measured.
-   */
-  readonly #silentSinceMs = new Map<NodeId, number>()
   /** How much longer this node currently waits for its peers, because it is slow itself. See `slownessLimits`. */
   extensionMs = 0
   #checkedMs: number | undefined
@@ -217,38 +215,21 @@ export class FailureDetector {
     return peer.reported === 'alive' ? this.suspectMs : this.options.suspectTimeoutMs
   }
 
-  /**
-   * True if the node with this id will not return: it has left, was removed, or has been silent for
-   * `--dead-node-timeout`.
-   */
+  /** True if the node with this id has left, or an operator has removed it. Only then does it leave the roster. */
+  hasDeparted(id: NodeId): boolean {
+    const peer = this.#peers.get(id)
+    return peer ? peer.state.leaving || peer.isRemoved : this.#removedUnknown.has(id)
+  }
+
+  /** True if the node with this id has departed, or has been silent for `--dead-node-timeout`. */
   isDead(id: NodeId, nowMs: number): boolean {
     const peer = this.#peers.get(id)
-    if (!peer) return this.#removedUnknown.has(id) || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs
-    return peer.state.leaving || this.isForgotten(peer, nowMs)
+    return this.hasDeparted(id) || (peer !== undefined && this.isForgotten(peer, nowMs))
   }
 
   /**
-   * Returns how long the node with this id has been silent, in whole milliseconds, or 0 if nothing is known about that
-   * node.
-   */
-  silentMs(id: NodeId, nowMs: number): number {
-    const sinceMs = this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs
-    return Math.floor(nowMs - sinceMs)
-  }
-
-  /**
-   * Starts the `--dead-node-timeout` for each node in the roster from which this node has never received a heartbeat.
-   */
-  recordRoster({ nodes }: Roster, nowMs: number): void {
-    for (const { id, silentMs } of nodes) {
-      const isTracked = id === this.self || this.#peers.has(id) || this.#silentSinceMs.has(id)
-      if (!isTracked) this.#silentSinceMs.set(id, nowMs - silentMs)
-    }
-  }
-
-  /**
-   * True if the cluster's status no longer lists this peer. Its entry stays in the table, so that old gossip cannot
-   * bring it back.
+   * True if the cluster's status lists this peer only if the roster does. Its entry stays in the table, so that old
+   * gossip cannot bring it back.
    */
   isForgotten(peer: PeerState, nowMs: number): boolean {
     const isExpired = nowMs - peer.aliveMs >= shownMs(peer.state.leaving, this.options)
@@ -354,7 +335,6 @@ export class FailureDetector {
     peer.linked = this.#links.has(peer.id)
     if (peer.linked) peer.lastReceivedMs = nowMs
     this.#peers.set(peer.id, peer)
-    this.#silentSinceMs.delete(peer.id)
   }
 
   /**

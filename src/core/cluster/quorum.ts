@@ -1,4 +1,5 @@
-// Decides whether a set of nodes may form a view under `--quorum` (rule R11 in core/mesh/README.md).
+// Decides whether a set of nodes may form a view, and which new nodes it may admit (rules R10 to R12 in
+// core/mesh/README.md).
 //
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
 // restarted node has lost its in-memory state, so it cannot carry those messages. As in the recovery protocol of
@@ -6,46 +7,110 @@
 // admitted it to a view. `ViewChange` checks the quorum twice: before it proposes a view, using the states from gossip,
 // and again when all members have responded.
 import type { NodeId } from '../log/node-id.js'
-import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
+import { compareViews, type NamedNode, type Roster, type RosterNode, type ViewId } from '../peer-messages.js'
+
+export const computeMajority = (nodes: number): number => Math.floor(nodes / 2) + 1
+
+/** Returns how many members a cluster with this minimum admits. */
+export const computeMaxMembers = (minimum: number): number => (minimum === 1 ? 1 : 2 * minimum)
 
 /** A node that would be a member of the proposed view. */
 export interface Voter extends NamedNode {
   /** The view that the voter installed last. Its ballot is 0 if the voter has never installed a view. */
   readonly view: ViewId
   readonly roster: Roster
+  /** The fewest members with which the voter serves. */
+  readonly minimum: number
 }
 
+/** The voters of a view, beginning with its proposer. */
+export type Voters = readonly [Voter, ...Voter[]]
+
+/** Returns true if the node with this id has left, or was removed. Silence never counts, however long it lasts. */
+type HasDeparted = (id: NodeId) => boolean
+
 export interface QuorumRules {
-  readonly quorum: number
   /**
    * True if every member of the proposer's current view is either in the proposed view or has announced that it is
    * leaving. No newer view can then exist elsewhere.
    */
   readonly isHandedOver: boolean
-  /** True if the nodes disagree about `--quorum`, as during the rolling restart that resizes a cluster. */
-  readonly isResizing?: boolean
-  /** True if the node with this id has left, was removed, or has been silent for `--dead-node-timeout`. */
-  isDead(id: NodeId): boolean
-  silentMs(id: NodeId): number
+  readonly hasDeparted: HasDeparted
 }
 
 export interface Quorum {
-  /** Absent nodes that may hold acknowledged messages. The view must wait until they return or are removed. */
+  /** The absent nodes, if the voters are too few without them. The view must wait until they return or are removed. */
   readonly awaited: readonly NamedNode[]
   /** The nodes that have a vote once the new view is installed. */
-  readonly roster: Roster
+  readonly roster: Omit<Roster, 'view'>
 }
 
 /**
- * Counts how many of `voters` are listed in this roster of voting nodes. A voter from a separately founded cluster does
- * not count.
+ * Decides whether these nodes are a majority of the previous members, and returns the roster of their view. The
+ * proposer is recorded as the cluster's founder if no voter has a roster yet.
  */
-const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number => {
+export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: QuorumRules): Quorum => {
+  const main = findMainRoster(voters)
+  const previous = listPreviousMembers(voters, main)
+  const isPresent = ({ name }: NamedNode): boolean => voters.some((voter) => voter.name === name)
+  const isAbsent = (node: NamedNode): boolean => !isPresent(node) && !hasDeparted(node.id)
+
+  // The view change that has added the new nodes may have failed, and the others may then count without them. So the
+  // voters need a majority both with and without those nodes, as in the joint consensus of Raft.
+  const electorates = [previous, previous.filter(({ isNew }) => !isNew)]
+  const isMajority = electorates.every((nodes) => nodes.filter(isPresent).length > nodes.filter(isAbsent).length)
+  const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes, main))
+
+  const absent = previous.filter(isAbsent)
+  const isNew = ({ name }: NamedNode): boolean =>
+    previous.length > 0 && !previous.some((node) => node.name === name && !node.isNew)
+  const nodes = [...absent, ...voters].map((node) => ({ id: node.id, name: node.name, isNew: isNew(node) }))
+  const owesGap = voters.some((voter) => voter.roster.hasLoss || isForeignTo(main, voter))
+  return {
+    awaited: isMajority && hasLatestMessages ? [] : absent,
+    roster: { founder: main.founder, nodes, hasLoss: owesGap || !hasLatestMessages },
+  }
+}
+
+/** True if no view can have been formed without one of the voters, and these nodes are the previous members. */
+const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[], { founder }: Roster): boolean => {
+  const votes = countVotes(voters, { founder, nodes })
+  const others = nodes.length - votes
+  // Half of the votes suffice, as with one of two, unless the other half is enough to found a cluster after a restart.
+  const isHalfEnough = others < findLowestMinimum(voters)
+  return votes > others || (votes === others && isHalfEnough)
+}
+
+const findLowestMinimum = (voters: readonly Voter[]): number => Math.min(...voters.map(({ minimum }) => minimum))
+
+/** Counts how many of `voters` this roster lists. A voter from a separately founded cluster does not count. */
+const countVotes = (voters: Voters, { founder, nodes }: Pick<Roster, 'founder' | 'nodes'>): number => {
   const hasVote = ({ id, roster }: Voter): boolean => {
     const isSameCluster = roster.founder === founder || roster.nodes.length === 0
     return isSameCluster && nodes.some((node) => node.id === id)
   }
   return voters.filter(hasVote).length
+}
+
+/** Returns the voters' rosters, except those that an installed view has replaced. */
+const listCurrentRosters = (voters: Voters): Roster[] => {
+  const isReplaced = ({ founder, view }: Roster): boolean =>
+    voters.some((voter) => voter.roster.founder === founder && compareViews(voter.view, view) > 0)
+  return voters.map(({ roster }) => roster).filter((roster) => !isReplaced(roster))
+}
+
+/** Returns the roster that gives these voters the most votes. Its cluster is the one that the view continues. */
+const findMainRoster = (voters: Voters): Roster =>
+  listCurrentRosters(voters).reduce((a, b) => (countVotes(voters, b) > countVotes(voters, a) ? b : a))
+
+/** Returns the nodes that any current roster of the main cluster lists, one for each name. */
+const listPreviousMembers = (voters: Voters, main: Roster): RosterNode[] => {
+  const rosters = listCurrentRosters(voters).filter(({ founder }) => founder === main.founder)
+  // `main` comes last, so that its entry wins if a name occurs twice.
+  const listed = [...rosters, main].flatMap(({ nodes }) => nodes)
+  const established = new Set(listed.filter(({ isNew }) => !isNew).map(({ name }) => name))
+  const byName = new Map(listed.map(({ id, name }) => [name, { id, name, isNew: !established.has(name) }]))
+  return [...byName.values()]
 }
 
 /**
@@ -55,43 +120,39 @@ const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): numbe
 export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, 'view' | 'roster'>): boolean =>
   view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== founder
 
+export interface Admissions {
+  /** The candidates that may be in the next view. */
+  readonly admitted: readonly Voter[]
+  /** The number of nodes in the cluster with them, including the absent ones. */
+  readonly size: number
+  /** The candidates for which the cluster is too large. */
+  readonly excess: readonly Voter[]
+}
+
 /**
- * Decides whether these nodes may form a view, and returns that view's roster. The first of `voters` must be the
- * proposer, which is recorded as the cluster's founder if no voter has a roster yet.
+ * Decides which of these nodes may be in the next view: the previous members, and new nodes from oldest to youngest. A
+ * cluster has at most twice the minimum of any of its members. Otherwise enough of them could restart to found a second
+ * cluster, while the rest still had a majority.
  */
-export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
-  const { quorum, isHandedOver, isResizing, isDead, silentMs } = rules
-  const rosters = voters.map(({ roster }) => roster)
-  // Check whether some voting node knows of a data loss that has not been reported to subscribers yet.
-  const owesGap = rosters.some(({ hasLoss }) => hasLoss)
-  if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
+export const admit = (candidates: Voters, hasDeparted: HasDeparted): Admissions => {
+  const listed = listCurrentRosters(candidates).flatMap(({ nodes }) => nodes)
+  const admitted = candidates.filter(({ name }) => listed.some((node) => node.name === name))
+  const remaining = listed.filter(({ id }) => !hasDeparted(id))
+  const names = new Set([...remaining, ...admitted].map(({ name }) => name))
 
-  // Use the roster that gives these voters the most votes.
-  const bestRoster = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
-  const votes = countVotes(bestRoster, voters)
-  // List the nodes of all rosters by name. `bestRoster` comes last, so that its entry wins if a name occurs twice.
-  const listed = [...rosters, bestRoster].flatMap(({ nodes }) => nodes)
-  const nodesByName = new Map(listed.map((node) => [node.name, node]))
-  const isVoter = (name: string): boolean => voters.some((voter) => voter.name === name)
-  const absent = [...nodesByName.values()].filter(({ id, name }) => !isDead(id) && !isVoter(name))
+  // One enlargement must be installed before the next begins, because a quorum covers only two electorates.
+  const previous = listPreviousMembers(candidates, findMainRoster(candidates))
+  const isGrowing = previous.some(({ name, isNew }) => isNew && names.has(name))
+  const newcomers = isGrowing ? [] : candidates.filter((candidate) => !admitted.includes(candidate))
 
-  // Check that these voters overlap with every earlier quorum. Having `quorum` votes guarantees an overlap. Fewer votes
-  // also do if the quorum is large for the cluster, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be
-  // added while another node is absent, because the absent node would keep computing quorums with the old cluster size.
-  const keepsSize = absent.length === 0 || voters.every(({ name }) => nodesByName.has(name))
-  const overlapsEarlierQuorums =
-    nodesByName.size === 0 || votes >= quorum || (votes + quorum > nodesByName.size && keepsSize)
-  const isSafe = overlapsEarlierQuorums || isHandedOver
-
-  // Check whether the whole cluster is present, in which case there is nobody to wait for. `quorum` is meant to be
-  // a majority, so the cluster has at most `2 * quorum - 1` nodes.
-  const isComplete = voters.length >= 2 * quorum - 1
-  const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(bestRoster, voter))
-  const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
-  const awaited = isSafe || isComplete ? [] : absent
-
-  // While the cluster is resized, `quorum` may be the majority of a smaller cluster. Two views could then each reach
-  // their own quorum, so a view also needs a majority of all nodes.
-  const lacksMajority = isResizing && !(isSafe && voters.length > absent.length)
-  return { awaited: lacksMajority ? absent : awaited, roster: { founder: bestRoster.founder, nodes, hasLoss } }
+  const excess: Voter[] = []
+  for (const newcomer of newcomers.sort((a, b) => (a.id < b.id ? -1 : 1))) {
+    if (names.size < computeMaxMembers(findLowestMinimum([...admitted, newcomer]))) {
+      admitted.push(newcomer)
+      names.add(newcomer.name)
+    } else {
+      excess.push(newcomer)
+    }
+  }
+  return { admitted, size: names.size, excess }
 }

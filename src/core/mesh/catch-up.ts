@@ -154,10 +154,10 @@ export class CatchUp {
 
   /** Must be called when this process resumes after a pause that was long enough for the others to exclude it. */
   onResumed(nowMs: number): void {
-    const { viewChange, self, options } = this.mesh
+    const { viewChange, self, minimum } = this.mesh
     const others = viewChange.view.members.filter((id) => id !== self)
     const members = [...new Set([...(this.#pause?.members ?? []), ...others])]
-    if (members.length > 0 && options.quorum === 1) this.#pause = { members, endMs: nowMs }
+    if (members.length > 0 && minimum === 1) this.#pause = { members, endMs: nowMs }
   }
 
   /**
@@ -182,14 +182,14 @@ export class CatchUp {
 
   /**
    * Returns true, once, if another view has reported records that this node lacks, and no node that could supply them
-   * is left. Subscribers must then get a gap. With `--quorum`, rule R11 decides that instead.
+   * is left. Subscribers must then get a gap. With a minimum above 1, rule R11 decides that instead.
    *
    * A silent node may be behind a network partition, and deliver its records later. So it counts as running until it is
    * restarted, removed or forgotten, except for a node that has stopped serving clients because it lacks those records.
    */
   detectLoss(): boolean {
-    const { detector, tombstones, viewChange, options, now, self } = this.mesh
-    if (this.#apart.size === 0 || this.leader || options.quorum > 1) return false
+    const { detector, tombstones, viewChange, minimum, now, self } = this.mesh
+    if (this.#apart.size === 0 || this.leader || minimum > 1) return false
 
     const mayRun = (peer: PeerState): boolean => this.#mayRun(peer)
     const running = viewChange.hasLeftView ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)

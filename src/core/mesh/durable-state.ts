@@ -96,7 +96,7 @@ export class DurableState implements SavedState {
   }
 
   get #hasQuorum(): boolean {
-    return this.mesh.viewChange.view.members.length >= this.mesh.options.quorum
+    return this.mesh.viewChange.view.members.length >= this.mesh.minimum
   }
 
   /** The oldest member that is restoring. Members take turns, so that no value is appended twice. */

@@ -127,6 +127,8 @@ const memberState = (mesh: MemberContext, receivesFrom: readonly NodeId[], count
     ...copies,
     isRestoring,
     lacksRooms: mesh.lacksRooms,
+    minimum: mesh.minimum,
+    blamed: mesh.stalls.blamed,
     observers: mesh.followers.known,
     clocks,
   }

@@ -46,6 +46,7 @@ import { OwnLog } from './own-log.js'
 import { QuorumLease } from './quorum-lease.js'
 import { Readiness, tooFewMembers } from './readiness.js'
 import { Replication } from './replication.js'
+import { Stalls } from './stalls.js'
 import { ViewChange } from './view-change.js'
 
 /**
@@ -84,13 +85,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly catchUp: CatchUp
   readonly gossip: Gossip
   readonly durable: DurableState = new DurableState(this)
+  readonly stalls: Stalls = new Stalls(this)
   readonly lease: QuorumLease = new QuorumLease(this)
   readonly #absentObservers: AbsentObservers = new AbsentObservers(this, this.lease)
   readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
 
-  /** Creates this member's own log and all components of the mesh. With `--quorum`, it starts by refusing clients. */
+  /** Creates this member's own log and all components of the mesh. Only a cluster of one serves immediately. */
   constructor(context: LogContext) {
     super(context, context.options.suspectTimeoutMs)
     const { self, options, now } = context
@@ -118,7 +120,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.catchUp = new CatchUp(this)
     this.gossip = new Gossip(this)
     this.store.listener = this.followers
-    if (options.quorum > 1) this.setUnavailable(tooFewMembers(1, options))
+    if (this.minimum > 1) this.setUnavailable(tooFewMembers(1, this.minimum))
   }
 
   get behindMs(): number {
@@ -261,6 +263,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (lostMs > this.options.pauseMs) {
       this.detector.resetTimers(now.ms)
       this.replication.replicator.resetTimers(now.ms)
+      this.stalls.clear()
       const mayBeExcluded = lostMs > this.options.suspectTimeoutMs - this.options.heartbeatMs
       if (mayBeExcluded) this.catchUp.onResumed(now.ms)
     }
@@ -487,6 +490,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       if (late.includes(peer.id)) peer.lateMs = nowMs
     }
     viewChange.excludeStalled(replicator.findStalled(nowMs, this.detector.suspectMs))
+    this.stalls.check()
 
     // Advance catch-up, the view change and readiness.
     this.catchUp.check()
@@ -518,7 +522,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
   #checkDepartures(nowMs: number): void {
     const { detector, results } = this
-    detector.recordRoster(this.viewChange.roster, nowMs)
     const living = detector.listAlive(nowMs)
     detector.remove(this.info.removed, nowMs)
     for (const { state } of living) detector.remove(state.info.removed, nowMs)
@@ -639,6 +642,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       state: this.#state,
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
       members: statuses,
+      quorum: viewChange.quorum,
       ...(refusals.length > 0 && { refusals }),
       ...(aheadSeconds !== undefined && { clock_ahead_seconds: aheadSeconds }),
       ...(!this.serves && { catch_up: this.receiver.describe() }),
@@ -683,13 +687,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const unheard = listUnreachableFrom(self, detector.listReceivedFrom(nowMs))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
 
-    // Also list the voting nodes from which this node has never received a heartbeat, such as a node that crashed
-    // before this node started. Operators need to see such a node in order to remove it.
+    // Also list the voting nodes that this node has forgotten or never seen, such as a node that crashed before this
+    // node started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes]) {
       const isListed = all.some((known) => known.name === name)
-      if (!isListed && !detector.isDead(id, nowMs)) all.push({ id, name, address: '', url: '', ...absent })
+      if (!isListed && !detector.hasDeparted(id)) all.push({ id, name, address: '', url: '', ...absent })
     }
     return all.sort(byName)
   }

@@ -61,10 +61,9 @@ export class OwnLog implements PublishLog {
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
 
-    // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to be
-    // partitioned from the majority drops the messages that only it holds, so the publish must wait for the other
-    // members.
-    if (ack === 'local' && this.mesh.options.quorum === 1) this.#confirmLocally(publish)
+    // Only a cluster of one acknowledges `ack: 'local'` immediately. A node that turns out to be partitioned from its
+    // majority drops the messages that only it holds, so the publish must wait for the other members.
+    if (ack === 'local' && this.mesh.minimum === 1) this.#confirmLocally(publish)
     else this.pending.add(publish)
   }
 

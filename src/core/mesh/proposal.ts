@@ -260,8 +260,8 @@ export class Proposal {
   }
 
   /**
-   * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10, only with
-   * `--quorum`). A node that was disconnected may hold records that the majority never received, and these are
+   * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10).
+   * A node that was disconnected may hold records that the majority never received, and these are
    * dropped instead of being delivered late.
    *
    * As in Paxos (Lamport, 1998), the cut-off points come from the latest view that any member has accepted, because

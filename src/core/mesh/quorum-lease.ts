@@ -31,7 +31,7 @@ export class QuorumLease {
    * may have waited in a socket.
    */
   renew(): void {
-    const { needsLease, viewChange, detector, options, clockMs, self, now } = this.mesh
+    const { needsLease, viewChange, detector, clockMs, self, now } = this.mesh
     if (!needsLease) return
     const sentMs = viewChange.view.members.flatMap((id) => {
       const peer = detector.get(id)
@@ -39,7 +39,7 @@ export class QuorumLease {
       return Math.min(peer.aliveMs, now.ms - (clockMs - peer.state.clocks.clusterMs))
     })
     // Together with this node, these members are a quorum. So every view without this node contains one of them.
-    const quorumMs = sentMs.sort((a, b) => b - a)[options.quorum - 2]
+    const quorumMs = sentMs.sort((a, b) => b - a)[viewChange.quorum - 2]
     if (quorumMs !== undefined) this.#confirmedMs = Math.max(this.#confirmedMs, quorumMs)
   }
 
@@ -56,10 +56,8 @@ export class QuorumLease {
   servingMsOf(id: NodeId): number {
     const { needsLease, viewChange, detector, options, info, now } = this.mesh
     const settings = detector.get(id)?.state.info.settings ?? info.settings
-    const isMajority = 2 * options.quorum > viewChange.roster.nodes.length
-    const hasSameQuorum = settings.quorum === info.settings.quorum
-    const isExcluded = viewChange.view.members.length >= options.quorum && !viewChange.view.members.includes(id)
-    if (!needsLease || !isMajority || !hasSameQuorum || !isExcluded) return Number.POSITIVE_INFINITY
+    const isExcluded = viewChange.installs > 0 && !viewChange.view.members.includes(id)
+    if (!needsLease || !isExcluded) return Number.POSITIVE_INFINITY
 
     // One more heartbeat interval allows for the difference between two readings of the cluster's clock.
     const timeoutMs = settings.suspectTimeoutMs ?? options.suspectTimeoutMs

@@ -3,10 +3,12 @@
 import type { Refusal } from '../../shared/errors.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import type { CoreOptions } from '../options.js'
+import { computeMajority } from '../cluster/quorum.js'
+import type { NodeId } from '../log/node-id.js'
 import { type NamedNode, sameView } from '../peer-messages.js'
 import type { Dialled } from '../step.js'
 import type { CatchUp } from './catch-up.js'
+import { stallLimits } from './stalls.js'
 
 /**
  * If a ready peer falls silent, a starting node waits this many times `suspectTimeoutMs` for the peer before it founds
@@ -14,21 +16,32 @@ import type { CatchUp } from './catch-up.js'
  */
 const silenceTimeouts = 10
 
-export const tooFewMembers = (count: number, { quorum }: CoreOptions): Refusal => ({
-  code: 'not_ready',
-  reason: `this node has ${count} of the ${quorum} members that --quorum requires`,
-})
+const notReady = (reason: string): Refusal => ({ code: 'not_ready', reason })
 
-const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behind its cluster' }
+export const tooFewMembers = (count: number, quorum: number): Refusal =>
+  notReady(`this node has ${count} of the ${quorum} members that it needs`)
 
-/** Returns the refusal that names the absent nodes which a quorum needs, and says how to continue without them. */
-const awaiting = (nodes: readonly NamedNode[]): Refusal => {
+const tooFewVotes = notReady('this node reaches too few members that have the latest messages')
+
+const lagging = notReady('this node has fallen behind its cluster')
+
+const leftOut = notReady(
+  `this node keeps pausing, so its cluster goes on without it until it has kept up for ${stallLimits.probationMs / 1000} s`,
+)
+
+/** Adds the absent nodes that a quorum needs to a refusal, and says how to continue without them. */
+const awaiting = ({ reason }: Refusal, nodes: readonly NamedNode[]): Refusal => {
   const names = nodes.map(({ name }) => name)
-  const reason =
-    `too few members have the latest messages (--quorum), so this node waits for ${names.join(' and ')}. ` +
-    `To continue without ${nodes.length > 1 ? 'them' : 'that node'}, run: carillon remove ${names.join(' ')}`
-  return { code: 'not_ready', reason }
+  const remedy = `If ${nodes.length > 1 ? 'they have' : 'it has'} stopped for good, start replacements and run: carillon remove ${names.join(' ')}`
+  return notReady(`${reason}, so it waits for ${names.join(' and ')}. ${remedy}`)
 }
+
+/** Returns the refusal of a node for which a cluster of this size has no room. */
+const noRoom = (size: number): Refusal =>
+  notReady(
+    `the cluster has ${size} nodes, and a further one needs a higher minimum. On every node, list all ${size + 1} in ` +
+      `--join or set --quorum ${computeMajority(size + 1)}, and reload. To replace a dead node, use carillon remove`,
+  )
 
 type ReadinessContext = MemberContext & { readonly catchUp: CatchUp }
 
@@ -60,22 +73,22 @@ export class Readiness {
   }
 
   /**
-   * Stops or resumes serving clients. The node stops serving while its view has fewer members than `--quorum`, or while
-   * the other nodes of its cluster refuse its connections.
+   * Stops or resumes serving clients. The node stops serving while it has no quorum, or while the other nodes of its
+   * cluster refuse its connections.
    */
   checkService(): void {
-    const { viewChange, options } = this.mesh
+    const { viewChange, minimum } = this.mesh
     const { length } = viewChange.view.members
-    const members = Math.min(length, viewChange.tooFew ?? length)
     if (length > 1) this.#hadPeer = true
-    const lack = members < options.quorum ? this.#explainNoQuorum(members) : undefined
+    const hasQuorum = viewChange.tooFew === undefined && length >= minimum
+    const lack = hasQuorum ? undefined : this.#explainNoQuorum(Math.min(length, viewChange.tooFew ?? length))
     if (!lack) this.awaited = []
     this.mesh.setUnavailable(this.#chooseRefusal(lack))
   }
 
   /** Returns the most informative reason to refuse clients, if there is any. `lack` is set if the quorum is missing. */
   #chooseRefusal(lack: Refusal | undefined): Refusal | undefined {
-    const { viewChange, isCaughtUp, notCaughtUp, catchUp } = this.mesh
+    const { viewChange, isCaughtUp, notCaughtUp, catchUp, stalls, self } = this.mesh
     if (isCaughtUp && this.#isRefused) return notCaughtUp
 
     const isCopying = catchUp.leader !== undefined && this.awaited.length === 0
@@ -84,7 +97,22 @@ export class Readiness {
     // A node that has left its view to catch up serves no clients until it is in a new view, even if the node from
     // which it was copying is gone.
     if (!viewChange.hasLeftView) return undefined
-    return isCaughtUp ? lagging : notCaughtUp
+    if (stalls.leftOut.includes(self)) return leftOut
+    return this.#explainNoRoom() ?? (isCaughtUp ? lagging : notCaughtUp)
+  }
+
+  /** This node and the nodes that it reaches. */
+  get #reachable(): NodeId[] {
+    const { detector, now, self } = this.mesh
+    return [self, ...detector.reachable(now.ms).map(({ id }) => id)]
+  }
+
+  /** Returns a refusal if the cluster is too large to admit this node. */
+  #explainNoRoom(): Refusal | undefined {
+    const { viewChange, minimum, self } = this.mesh
+    if (minimum === 1) return undefined
+    const { size, excess } = viewChange.admissionsAmong(this.#reachable)
+    return excess.some(({ id }) => id === self) ? noRoom(size) : undefined
   }
 
   /**
@@ -100,10 +128,13 @@ export class Readiness {
 
   /** Returns the refusal for a node that has only `count` members, too few for a quorum. Also updates `awaited`. */
   #explainNoQuorum(count: number): Refusal {
-    const { viewChange, detector, options, now, self } = this.mesh
-    const reachable = [self, ...detector.reachable(now.ms).map(({ id }) => id)]
-    this.awaited = reachable.length < options.quorum ? [] : viewChange.quorumWith(reachable).awaited
-    return this.awaited.length > 0 ? awaiting(this.awaited) : tooFewMembers(count, options)
+    const { viewChange } = this.mesh
+    const { quorum } = viewChange
+    const reachable = this.#reachable
+    this.awaited = viewChange.quorumWith(reachable).awaited
+    const tooFew = tooFewMembers(Math.min(count, quorum - 1), quorum)
+    if (this.awaited.length === 0) return tooFew
+    return awaiting(reachable.length < quorum ? tooFew : tooFewVotes, this.awaited)
   }
 
   /** Updates the readiness of this node. Returns true if it has just founded a cluster, as its first ready node. */

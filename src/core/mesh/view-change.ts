@@ -9,7 +9,15 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { assessQuorum, isForeignTo, type Quorum } from '../cluster/quorum.js'
+import {
+  type Admissions,
+  admit,
+  assessQuorum,
+  computeMajority,
+  isForeignTo,
+  type Quorum,
+  type Voters,
+} from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -97,7 +105,7 @@ export class ViewChange {
   pausedTooLong = false
   /**
    * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
-   * is the number of members that it reaches, capped at `quorum - 1`.
+   * is the number of members that it reaches.
    */
   tooFew: number | undefined
   #accepted: AcceptedView
@@ -120,11 +128,19 @@ export class ViewChange {
     this.#targetView = new TargetView(mesh.detector)
     this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
     this.promised = this.view.id
-    this.#accepted = { accepted: this.view.id, closed: [], roster: { founder: mesh.self, nodes: [], hasLoss: false } }
+    const roster = { founder: mesh.self, view: this.view.id, nodes: [], hasLoss: false }
+    this.#accepted = { accepted: this.view.id, closed: [], roster }
   }
 
   get roster(): Roster {
     return this.#accepted.roster
+  }
+
+  /** How many nodes a view needs: a majority of the roster, and at least this node's minimum. */
+  get quorum(): number {
+    const { detector, minimum } = this.mesh
+    const remaining = this.roster.nodes.filter(({ id }) => !detector.hasDeparted(id))
+    return Math.max(minimum, computeMajority(remaining.length))
   }
 
   get #nowMs(): number {
@@ -187,12 +203,16 @@ export class ViewChange {
 
   /** The members that the next view should have, in ascending order and including this node. */
   get #wantedMembers(): NodeId[] {
-    const { catchUp, serves, isCaughtUp, readiness, options, self } = this.mesh
-    // With `--quorum`, the first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form
-    // no view among themselves. Otherwise, when they reached their real cluster, it would treat them as a separate
-    // cluster and report a gap.
-    if (options.quorum > 1 && !isCaughtUp && !readiness.mayBootstrap) return [self]
-    return this.#targetView.chooseMembers(this.view, catchUp.currentWith, this.#nowMs, serves)
+    const { catchUp, serves, isCaughtUp, readiness, minimum, self } = this.mesh
+    // The first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form no view among
+    // themselves. Otherwise, when they reached their real cluster, it would treat them as a separate cluster and report
+    // a gap.
+    if (minimum > 1 && !isCaughtUp && !readiness.mayBootstrap) return [self]
+    const chosen = this.#targetView.chooseMembers(this.view, catchUp.currentWith, this.#nowMs, serves)
+    const hasNewcomers = chosen.some((id) => !this.view.members.includes(id))
+    if (minimum === 1 || !hasNewcomers) return chosen
+    const admitted = this.admissionsAmong(chosen).admitted.map(({ id }) => id)
+    return admitted.includes(self) ? admitted.sort() : [self]
   }
 
   /**
@@ -262,8 +282,8 @@ export class ViewChange {
     const { options, tombstones, detector } = this.mesh
     const members = this.view.members
     // Change the view without delay if a voting node has left or was removed. Only a view change takes it off the
-    // roster of voters, and until then quorums are computed with the old cluster size.
-    if (this.roster.nodes.some(({ id }) => detector.isDead(id, this.#nowMs))) return true
+    // roster of voters, and until then it counts as a node that may have voted elsewhere.
+    if (this.roster.nodes.some(({ id }) => detector.hasDeparted(id))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     if (this.#nowMs - this.#installedMs <= restMs) return false
     if (tombstones.findExpired(detector, members, members, this.#nowMs).length > 0) return true
@@ -290,8 +310,8 @@ export class ViewChange {
    */
   #propose(members: readonly NodeId[]): void {
     const mesh = this.mesh
-    if (members.length < mesh.options.quorum || this.quorumWith(members).awaited.length > 0) {
-      this.tooFew = Math.min(members.length, mesh.options.quorum - 1)
+    if (members.length < mesh.minimum || this.quorumWith(members).awaited.length > 0) {
+      this.tooFew = members.length
       return
     }
 
@@ -314,30 +334,32 @@ export class ViewChange {
    * `states` is omitted, their states are taken from gossip, which may be one heartbeat old.
    */
   quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
-    const { self, options, detector } = this.mesh
-    const { view, roster } = this
-    const others = ids.flatMap((id) => {
-      const gossiped = detector.get(id)?.state
-      return gossiped ? { ...gossiped, ...states?.get(id), id } : []
-    })
+    const { self, detector } = this.mesh
+    const { view } = this
     // True if a member is in `ids` or is leaving, and has not moved on to a later view.
     const staysInView = (id: NodeId): boolean => {
       const gossiped = detector.get(id)?.state
       const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? gossiped?.view)
       return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
-    // Collect every node's `--quorum`. If they differ, the cluster is being resized.
-    const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isDead(id, this.#nowMs))
-    const infos = [this.mesh.info, ...peers.map(({ state }) => state.info)]
-    const quorums = infos.flatMap((info) => info.settings.quorum ?? [])
-
-    return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
-      quorum: options.quorum,
-      isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
-      isResizing: new Set(quorums).size > 1,
-      isDead: (id) => detector.isDead(id, this.#nowMs),
-      silentMs: (id) => detector.silentMs(id, this.#nowMs),
+    return assessQuorum(this.#listVoters(ids, states), {
+      isHandedOver: view.id.ballot > 0 && view.members.every(staysInView),
+      hasDeparted: (id) => detector.hasDeparted(id),
     })
+  }
+
+  /** Decides for which of these nodes the cluster has room. This node is always one of the candidates. */
+  admissionsAmong(candidates: readonly NodeId[]): Admissions {
+    return admit(this.#listVoters(candidates), (id) => this.mesh.detector.hasDeparted(id))
+  }
+
+  #listVoters(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Voters {
+    const { self, options, minimum, detector } = this.mesh
+    const others = ids.flatMap((id) => {
+      const gossiped = detector.get(id)?.state
+      return gossiped ? { ...gossiped, ...states?.get(id), id } : []
+    })
+    return [{ id: self, name: options.name, view: this.view.id, roster: this.roster, minimum }, ...others]
   }
 
   /** Promises to join the proposed view `id`: stops appending records, and abandons any earlier view change. */
@@ -400,7 +422,7 @@ export class ViewChange {
     const { leader, currentWith } = this.mesh.catchUp
     if (leader) return !members.includes(leader.id) || !currentWith.includes(leader.id)
     const peer = this.mesh.detector.get(from)
-    if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
+    if (peer?.isExcluded(this.#nowMs) && this.tooFew === undefined) return true
 
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     const recentMs = Math.max(this.#nowMs - this.mesh.options.suspectTimeoutMs, peer?.lateMs ?? this.#nowMs)
@@ -441,18 +463,20 @@ export class ViewChange {
     proposal.lastResponseMs = this.#nowMs
     if (proposal.silent.length > 0) return
 
-    const { self, tombstones, isCaughtUp, options } = this.mesh
+    const { self, tombstones, isCaughtUp, minimum } = this.mesh
     const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
     // Abandon the proposal if the members' responses show that there is no quorum after all. Unlike gossip, the
     // responses can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
-      this.tooFew = options.quorum - 1
+      this.tooFew = proposal.members.length
       this.#abandon(minViewAgeMs)
       return
     }
 
     const hasLoss = roster.hasLoss || proposal.hasOrphans
-    const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], { ...roster, hasLoss })
+    const nodes = minimum === 1 ? [] : roster.nodes
+    const ends = isCaughtUp ? tombstones.deadEnds : []
+    const sync = proposal.conclude(self, ends, { founder: roster.founder, view: proposal.id, nodes, hasLoss })
     proposal.sentMs = this.#nowMs
     proposal.concludedMs = this.#nowMs
     this.#broadcast(sync, proposal)
@@ -522,7 +546,8 @@ export class ViewChange {
     this.pausedTooLong = false
     this.tooFew = undefined
     const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
-    this.#accepted = { accepted: id, closed, roster: { ...sync.roster, hasLoss: false } }
+    const nodes = sync.roster.nodes.map((node) => ({ ...node, isNew: false }))
+    this.#accepted = { accepted: id, closed, roster: { ...sync.roster, nodes, hasLoss: false } }
 
     this.#proposal = undefined
     this.#sync = undefined

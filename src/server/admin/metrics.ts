@@ -40,7 +40,7 @@ export interface Traffic {
 
 export interface Snapshot {
   readonly version: string
-  readonly status: Status & { readonly quorum?: number }
+  readonly status: Status
   readonly traffic: Traffic
 }
 
@@ -113,17 +113,13 @@ const members = ({ status }: Snapshot): Series[] =>
 const lag = ({ status }: Snapshot): Series[] =>
   status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag])
 
-/**
- * Returns 1 if this node's view holds a majority of the known nodes and at least `--quorum` nodes, and otherwise 0. An
- * observer always gets 1.
- */
+const goneStates = ['left', 'down', 'suspect']
+
+/** Returns 1 if this node's view holds a quorum of reachable nodes, and otherwise 0. Only a mesh member needs one. */
 const hasQuorum = ({ status }: Snapshot): number => {
-  const known = status.members.filter(({ state }) => state !== 'left')
-  // Count only the members that are reachable. A node that reaches fewer than `--quorum` nodes keeps its last
-  // member list, which may include nodes that are gone.
-  const present = known.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'suspect')
-  const needed = Math.max(status.quorum ?? 1, (known.length + 1) / 2)
-  return Number(Boolean(status.observer) || present.length >= needed)
+  // A node that reaches too few others keeps its last member list, which may include nodes that are gone.
+  const present = status.members.filter(({ in_view: inView, state }) => inView && !goneStates.includes(state))
+  return Number(present.length >= (status.quorum ?? 0))
 }
 
 const feeds = ({ status }: Snapshot): Series[] =>
@@ -192,7 +188,7 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], read: members,
     help: 'Known nodes, including this one.' },
   { type: 'gauge', name: 'carillon_has_quorum', read: hasQuorum,
-    help: '1 if this node is in a cluster with a majority of the known nodes, and at least --quorum nodes. Nodes that have left do not count. Always 1 at an observer.' },
+    help: '1 if this node works with a majority of its cluster, and with at least its minimum of nodes. Always 1 at an observer and on JetStream.' },
   measured('carillon_state_file_failing', 'state_file_failing', '1 if the last write to the file of --state-file has failed.'),
   measured('carillon_webhook_sender', 'webhook_sender', '1 if this node is the one that sends webhooks.'),
   measured('carillon_webhook_failing', 'webhook_failing', '1 if this node sends webhooks, and cannot deliver them.'),

@@ -4,6 +4,7 @@
 
 import type { NodeId } from '../../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../../core/status.js'
+import type { DialRefusal } from '../../core/step.js'
 import { NodeError, type Refusal } from '../../shared/errors.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
@@ -183,8 +184,7 @@ export class Admin {
     const { node } = this.context
     if (this.isStopping || node.draining) return { code: 'draining', reason: 'the node is stopping' }
     if (node.ready) return undefined
-    const status = node.status()
-    return { code: 'not_ready', reason: explainUnready(status) + (status.catch_up ? `; it is ${status.catch_up}` : '') }
+    return { code: 'not_ready', reason: explainUnready(node.status()) }
   }
 
   /** Handles `/readyz`. Throws NodeError if the node is not ready, with the reason only if `showsReason` is true. */
@@ -320,18 +320,30 @@ const withoutPeerFields = (name: string, value: unknown): unknown =>
 const explainObserverLag = ({ source, behind_ms: behindMs }: ObserverStatus): string => {
   const where =
     source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
-  return behindMs === undefined
-    ? `the observer has not caught up yet: ${where}`
-    : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
+  if (behindMs === undefined) return `the observer has not caught up yet: ${where}`
+  const lag = source === '' ? 'behind' : `${(behindMs / 1000).toFixed(1)} s behind`
+  return `the observer is ${lag}: ${where}`
 }
 
+const describeNoLink = ({ address, reason }: DialRefusal): string => `no link with the node at ${address}: ${reason}`
+
 /** Returns the most specific explanation that the status has for why the node is not ready. */
-const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
+const explainCause = ({ log, refusals = [], observer, unready }: Status): string => {
   if (observer?.source) return explainObserverLag(observer)
   if (log.kind === 'jetstream' && log.reason) return log.reason
   const [refusal] = refusals
-  if (refusal) return `no link with the node at ${refusal.address}: ${refusal.reason}`
+  if (refusal) return describeNoLink(refusal)
   return observer ? explainObserverLag(observer) : (unready ?? 'the node is joining')
+}
+
+/**
+ * Explains why the node is not ready: the addresses that it cannot reach, the cause, and how far it is behind. The cause
+ * may end with a command, which no address must follow.
+ */
+const explainUnready = (status: Status): string => {
+  const { catch_up: catchUp, unreached = [] } = status
+  const parts = [...unreached.map(describeNoLink), explainCause(status), ...(catchUp ? [`it is ${catchUp}`] : [])]
+  return [...new Set(parts)].join('; ')
 }
 
 /**

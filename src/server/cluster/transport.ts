@@ -5,10 +5,11 @@ import type { NodeId } from '../../core/log/node-id.js'
 import type { CounterValues } from '../../core/metric-names.js'
 import type { CoreOptions } from '../../core/options.js'
 import type { Survey } from '../../core/peer-messages.js'
-import type { Effect, Input } from '../../core/step.js'
+import type { DialRefusal, Effect, Input } from '../../core/step.js'
 import type { Report } from '../../shared/report.js'
 import type { Address } from '../runtime/address.js'
 import type { Tls } from '../runtime/tls.js'
+import type { PeerSettings } from './mesh/minimum.js'
 
 /** The identity of this node. It is filled in while the node starts, before any peer connects. */
 export interface Self {
@@ -64,7 +65,9 @@ export interface ClusterTransport {
    * the problem.
    */
   readonly warnings: readonly string[]
-  /** True if this node starts a new cluster, because it has no other node to join. */
+  /** The addresses of `--join` or `--observe` that lead to no link, each with its last error. */
+  readonly unreached?: readonly DialRefusal[]
+  /** True if this node serves immediately, because it is a cluster of one and has no address to try. */
   readonly isFounder: boolean
   /** Opens the peer port and returns its address, or undefined if this transport has no such port. */
   listen(): Promise<Address | undefined>
@@ -73,6 +76,10 @@ export interface ClusterTransport {
    * removed are disconnected.
    */
   applyConfig(tls: Tls | undefined, natsLogin?: NatsLogin): void
+  /** Throws if a reload must not apply this `--join` and `--quorum`. `others` names the other nodes of the cluster. */
+  checkPeers?(settings: PeerSettings, others: readonly string[]): void
+  /** Applies the reloaded `--join` and `--quorum`. JetStream has neither. */
+  applyPeers?(settings: PeerSettings): void
   createEngine(options: CoreOptions): Engine
   /** Starts connecting to peers or to NATS. It is called once the engine exists. */
   start(): void

@@ -49,6 +49,8 @@ export const monitorDefaults = {
    * learn of the removal.
    */
   removalMs: 300_000,
+  /** A node logs what it waits for once it has not been ready for this long. A normal start takes less. */
+  waitingMs: 5000,
 }
 
 export type MonitorLimits = Readonly<typeof monitorDefaults>
@@ -113,7 +115,7 @@ export const accessSettingsFor = ({
 type DirectOption =
   | 'listen' | 'url' | 'adminListen' | 'healthListen' | 'workers' | 'name' | 'machine' | 'drainTimeout'
   | 'logLevel' | 'logFormat' | 'memoryLimit'
-  | 'peerListen' | 'advertise' | 'join' | 'observe' | 'cluster' | 'balance'
+  | 'peerListen' | 'advertise' | 'join' | 'quorum' | 'observe' | 'cluster' | 'balance'
   | 'jetstream' | 'jetstreamPrefix' | 'jetstreamReplicas' | 'jetstreamStorage' | 'jetstreamRetentionBytes'
   | 'jetstreamCredentials' | 'jetstreamTokenFile' | 'jetstreamTlsCa'
   | 'secret' | 'secretFile' | 'tlsCert' | 'tlsKey' | 'peerCa' | 'auth' | 'authCacheTtl' | 'apiKey' | 'apiKeyFile'
@@ -129,7 +131,6 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
   const access = accessSettingsFor(options)
   const presenceTimeoutMs = presenceTimeoutMsOf(options)
   return {
-    quorum: { core: { quorum: options.quorum } },
     maxObserverLag: { core: { maxObserverLagMs: toMs(options.maxObserverLag) } },
     suspectTimeout: { core: { suspectTimeoutMs: toMs(options.suspectTimeout) } },
     deadNodeTimeout: { core: { deadNodeTimeoutMs: toMs(options.deadNodeTimeout) } },

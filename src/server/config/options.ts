@@ -68,10 +68,10 @@ const cluster = {
     help: 'Address and port for other nodes. Port 0 picks a free port. A host name binds all of its addresses.' },
   advertise: { kind: 'address', default: '', blank: true,
     help: 'Address that other nodes connect to, if it differs from --peer-listen.' },
-  join: { kind: 'addresses', default: [],
-    help: 'Peer addresses of other nodes. A DNS name or a virtual IP can stand for several nodes.' },
-  quorum: { kind: 'count', default: core.quorum, min: 1, max: core.maxMembers,
-    help: 'Number of nodes, including this one, that must be reachable for this node to be ready. A majority, such as 2 of 3, prevents split brain in a network partition.' },
+  join: { kind: 'addresses', reload: true, default: [],
+    help: 'Peer addresses of all members. A DNS name or a virtual IP can stand for several nodes. Without --join and --quorum, the node is a cluster of one.' },
+  quorum: { kind: 'count', reload: true, default: 0, min: 0, max: core.maxMembers,
+    help: 'Fewest members with which this node serves. 0 means a majority of the addresses in --join with this node, and at least 2. Set it if one address stands for several nodes. A cluster admits at most twice this many members, and always needs a majority of them.' },
   observe: { kind: 'addresses', default: [],
     help: 'Run as an observer that follows the nodes at these peer addresses. An observer is a non-voting replica: it serves clients, but publishes do not wait for it.' },
   maxObserverLag: { kind: 'seconds', default: core.maxObserverLagMs / 1000, min: 0.1, max: 3600,
@@ -83,7 +83,7 @@ const cluster = {
   suspectTimeout: { kind: 'seconds', default: core.suspectTimeoutMs / 1000, min: 0.5, max: 300,
     advanced: true, help: 'How long a node can be unreachable before the cluster continues without it.' },
   deadNodeTimeout: { kind: 'seconds', default: core.deadNodeTimeoutMs / 1000, min: 1, max: 31_536_000,
-    advanced: true, help: 'How long a node can be unreachable before the cluster removes it automatically. Until then, the cluster keeps the data needed to resume the clients of that node.' },
+    advanced: true, help: 'How long the cluster keeps the data needed to resume the clients of an unreachable node. That node counts as a member until carillon remove.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option

@@ -96,11 +96,6 @@ const sharedSettings: Readonly<Record<string, SharedSetting>> = {
   },
   channelRetention: { name: '--channel-retention', read: ({ channelRetention }) => channelRetention },
   maxMessageBytes: { name: '--max-message-bytes', read: ({ maxMessageBytes }) => maxMessageBytes },
-  quorum: {
-    name: '--quorum',
-    isNumber: true,
-    read: ({ observe, quorum }) => (observe.length > 0 ? undefined : quorum),
-  },
   tracking: { name: trackingSettings, read: ({ trackChannels, trackUsers }) => [trackChannels.toSorted(), trackUsers] },
   webhook: {
     name: '--webhook-url or its secrets',

@@ -20,9 +20,13 @@ interface OptionalParts extends Partial<Omit<NodeParts, 'options' | 'limits' | '
   readonly overrides?: LimitOverrides | undefined
 }
 
-export const meshOptionsFor = ({ cluster, join, observe, peerListen }: Options, limits: Limits): MeshOptions => ({
+export const meshOptionsFor = (
+  { cluster, join, quorum, observe, peerListen }: Options,
+  limits: Limits,
+): MeshOptions => ({
   cluster,
   join,
+  quorum,
   observe,
   listen: parseAddress(peerListen),
   limits: limits.peer,
@@ -45,7 +49,7 @@ const createWorkerTransport =
   (mesh: MeshOptions, member: string): CreateClusterTransport =>
   (parts) => {
     const tls = parts.tls && { ...parts.tls, isLocal: true }
-    return new Mesh({ ...mesh, listen: undefined, join: [], observe: [member] }, { ...parts, tls })
+    return new Mesh({ ...mesh, listen: undefined, observe: [member] }, { ...parts, tls })
   }
 
 /** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */

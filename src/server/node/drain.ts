@@ -50,9 +50,10 @@ export const handOver = async (node: NodeHandle, limitMs: number): Promise<numbe
  * node is not in the view yet, so the status lists it as `partitioned` and not ready.
  */
 export const isOnlySource = (node: NodeHandle): boolean => {
-  const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
-  const hasSuccessor = others.some(({ state, ready }) => state === 'partitioned' && !ready)
-  return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)
+  const { members, gauges } = node.status()
+  const running = members.filter(({ self, state }) => !self && (state === 'alive' || state === 'partitioned'))
+  const hasSuccessor = running.some(({ state, ready }) => state === 'partitioned' && !ready)
+  return hasSuccessor && Boolean(gauges.retained_messages) && !running.some(({ ready }) => ready)
 }
 
 /** Logs the bans and last values that are lost if this member stops, because it is the last and has no state file. */

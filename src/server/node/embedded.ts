@@ -214,12 +214,14 @@ const resolveEmbeddedOptions = (
   given: GivenOptions & Partial<Pick<Options, 'workers'>>,
   nodeOptions: NodeOptions,
 ): Options => {
-  const { listen, peerListen, join = [], auth = 'none' } = given
+  const { listen, peerListen, join = [], quorum = 0, auth = 'none' } = given
   if (given.workers) refuse('workers are processes: start them with carillon start')
   if (nodeOptions.authenticate && typeof nodeOptions.authenticate !== 'function')
     refuse('authenticate must be a function')
   if (nodeOptions.authenticate && auth !== 'none') refuse('authenticate and auth are mutually exclusive')
   if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
+  if (quorum > 1 && !peerListen && !given.observe?.length)
+    refuse('quorum needs peerListen: the other nodes must reach this one')
 
   const options = resolveOptions({
     ...(given as Partial<Options>),

@@ -92,6 +92,8 @@ export class Monitor {
   readonly #removals = new Map<NodeId, number>()
   readonly #startedMs = performance.now()
   #evenMs = this.#startedMs
+  /** When this node was last ready, and the reason for waiting that it has last logged since. */
+  #waiting = { sinceMs: this.#startedMs, reason: '' }
   #last = { ms: this.#startedMs, published: 0, delivered: 0 }
   #rates = { published_per_second: 0, delivered_per_second: 0 }
   #timer: NodeJS.Timeout | undefined
@@ -153,6 +155,21 @@ export class Monitor {
     const status = this.node.status()
     this.#compareSettings(status)
     this.#balance(status, nowMs)
+    this.#reportWaiting(status, nowMs)
+  }
+
+  /** Logs what this node waits for if it has not been ready for a while, and again whenever that changes. */
+  #reportWaiting({ log, observer, catch_up: catchUp }: Status, nowMs: number): void {
+    // The lag of a node that follows or copies another changes every second. On JetStream, a node has no peers.
+    const hasSource = Boolean(catchUp || observer?.source)
+    const reason = hasSource || log.kind !== 'mesh' ? undefined : this.node.http.admin.unready?.reason
+    if (reason === undefined) {
+      this.#waiting = { sinceMs: nowMs, reason: '' }
+      return
+    }
+    if (nowMs - this.#waiting.sinceMs < this.limits.waitingMs || reason === this.#waiting.reason) return
+    this.#waiting.reason = reason
+    this.node.report({ event: 'waiting_for_peers', detail: { reason } })
   }
 
   /** Records whether the node has shed requests since the last check, and logs the start of each overload episode. */

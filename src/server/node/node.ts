@@ -63,7 +63,6 @@ export interface NodeStatus extends Status {
    * the secret.
    */
   readonly secret_fingerprint?: string
-  readonly quorum?: number
   /** The host that runs this node, if `--machine` names it. */
   readonly machine?: string
   /** How many users and messages fit into the node. */
@@ -263,6 +262,7 @@ export class NodeRuntime implements NodeHandle {
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
     const { machine } = this.config.options
+    const unreached = engine.ready ? [] : (this.#transport.unreached ?? [])
     return {
       ...engine,
       counters: { ...engine.counters, ...this.#transport.counters },
@@ -276,7 +276,7 @@ export class NodeRuntime implements NodeHandle {
         ...(failure && ({ state_file_failing: 1 } satisfies GaugeValues)),
       },
       ...(lastingSkew && { skew: lastingSkew }),
-      quorum: this.config.options.quorum,
+      ...(unreached.length > 0 && { unreached }),
       ...(machine !== '' && { machine }),
       capacity: this.#budget.capacity,
       node_internals: this.http.server.usesInternals,
@@ -323,7 +323,9 @@ export class NodeRuntime implements NodeHandle {
   reload(given: Options): Promise<void> {
     const reloaded = this.#reloading.then(async () => {
       const reload = planReload(this.config.options, given)
-      this.applyConfig(reload.options, await rereadSecrets(reload.options, this.config.secrets), reload)
+      const secrets = await rereadSecrets(reload.options, this.config.secrets)
+      this.#transport.checkPeers?.(reload.options, listOtherMembers(this.status()))
+      this.applyConfig(reload.options, secrets, reload)
     })
     this.#reloading = reloaded.catch(() => {})
     return reloaded
@@ -336,6 +338,7 @@ export class NodeRuntime implements NodeHandle {
     this.#parts.onChange?.()
     this.#log.level = options.logLevel
     this.#transport.applyConfig(secrets.tls, secrets.natsLogin)
+    this.#transport.applyPeers?.(options)
     this.#authenticator?.applyConfig(secrets)
 
     // Accept the cluster's previous ids too. The id is derived from the cluster's secret, so a client that was idle
@@ -512,6 +515,10 @@ export class NodeRuntime implements NodeHandle {
     return members?.find((member) => member.id === id)?.name ?? id
   }
 }
+
+/** Returns the names of the other members that have not left, whether they are running or not. */
+const listOtherMembers = ({ members }: Status): string[] =>
+  members.filter(({ self, state }) => !self && state !== 'left').map(({ name }) => name)
 
 /** Returns the uptime and the resident memory of this process. */
 const processGauges = (): GaugeValues => {

@@ -15,7 +15,6 @@ import { readText } from '../../server/runtime/text-file.js'
 import { DemoBackend } from './demo-backend.js'
 import { addNodeFlags, configOption, createCommand, localServers, numberParser } from './flags.js'
 import { choosePlacements, fetchView, host, type Layout, planNodes, runNodes } from './local-nodes.js'
-import { computeMajority } from './status.js'
 import { ignoreClosedOutput, print, printMessage } from './terminal.js'
 
 interface ClusterFlags extends Layout {
@@ -41,7 +40,7 @@ const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'cari
 const formatHints = (
   urls: readonly string[],
   { auth, apiKey: key, example }: Partial<Options>,
-  joinCommand: string,
+  joinCommand: string | undefined,
 ): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const serverFlag = isDefault ? '' : ` --server ${urls.join(',')}`
@@ -52,8 +51,7 @@ const formatHints = (
     'Or run these commands in two other terminals, from this directory:',
     `  ${program} subscribe hello${serverFlag}`,
     `  ${program} publish hello hi${serverFlag}${tokenHint}`,
-    'Add a node:',
-    `  ${joinCommand}`,
+    ...(joinCommand ? ['Add a node:', `  ${joinCommand}`] : []),
   ].join('\n')
 }
 
@@ -152,11 +150,8 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
   const explicitOptions = readOptions(flags, process.env)
-  // Like a production cluster, three or more nodes have a quorum. On JetStream, the majority is that of NATS.
-  const hasQuorum = flags.nodes >= 3 && !explicitOptions.jetstream
   const shared = withKey({
     logLevel: 'warn',
-    ...(hasQuorum && { quorum: computeMajority(flags.nodes) }),
     ...Object.fromEntries(
       Object.entries(explicitOptions).filter(([name]) => !clusterOptions.includes(name as OptionName)),
     ),
@@ -180,7 +175,9 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     ...(shared.jetstream && { join: [] }),
     logLevel: 'info' as const,
   }
-  const joinCommand = prepareJoining({ ...joinerOptions, stateFile: '' }, `node-${placements.length + 1}`)
+  const mayGrow = placements.length > 1 || shared.jetstream
+  const joinerName = `node-${placements.length + 1}`
+  const joinCommand = mayGrow ? prepareJoining({ ...joinerOptions, stateFile: '' }, joinerName) : undefined
   await useKey(shared)
 
   // Start the nodes with `--trial`, which lets their example page stop nodes and request responses.
@@ -209,12 +206,7 @@ export const command = (): Command =>
   addNodeFlags(
     createCommand('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
       .description('Run a local cluster for development. Crashed nodes are restarted. Ctrl-C stops all nodes.')
-      .option(
-        '--nodes <number>',
-        'number of nodes; from 3, --quorum defaults to their majority',
-        numberParser(1, 15, true),
-        3,
-      )
+      .option('--nodes <number>', 'number of nodes', numberParser(1, 15, true), 3)
       .option('--port <number>', 'client port of the first node; 0 picks free ports', parsePort, 7400)
       .option('--peer-port <number>', 'peer port of the first node; 0 picks free ports', parsePort, 7500)
       .addOption(configOption),

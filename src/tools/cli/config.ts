@@ -2,8 +2,8 @@
 // them for production. It also generates the tables of docs/reference/configuration.md, so that the documentation
 // always matches the code. Secrets are never printed.
 import { statSync } from 'node:fs'
-import { isIP } from 'node:net'
 import { Argument, type Command } from 'commander'
+import { isClusterOfOne } from '../../server/cluster/mesh/minimum.js'
 import { limitsVariable } from '../../server/config/limits.js'
 import {
   defaults,
@@ -30,7 +30,6 @@ import { readTextSync } from '../../server/runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../../server/runtime/tls.js'
 import { addNodeFlags, choosePlaceholder, configOption, createCommand, formatValue } from './flags.js'
 import { toCommandError } from './start.js'
-import { computeMajority } from './status.js'
 import { CommandError, print, printMessage } from './terminal.js'
 
 const formatLine = (name: OptionName, value: unknown): string => `${toKebabCase(name)} = ${JSON.stringify(value)}`
@@ -143,32 +142,9 @@ const secretFiles = [
 const readableByOthers = 0o004
 const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & readableByOthers) !== 0
 
-/**
- * True if `--join` shows that the cluster has only two nodes, which cannot have a quorum and still survive a failure.
- * A host name alone does not show that, because it can stand for any number of nodes.
- */
-const joinsOnePeer = ({ join, advertise, peerListen }: Options): boolean => {
-  const others = join.filter((address) => address !== advertise && address !== peerListen)
-  const listsItself = others.length < join.length
-  const isIpAddress = isIP(parseAddress(others[0] ?? '')?.host ?? '') !== 0
-  return others.length === 1 && (listsItself || isIpAddress)
-}
-
-/** Yields a problem if a member of a cluster has no quorum, or one that is not a majority of the nodes in `--join`. */
-function* findQuorumProblems(options: Options): Generator<string> {
-  const { jetstream, join, observe, quorum } = options
-  const isClusterMember = jetstream === '' && observe.length === 0 && join.length > 0
-  if (!isClusterMember || joinsOnePeer(options)) return
-
-  const nodes = Math.max(3, new Set(join).size)
-  if (quorum >= computeMajority(nodes)) return
-  const problem = quorum === 1 ? 'the cluster has no quorum' : 'the quorum is not a majority'
-  yield `${problem}, so a network partition can lose messages silently: set --quorum ${computeMajority(nodes)} for ${nodes} nodes`
-}
-
 /** Checks the options for production use, and yields one text per problem, each with its remedy. */
 function* findProblems(options: Options): Generator<string> {
-  const { auth, listen, peerListen, adminListen, tlsCert, jetstream, join, observe, jwksUrl, jwtKeyFile } = options
+  const { auth, listen, peerListen, adminListen, tlsCert, jetstream, observe, jwksUrl, jwtKeyFile } = options
   if (auth === 'none')
     yield 'authentication is off, so anyone can publish and subscribe: use --auth jwt, or --auth trytond=URL for Tryton sessions'
   if (isPublicAddress(listen) && tlsCert === '')
@@ -180,9 +156,8 @@ function* findProblems(options: Options): Generator<string> {
   if (jetstream === '' && peerListen !== '' && !authenticatesPeers)
     yield 'any process on this machine can read and publish through the peer port, without a token: set --secret-file'
 
-  if (jetstream === '' && join.length + observe.length === 0)
+  if (jetstream === '' && observe.length === 0 && isClusterOfOne(options))
     yield 'a single node loses its messages when it stops: run three nodes, and list their peer addresses in --join'
-  yield* findQuorumProblems(options)
   if (jetstream === '' && observe.length === 0 && options.stateFile === '')
     yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
   if (jetstream !== '' && options.jetstreamReplicas < 3)

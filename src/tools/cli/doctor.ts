@@ -11,7 +11,7 @@ import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis
 import { parseJson } from '../../shared/parse-json.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { computeMajority, countMembers, formatClockWarning, formatMajorityWarning, hintAtLostQuorum } from './status.js'
+import { countMembers, formatClockWarning, formatQuorumWarning, hintAtLostQuorum, listUnlinked } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
@@ -141,7 +141,7 @@ const checkMember = (member: ReportedNode, response: ClusterResponse | undefined
   const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
   if (response && isHidden(response) && state === 'down') return [cutOff]
   if (!response || !isReport(response)) {
-    const remedy = `To remove it permanently, run: carillon remove ${name}`
+    const remedy = `If it has stopped for good, run: carillon remove ${name}`
     if (state === 'down') return [failure(`${name} is down. Check its log and restart it. ${remedy}`)]
     if (state === 'suspect')
       return [failure(`${name} is not responding. Check its process, host and network. ${remedy}`)]
@@ -152,7 +152,9 @@ const checkMember = (member: ReportedNode, response: ClusterResponse | undefined
 
   const { refusals = [], warnings = [], unready } = response
   const found = [
-    ...refusals.map(({ address, reason }) => failure(`${name} cannot connect to the peer at ${address}: ${reason}.`)),
+    ...listUnlinked(response).map(({ address, reason }) =>
+      failure(`${name} cannot connect to the peer at ${address}: ${reason}.`),
+    ),
     ...warnings.map((text) => failure(`${name}: ${text}.`)),
   ]
   if (found.length === 0 && state === 'down' && !response.observer) found.push(cutOff)
@@ -191,20 +193,7 @@ const checkQuorum = (reports: readonly DoctorReport[]): readonly DoctorFinding[]
       ),
     ]
   if (ready && active < known) return [failure(`Only ${active} of ${known} nodes are serving.`)]
-  return quorum > 1 && active === quorum ? [warning(`With ${active} nodes, one failure loses the quorum.`)] : []
-}
-
-/**
- * Warns if a cluster of three or more runs without `--quorum`. Two nodes cannot have one and still survive a failure,
- * and on JetStream the majority is that of NATS.
- */
-const checkQuorumIsSet = (report: DoctorReport): readonly DoctorFinding[] => {
-  const { observer, log, quorum } = report
-  const { known } = countMembers(report)
-  const isMeshMember = !observer && log?.kind !== 'jetstream'
-  if (!isMeshMember || quorum !== 1 || known < 3) return []
-  const risk = `The cluster has ${known} nodes but no quorum, so a network partition can lose messages silently.`
-  return [warning(`${risk} Set --quorum ${computeMajority(known)} on every node.`)]
+  return formatQuorumWarning(report).map(warning)
 }
 
 /** Warns about each host that runs so many members that the others could not serve without it. */
@@ -435,8 +424,6 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...checkQuorum(reports),
     ...checkNodes(reports, responses),
     ...reports.flatMap(checkLinks),
-    ...reports.flatMap(checkQuorumIsSet),
-    ...reports.flatMap(formatMajorityWarning).map(warning),
     ...checkMachines(reports),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),

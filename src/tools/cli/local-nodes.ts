@@ -1,6 +1,7 @@
 // Plans and starts nodes on this machine, for the commands `cluster`, `bench` and `verify`.
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { computeMaxMembers } from '../../core/cluster/quorum.js'
 import type { Status } from '../../core/status.js'
 import type { Options } from '../../server/config/options.js'
 import { asArguments, asVariables, clusterOptions, toVariableName } from '../../server/config/sources.js'
@@ -101,13 +102,17 @@ export const planNodes = (
 ): readonly NodePlan[] => {
   const env = { ...createEnvironment(nodeOptions, inherited), [localNodesVariable]: `${placements.length}` }
   const members = placements.filter(({ observes }) => !observes)
+  const { quorum, jetstream } = nodeOptions
+  if (quorum && !jetstream && members.length > computeMaxMembers(quorum))
+    throw new CommandError(2, `--quorum ${quorum} is too low for ${members.length} nodes: leave it out`)
+
   const directAddress = ({ peerPort }: LocalPlacement): string => `${host}:${peerPort}`
   const address = (placement: LocalPlacement): string =>
     getProxyPort ? `${host}:${getProxyPort(placement.name)}` : directAddress(placement)
   const listPeers = (placement: LocalPlacement): Partial<Options> => {
     const peerListen = directAddress(placement)
     if (placement.observes) return { peerListen, observe: members.map(directAddress) }
-    if (nodeOptions.jetstream) return {}
+    if (jetstream) return {}
     const join = members.filter((other) => other !== placement).map(address)
     return { peerListen, join, ...(getProxyPort && { advertise: address(placement) }) }
   }

@@ -231,7 +231,7 @@ export const command = (): Command =>
     .option('--ttl <seconds>', 'expire the message after this time', secondsParser(0.001, 31_536_000))
     .option('--key <text>', 'idempotency key; retries with the same key are deduplicated')
     .addOption(
-      new Option('--ack <when>', 'all: wait for replication to every node; local: do not wait')
+      new Option('--ack <when>', 'all or local; both wait for replication to every node')
         .choices(['all', 'local'])
         .default('all'),
     )

@@ -1,8 +1,10 @@
 // `carillon status`: requests `/cluster`, and prints the cluster's members, load and health as a table or as JSON. The
 // command changes nothing. If a node is not ready, it prints the same reason as `/readyz`.
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { NodeInfo } from '../../core/peer-messages.js'
+import type { DialRefusal } from '../../core/step.js'
 import type { CarillonError } from '../../sdk/client/index.js'
 import { duration, formatCount, whole } from '../../server/admin/page/format.js'
 import type { NodeStatus } from '../../server/node/node.js'
@@ -101,14 +103,6 @@ export const formatClockWarning = ({ name, clock_ahead_seconds: ahead }: NodeSta
   return [`The clock of ${name} is ${Math.abs(ahead)} s ${direction}. Sync it with NTP.`]
 }
 
-export const computeMajority = (nodes: number): number => Math.floor(nodes / 2) + 1
-
-/** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
-export const formatMajorityWarning = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
-  quorum > 1 && 2 * quorum <= members.length
-    ? [`--quorum ${quorum} is not a majority of ${members.length} nodes. Raise it to prevent split brain.`]
-    : []
-
 /** Returns one line for each other node that is still catching up, which says how far behind that node is. */
 const formatCatchUp = ({ members, observers = [], id: self }: NodeStatus): readonly string[] =>
   [...members.filter(({ state }) => state === 'alive' || state === 'partitioned'), ...observers].flatMap(
@@ -123,6 +117,22 @@ export const countMembers = ({ members }: NodeStatus): { readonly known: number;
   return { known: known.length, active: known.filter((member) => member.in_view && !hasFailed(member)).length }
 }
 
+/** Warns if the cluster serves, but has no node to spare. */
+export const formatQuorumWarning = (status: NodeStatus): readonly string[] => {
+  const { known, active } = countMembers(status)
+  const { ready, quorum = 1 } = status
+  if (!ready || quorum === 1 || active < known || active > quorum) return []
+  if (known === 2) return ['The two nodes need each other. With a third, the cluster would survive a failure.']
+  return [`With ${active} nodes, one failure loses the quorum.`]
+}
+
+/** Returns the addresses at which a node has no link, each once. */
+export const listUnlinked = ({ refusals = [], unreached = [] }: NodeStatus): readonly DialRefusal[] => {
+  const isListed = ({ address, reason }: DialRefusal): boolean =>
+    unreached.some((other) => other.address.split(' ')[0] === address && other.reason === reason)
+  return [...refusals.filter((refusal) => !isListed(refusal)), ...unreached]
+}
+
 /** Describes the responding node: for a member the cluster's size (`2 of 3 nodes`), for an observer whom it follows. */
 const describeRole = (status: NodeStatus): string => {
   const { observer } = status
@@ -135,13 +145,14 @@ const describeRole = (status: NodeStatus): string => {
 export const formatStatus = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
   const readiness = unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`
+  const unlinked = listUnlinked(status).filter(({ address, reason }) => !readiness.includes(`${address}: ${reason}`))
   const summary = [
     `${bold(name)} at ${server} is ${readiness}`,
     ...(skew ? [skew] : []),
-    ...(status.refusals ?? []).map(({ address, reason }) => `Cannot connect to the peer at ${address}: ${reason}`),
+    ...unlinked.map(({ address, reason }) => `Cannot connect to the peer at ${address}: ${reason}`),
     ...formatCatchUp(status),
     ...formatClockWarning(status),
-    ...formatMajorityWarning(status),
+    ...formatQuorumWarning(status),
     ...(status.warnings ?? []),
     ...(status.secret_fingerprint ? [`Cluster secret fingerprint: ${status.secret_fingerprint}`] : []),
   ]

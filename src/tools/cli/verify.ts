@@ -64,7 +64,7 @@ interface NodeCounts {
  * Plans the nodes under test on free ports. If links are to be cut, the members connect to each other through proxies.
  */
 export const planOwnNodes = async (
-  { members, observers, areCut, quorum = 1, jetstream }: NodeCounts,
+  { members, observers, areCut, quorum = 0, jetstream }: NodeCounts,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const placements = await choosePlacements({ nodes: members, observers })
@@ -151,6 +151,7 @@ export interface VerifyFlags
   readonly server?: readonly string[]
   readonly nodes: number
   readonly observers?: number
+  readonly quorum?: number
   readonly jetstream?: string
   /** The duration of the run in seconds. */
   readonly duration: number
@@ -183,7 +184,7 @@ const chooseNodes = async (
   token: string | undefined,
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
-  const { server, nodes, observers = 0, faults, tenant, quorum = 1, jetstream } = flags
+  const { server, nodes, observers = 0, faults, tenant, quorum = 0, jetstream } = flags
   if (!server && quorum > nodes) throw new CommandError(2, '--quorum must not exceed --nodes')
   if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut requires at least 2 nodes')
   const areCut = faults.includes('cut')
@@ -213,7 +214,9 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
     const nodes = await chooseNodes(flags, token, program)
     printMessage(`carillon: verifying with seed ${seed}`)
     const onProgress = (progress: RunProgress): void => line.update(formatProgress(progress))
-    return await verifyNodes({ ...flags, nodes, token, seed, signal, durationMs: flags.duration * 1000, onProgress })
+    const isOnJetStream = flags.jetstream !== undefined
+    const durationMs = flags.duration * 1000
+    return await verifyNodes({ ...flags, nodes, isOnJetStream, token, seed, signal, durationMs, onProgress })
   } catch (error) {
     throw toCommandError(error)
   } finally {
@@ -268,7 +271,7 @@ export const command = (): Command =>
     .description('Test the delivery guarantees under load and faults. Exits with 1 if a guarantee is violated.')
     .addOption(tenantOption)
     .option('--nodes <number>', 'nodes to start', numberParser(1, 15, true), 3)
-    .option('--quorum <number>', 'passed to the nodes; a majority makes the checks stricter', numberParser(1, 15, true))
+    .option('--quorum <number>', 'passed to the nodes', numberParser(2, 15, true))
     .option('--observers <number>', 'observers to start', numberParser(0, 15, true), 0)
     .addOption(
       new Option('--server <url,…>', 'test a running cluster instead; list the URLs of all its nodes')

@@ -33,8 +33,7 @@ export interface VerifyOptions extends Omit<LoadOptions, 'context' | 'random'> {
   readonly channels: number
   /** Faults to inject. Only possible for nodes that this run started. */
   readonly faults: readonly FaultKind[]
-  /** The value of `--quorum` with which the nodes run. */
-  readonly quorum?: number
+  readonly isOnJetStream?: boolean
   /** The path of a file to which the test writes its event log (every publish, delivery and fault). */
   readonly history?: string
   /** Interrupts the run. The result then covers only the events before the interruption. */
@@ -121,9 +120,10 @@ class Verification {
     this.#load = new RunClients({ ...options, context: this.#context, random: this.#random })
   }
 
-  /** True if `--quorum` is more than half of the members, so that only one side of a partition can keep working. */
+  /** True if the nodes need a majority of them to serve. One address of a running cluster may stand for several. */
   get #hasMajority(): boolean {
-    return 2 * (this.options.quorum ?? 0) > this.#context.members.length
+    const isSingleNode = 'plans' in this.options.nodes && this.#context.members.length === 1
+    return !isSingleNode && !this.options.isOnJetStream
   }
 
   /** Starts the nodes, runs the load and the faults, stops everything again, and checks the recorded history. */

@@ -71,7 +71,7 @@ test('all transports read messages of all sizes, however the bytes are split', a
 })
 
 test('all transports continue at another node, without a loss', async (t) => {
-  const [first, second] = await startNodes(t, 2)
+  const [first, second] = await startNodes(t, 3)
   if (!first || !second) throw new Error('there are two nodes')
   const { faults, received, subscribers } = await subscribeAll(t, [first.url, second.url])
   await publish(second.url, 1)

@@ -73,7 +73,7 @@ const leave = async (nodes: readonly NodeRuntime[], url: string): Promise<void> 
 test('a browser fails over to the next node on every transport', async (t) => {
   const folder = fromRoot('dist/client')
   for (const transport of ['poll', 'sse', 'ws'] as const) {
-    const nodes = await startNodes(t, 2, { corsOrigin: ['*'] })
+    const nodes = await startNodes(t, 3, { corsOrigin: ['*'] })
     const servers = nodes.map(({ url }) => url)
     const tab = await openPage(t, browser)
     await tab.goto(await serve(t, folder, () => page(servers, transport)))
@@ -93,13 +93,14 @@ test('a browser fails over to the next node on every transport', async (t) => {
     await bus.publish('a', { n: 'after' })
     const world = await shows('after')
     t.strictSame(world.seen, ['from the page', 'before', 'after'], transport)
-    t.match(world.statuses.at(-1), { type: 'connected', server: servers.find((url) => url !== first) })
+    t.match(world.statuses.at(-1), { type: 'connected' })
+    t.not(world.statuses.at(-1)?.server, first)
     discard(tab)
   }
 })
 
 test('a browser with a token fails over to the next node on a WebSocket', async (t) => {
-  const nodes = await startNodes(t, 2, { corsOrigin: ['*'], auth: 'jwt', jwtSecret })
+  const nodes = await startNodes(t, 3, { corsOrigin: ['*'], auth: 'jwt', jwtSecret })
   const servers = nodes.map(({ url }) => url)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const tab = await openPage(t, browser)

@@ -4,7 +4,7 @@ import { connect } from '../../../src/sdk/client/index.js'
 import { mint, secret as signing } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { TestProcess } from '../../support/node-processes.js'
-import { namesInView, publish, secret, startNode, startNodes } from '../../support/test-nodes.js'
+import { joinList, namesInView, publish, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, View } from './view.js'
 
@@ -13,9 +13,9 @@ const browser = await launch(tap)
 
 /** One node in a separate process, which can be killed, and two in this one. */
 const three = async (t: Test): Promise<{ node: TestProcess; other: string }> => {
-  const others = [await startNode(t, { name: 'node-2', secret })]
-  const join = others[0]?.address ?? ''
-  others.push(await startNode(t, { name: 'node-3', secret, join: [join] }))
+  const second = await startNode(t, { name: 'node-2', secret })
+  const join = second.address
+  const others = [second, await startNode(t, { name: 'node-3', secret, join: joinList(second) })]
   const [port, peerPort] = [await freePort(), await freePort()]
   const addresses = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`, '--join', join]
   const node = new TestProcess({
@@ -75,7 +75,7 @@ test('the status page follows a channel, and continues when the node that served
 
 test('pages of members and of observers show observers as ready', async (t) => {
   const first = await startNode(t, { name: 'node-1', secret })
-  const second = await startNode(t, { name: 'node-2', secret, join: [first.address] })
+  const second = await startNode(t, { name: 'node-2', secret, join: joinList(first) })
   const observer = await startNode(t, { name: 'web-1', secret, observe: [second.address] })
   const other = await startNode(t, { name: 'web-2', secret, observe: [second.address] })
   await until('the observers are ready', () => observer.ready && other.ready)
@@ -299,7 +299,7 @@ test('an open status page finds nodes that join later', async (t) => {
   const port = new URL(founder.url).port
   const view = await View.open(browser, `http://localhost:${port}`)
   await view.shows('#sentence', /The node is ready/)
-  await startNode(t, { name: 'node-2', secret, join: [founder.address] })
+  await startNode(t, { name: 'node-2', secret, join: joinList(founder) })
   await view.shows('#sentence', /^All 2 nodes are ready\.$/)
   t.strictSame(view.errors, [])
   view.close()

@@ -28,7 +28,6 @@ interface Plan {
   /** The node options that decide when messages expire. */
   readonly ages: Partial<Pick<Options, 'retentionSeconds' | 'channelRetention' | 'presenceTimeout'>>
   readonly tokenSeconds: number
-  readonly quorum: number
 }
 
 const [jwtSecret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
@@ -145,13 +144,13 @@ class Guest {
   }
 }
 
-export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }: Plan): Promise<void> => {
+export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds }: Plan): Promise<void> => {
   const placements = await choosePlacements({ nodes: 3 })
   const network = new ProxyNetwork(placements)
   await network.open()
   const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
   const retention = { ...ages, retentionCount: 100_000, heartbeatInterval: 2 }
-  const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], quorum, ...access, ...retention } as const
+  const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], ...access, ...retention } as const
   const env = { ...process.env, ...limitsEnv({ ...production.pauseDetection, ...production.loadShedding }) }
   const plans = planNodes(placements, options, { env, getProxyPort: (name) => network.getPort(name) })
   const namingNodes = (text: string) =>
@@ -183,7 +182,6 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }
     token: apiKey,
     seed: `${seed}`,
     faults: faultKinds,
-    quorum,
     signal: new AbortController().signal,
   }
   const own = await verify({ nodes: { plans, network }, ...load, ...run, guests: { start, end } })

@@ -5,5 +5,4 @@ import { verifySdk } from './verify-sdk.js'
 // lets messages expire.
 const ages = { presenceTimeout: 20 }
 
-test('centrifuge-js passes a short verify with all faults', (t) =>
-  verifySdk(t, { seconds: 25, ages, tokenSeconds: 8, quorum: 1 }))
+test('centrifuge-js passes a short verify with all faults', (t) => verifySdk(t, { seconds: 25, ages, tokenSeconds: 8 }))

@@ -55,7 +55,7 @@ test('third-party clients receive and publish each message once while a node res
   wanted.forEach(requireProgram)
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const cluster = await ProcessCluster.launch(2, ['--heartbeat-interval', '1'])
+  const cluster = await ProcessCluster.launch(3, ['--heartbeat-interval', '1'])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

@@ -177,7 +177,7 @@ export const backendFeatures: Readonly<Record<string, (t: Test, backend: Backend
 
   'webhooks report the subscribers of all nodes, and another node takes over from the sender': async (t, backend) => {
     const endpoint = await startEndpoint(t)
-    const nodes = await backend.startNodes(t, 2, { ...endpoint.options, ...quickOccupancy })
+    const nodes = await backend.startNodes(t, 3, { ...endpoint.options, ...quickOccupancy })
     const isSender = (node: NodeRuntime) => node.status().gauges['webhook_sender'] === 1
     const [sender, other] = nodes.toSorted((a, b) => (a.id < b.id ? -1 : 1)) as Pair
     const subscribe = ({ url }: NodeRuntime, tenant: string, channel: string) => {

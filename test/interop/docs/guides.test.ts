@@ -30,9 +30,11 @@ const subscriber = `${blockWith('docs/guides/writing-a-client.md', 'runConnectio
 test('the example subscriber', async (t) => {
   const folder = projectWith(t, { 'main.js': subscriber, 'jwt-secret': secret })
   const flags = ['--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwt-secret'), '--jwt-leeway', '0']
-  const cluster = await ProcessCluster.launch(3, flags)
+  // A majority remains when both nodes of the subscriber crash.
+  const cluster = await ProcessCluster.launch(5, flags)
   t.teardown(() => cluster.stop())
-  const [other, ...used] = cluster.nodes
+  const [other] = cluster.nodes
+  const used = cluster.nodes.slice(-2)
   const servers = used.map(({ url }) => url.replace('http', 'ws'))
   const token = await signToken({ sub: 'backend', publish: '*' }, secret)
   const bus = connect({ servers: [other?.url ?? ''], token, discover: false })

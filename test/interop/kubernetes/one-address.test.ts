@@ -76,8 +76,8 @@ test('the tools see the whole cluster through one address', async (t) => {
 
   await second.kill()
   t.match(await runUntil('doctor', /^error +No quorum: node-1 has 1 of the 2 nodes/), { code: 1 })
-  t.match(await runUntil('status', /^.* is not ready: .*--quorum/), { code: 3 })
-  await view.shows('#sentence', /not ready: .*--quorum/)
+  t.match(await runUntil('status', /^.* is not ready: .*1 of the 2 members/), { code: 3 })
+  await view.shows('#sentence', /not ready: .*1 of the 2 members/)
 
   await first.kill()
   const refusing = await openService(t, () => [])

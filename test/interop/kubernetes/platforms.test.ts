@@ -14,12 +14,12 @@ await runShell(home, findCommands('openssl rand'))
 test('pods with IPv6 addresses form a cluster, and the probes reveal nothing but health', async (t) => {
   const set = render({ ipv6: true, config: { workers: 1 } })['StatefulSet/carillon']
   const first = new Pod(t, set, 'carillon-0')
-  await until('it lacks a quorum', async () => /quorum/.test((await first.status()).unready ?? ''))
+  await until('it lacks a quorum', async () => /members that it needs/.test((await first.status()).unready ?? ''))
   t.ok(await first.passes('startupProbe'))
   t.ok(await first.passes('livenessProbe'))
   t.notOk(await first.passes('readinessProbe'))
   const { origin } = new URL(first.urlOf('readinessProbe'))
-  t.notMatch((await ask(origin, 'GET', '/readyz')).text, /quorum/)
+  t.notMatch((await ask(origin, 'GET', '/readyz')).text, /members/)
   for (const path of ['/', '/cluster', '/cluster/nodes', '/metrics', '/clients', '/carillon.js', '/main/bus/sse'])
     t.equal((await ask(origin, 'GET', path)).status, 404, path)
 

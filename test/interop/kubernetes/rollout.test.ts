@@ -73,7 +73,7 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
   }
   const roll = async (): Promise<void> => {
     try {
-      for (const count of [5, 3]) await scale(count)
+      for (const count of [4, 5, 3]) await scale(count)
     } finally {
       isRolling = false
     }

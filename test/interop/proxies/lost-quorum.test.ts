@@ -31,9 +31,13 @@ test('the doctor, status and the status page report a lost quorum behind each pr
     const doctor = await runTool('doctor')
     t.match(doctor, { code: 1, stdout: /^error +No quorum: node-3 has 1 of the 2 nodes/ }, proxy)
     t.notMatch(doctor.stdout, /buffers SSE|A request/, proxy)
-    t.match(await runTool(...patientStatus), { code: 3, stdout: /^node-3 .* is not ready: .*--quorum/ }, proxy)
+    t.match(
+      await runTool(...patientStatus),
+      { code: 3, stdout: /^node-3 .* is not ready: .*1 of the 2 members/ },
+      proxy,
+    )
     const view = await View.open(browser, url, { extraHTTPHeaders: { authorization: `Bearer ${token}` } })
-    await view.shows('#sentence', /not ready: .*--quorum/)
+    await view.shows('#sentence', /not ready: .*1 of the 2 members/)
     view.close()
   }
 })

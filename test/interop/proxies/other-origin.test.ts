@@ -49,8 +49,8 @@ const createPage = (urls: ReadonlyMap<string, string>, node: string): string => 
 test('an EventSource of another origin resumes after no node was reachable', async (t) => {
   const port = await freePort()
   const origin = `http://${host}:${port}`
-  // The pages can reach only the first node. The second one keeps the messages meanwhile.
-  const cluster = await ProcessCluster.launch(2, ['--cors-origin', origin, '--balance', 'off'])
+  // The pages can reach only the first node. The others keep the messages meanwhile.
+  const cluster = await ProcessCluster.launch(3, ['--cors-origin', origin, '--balance', 'off'])
   const [node, keeper] = cluster.nodes as [TestProcess, TestProcess]
   const bus = connect({ servers: [keeper.url], discover: false })
   t.teardown(async () => {

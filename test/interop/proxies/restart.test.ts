@@ -71,6 +71,9 @@ const restart = async (node: TestProcess): Promise<void> => {
   node.start()
 }
 
+/** No node serves during this fault, so requests fail. Clients must still get each message once. */
+const lostMajority = 'a second node stops while the first one starts'
+
 const faults: { readonly [name: string]: (cluster: ProcessCluster) => Promise<void> } = {
   'a rolling restart': async (cluster) => {
     for (const node of cluster.nodes) {
@@ -78,7 +81,7 @@ const faults: { readonly [name: string]: (cluster: ProcessCluster) => Promise<vo
       await cluster.joined()
     }
   },
-  'a second node stops while the first one starts': async (cluster) => {
+  [lostMajority]: async (cluster) => {
     for (const node of cluster.nodes.slice(0, 2)) await restart(node)
     await cluster.joined()
   },
@@ -98,8 +101,9 @@ for (const proxy of proxies) {
     })
     // Caddy passes on the 503 of a node that stops or starts, as docs/operations/load-balancing.md says. The client
     // then polls again.
-    const isExcused = (error: string): boolean => proxy === 'caddy' && /^Error: 503 \{"error"/.test(error)
+    const isPassedOn = (error: string): boolean => proxy === 'caddy' && /^Error: 503 \{"error"/.test(error)
     for (const [channel, fault] of Object.entries(faults)) {
+      const isExcused = channel === lostMajority ? (error: string) => /^Error: 50[23] /.test(error) : isPassedOn
       await t.test(channel, async (t) => {
         const groups = await groupsBehind(t, proxy, cluster, channel)
         const published = await publishDuring({ cluster, groups, channel, fault, isExcused })

@@ -148,6 +148,8 @@ test('resumable streams in Python', async (t) => {
       await write()
       await node.kill()
       await write()
+      node.start()
+      await cluster.joined()
     }
     await javascript.close()
     await Promise.all([...writers, ...readers].map((script) => script.end()))

@@ -102,9 +102,12 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
 test('an embedded node does not inherit the span in which it was created', async (t) => {
   const { seen, listener, leaks } = watchListeners()
   const authenticate = () => listener('authenticate')()
-  const node = await inRequest(() => embed(t, { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', authenticate }))
+  const node = await inRequest(() =>
+    embed(t, { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', quorum: 2, authenticate }),
+  )
   node.on('peerJoined', listener('peerJoined'))
   await embed(t, { peerListen: '127.0.0.1:0', join: [node.address] })
+  await node.whenReady()
   await (await fetch(`${node.url}/main/bus/poll`, { method: 'POST', body: '{}' })).text()
   await until('all listeners are called', () => seen.size === 2)
   t.strictSame(leaks(), [])

@@ -78,8 +78,13 @@ for (const [name, args] of Object.entries(commands))
     const publishMany = async (publisher: number): Promise<string[]> => {
       const ids: string[] = []
       for (let i = 0; i < 60; i++) {
-        // Two of the three nodes crash, so most subscriptions have to move.
-        if (publisher === 0 && i > 0 && i % 20 === 0) await cluster.nodes[i / 20]?.kill()
+        // Two of the three nodes crash, one at a time, so most subscriptions have to move.
+        if (publisher === 0 && i === 20) await cluster.nodes[1]?.kill()
+        if (publisher === 0 && i === 40) {
+          cluster.nodes[1]?.start()
+          await cluster.joined()
+          await cluster.nodes[2]?.kill()
+        }
         ids.push(await (await expectStatus(fetch(`${findUrl()}/${publisher}-${i}`))).text())
       }
       return ids

@@ -50,7 +50,7 @@ export class SimulatedNode implements ClusterTransport {
   }
 
   async boot(): Promise<void> {
-    const { subject, quorum, maxLifetimeSeconds } = this.cluster
+    const { subject, maxLifetimeSeconds } = this.cluster
     const resolved = subject.resolveOptions({
       name: this.name,
       logLevel: 'silent',
@@ -60,7 +60,6 @@ export class SimulatedNode implements ClusterTransport {
       apiKey,
       jwtLeeway: 1,
       maxTokenLifetime: maxLifetimeSeconds,
-      quorum,
     })
     const options = { ...resolved, listen: '', peerListen: '' }
     const createTransport = (parts: ClusterTransportOptions): ClusterTransport => {
@@ -83,10 +82,10 @@ export class SimulatedNode implements ClusterTransport {
   }
 
   createEngine(options: Parameters<ClusterTransport['createEngine']>[0]) {
-    const { subject, prng } = this.cluster
+    const { subject, prng, quorum } = this.cluster
     const Log = this.name === observerName ? subject.ObserverLog : subject.MeshLog
     const now = { ms: performance.now(), wall: Date.now() }
-    return new subject.Engine({ options, random: () => prng.next(), now, Log })
+    return new subject.Engine({ options: { ...options, quorum }, random: () => prng.next(), now, Log })
   }
 
   start(): void {

@@ -35,17 +35,11 @@ export const clusterMutants: Mutants = {
     edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive', '']],
     caughtBy: ['clocksback', 4, 'stuck'],
   },
-  /** R11: `--dead-node-timeout` also ends for a node that is known only from the roster. */
-  forgottenFromRoster: {
-    file: 'core/cluster/failure-detector.ts',
-    edits: [[' || this.silentMs(id, nowMs) >= this.options.deadNodeTimeoutMs', '']],
-    caughtBy: 'forgetAcrossRestarts',
-  },
-  /** R11: a restarted node continues the count of `--dead-node-timeout`. */
-  silenceInRoster: {
-    file: 'core/cluster/failure-detector.ts',
-    edits: [['this.#silentSinceMs.set(id, nowMs - silentMs)', 'this.#silentSinceMs.set(id, nowMs)']],
-    caughtBy: 'forgetAcrossRestarts',
+  /** R10: no timeout takes a node off the roster. */
+  noTimeoutInRoster: {
+    file: 'core/mesh/view-change.ts',
+    edits: [['hasDeparted: (id) => detector.hasDeparted(id)', 'hasDeparted: (id) => detector.isDead(id, this.#nowMs)']],
+    caughtBy: 'timeoutGivesNoMajority',
   },
 
   /** R8: a node that copies learns of the floors of removed channels. */
@@ -58,32 +52,50 @@ export const clusterMutants: Mutants = {
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {
     file: 'core/cluster/quorum.ts',
-    edits: [['const isSafe = overlapsEarlierQuorums || isHandedOver', 'const isSafe = true']],
+    edits: [['const hasLatestMessages = isHandedOver ||', 'const hasLatestMessages = true ||']],
     caughtBy: ['majorityrestarts', 7, 'stale read'],
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
   awaitAbsent: {
     file: 'core/cluster/quorum.ts',
-    edits: [['isSafe || isComplete ? [] : absent', '[]']],
+    edits: [['isMajority && hasLatestMessages ?', 'isMajority ?']],
     caughtBy: 'restartedNodeWaits',
   },
   /** R11: clusters that were founded separately report a gap when they meet. */
   foreignRoster: {
     file: 'core/cluster/quorum.ts',
-    edits: [['|| voters.some((voter) => isForeignTo(bestRoster, voter))', '']],
+    edits: [[' || isForeignTo(main, voter)', '']],
     caughtBy: 'equalFoundersMeet',
   },
   /** R11: a node that leaves gracefully hands its vote over, so a planned restart needs no third node. */
   handOver: {
     file: 'core/cluster/quorum.ts',
-    edits: [['overlapsEarlierQuorums || isHandedOver', 'overlapsEarlierQuorums']],
+    edits: [['isHandedOver || electorates', 'electorates']],
     caughtBy: 'plannedRestartWhileOneIsDown',
   },
   /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
   smallCluster: {
     file: 'core/cluster/quorum.ts',
-    edits: [['votes + quorum > nodesByName.size && keepsSize', 'false']],
+    edits: [['votes === others && isHalfEnough', 'false']],
     caughtBy: 'evenClustersRecover',
+  },
+  /** R10: a view needs a majority of the previous members. */
+  majorityOfRoster: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['isMajority && hasLatestMessages ?', 'hasLatestMessages ?']],
+    caughtBy: 'viewsKeepConfirmedMessages',
+  },
+  /** R10: until a view is known to be installed, a quorum also counts without its new nodes. */
+  jointQuorum: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['[previous, previous.filter(({ isNew }) => !isNew)]', '[previous]']],
+    caughtBy: 'partitionWhileGrowing',
+  },
+  /** R12: a cluster has at most twice the lowest minimum of its members. */
+  clusterSize: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['findLowestMinimum([...admitted, newcomer])', 'newcomer.minimum']],
+    caughtBy: 'fifthNodeWaits',
   },
 
   /** A read waits for the messages that were acknowledged before it. */

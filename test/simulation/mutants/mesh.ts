@@ -395,7 +395,7 @@ export const meshMutants: Mutants = {
   /** R2: a publish succeeds once all members hold the message. */
   ackAll: {
     file: 'core/mesh/own-log.ts',
-    edits: [["ack === 'local' && this.mesh.options.quorum === 1", 'true']],
+    edits: [["ack === 'local' && this.mesh.minimum === 1", 'true']],
     caughtBy: ['crashes', 1, 'log order'],
   },
   /** A batch is delivered once all members hold all of it. */
@@ -531,7 +531,7 @@ export const meshMutants: Mutants = {
   /** A node that reaches too few members is not ready. */
   minorityUnready: {
     file: 'core/mesh/readiness.ts',
-    edits: [['viewChange.tooFew ?? length', 'length']],
+    edits: [['viewChange.tooFew === undefined && length', 'length']],
     caughtBy: 'memberIsCutOff',
   },
 
@@ -604,8 +604,8 @@ export const meshMutants: Mutants = {
   /** No view has fewer members than `quorum`. */
   majorityViews: {
     file: 'core/mesh/view-change.ts',
-    edits: [['members.length < mesh.options.quorum', 'false']],
-    caughtBy: ['majority', 11, 'quorum'],
+    edits: [['members.length < mesh.minimum', 'false']],
+    caughtBy: ['majority', 46, 'quorum'],
   },
   /** The cursors of a dead cluster get a gap, even if a joining node brings an incomplete copy of its messages. */
   gapAfterOrphans: {
@@ -628,7 +628,7 @@ export const meshMutants: Mutants = {
   /** R11: joining nodes form no view among themselves, which would count as another cluster. */
   noViewOfJoiners: {
     file: 'core/mesh/view-change.ts',
-    edits: [['options.quorum > 1 && !isCaughtUp', 'false && !isCaughtUp']],
+    edits: [['minimum > 1 && !isCaughtUp', 'false && !isCaughtUp']],
     caughtBy: 'startTogether',
   },
   /** R11: a frozen node may propose the first view of a cluster. */
@@ -637,11 +637,53 @@ export const meshMutants: Mutants = {
     edits: [[' && !readiness.mayBootstrap', '']],
     caughtBy: 'frozenNodeFounds',
   },
-  /** R11: while the quorums of the nodes differ, a view needs a majority of all nodes. */
-  resizeMajority: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['isResizing: new Set(quorums).size > 1', 'isResizing: false']],
-    caughtBy: 'partitionWhileGrowing',
+  /** The lease for revocations needs the same quorum as a view. */
+  leaseQuorum: {
+    file: 'core/mesh/quorum-lease.ts',
+    edits: [['[viewChange.quorum - 2]', '[this.mesh.minimum - 2]']],
+    caughtBy: 'leaseNeedsMajority',
+  },
+  /** R13: a member is left out after its second stall. */
+  repeatedStalls: {
+    file: 'core/mesh/stalls.ts',
+    edits: [['isBlamed: isRepeat', 'isBlamed: false']],
+    caughtBy: 'pausingMemberIsLeftOut',
+  },
+  /** R13: a node that is left out stays out for as long as it keeps pausing. */
+  probation: {
+    file: 'core/mesh/stalls.ts',
+    edits: [[' || history?.isBlamed)', ')']],
+    caughtBy: 'pausingMemberIsLeftOut',
+  },
+  /** R13: a stall is forgotten after a minute. */
+  stallWindow: {
+    file: 'core/mesh/stalls.ts',
+    edits: [['calmMs >= stallLimits.windowMs', 'false']],
+    caughtBy: 'rarePausesExcludeNobody',
+  },
+  /** R13: a pause counts only if a record waits for it. */
+  stallsOnly: {
+    file: 'core/mesh/stalls.ts',
+    edits: [['late.includes(peer.id)', 'true']],
+    caughtBy: 'harmlessPausesExcludeNobody',
+  },
+  /** R13: a node is left out only while a quorum of the members blames it. */
+  blameNeedsQuorum: {
+    file: 'core/mesh/stalls.ts',
+    edits: [['length >= quorum', 'length >= 1']],
+    caughtBy: 'pausingMemberIsNeeded',
+  },
+  /** R13: a member that a quorum blames has no say. */
+  blamedHaveNoSay: {
+    file: 'core/mesh/stalls.ts',
+    edits: [['!suspects.includes(id)', 'true']],
+    caughtBy: 'flakyNodesKeepTheirQuorum',
+  },
+  /** R13: a node that was paused itself blames nobody. */
+  pausedBlamesNobody: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [['this.stalls.clear()', '']],
+    caughtBy: 'pausingNodesKeepEachOther',
   },
   /** R10: a node that has lost the majority is ready again only in a new view. */
   readyInNewView: {
@@ -654,7 +696,7 @@ export const meshMutants: Mutants = {
     file: 'core/mesh/view-change.ts',
     edits: [
       ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
-      ['excludedUntilMs && this.tooFew === undefined', 'excludedUntilMs'],
+      ['isExcluded(this.#nowMs) && this.tooFew === undefined', 'isExcluded(this.#nowMs)'],
       ['wasAway && !differs ? 0 : ', ''],
     ],
     caughtBy: ['majority', 10754, 'stuck'],

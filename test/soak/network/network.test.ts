@@ -33,12 +33,12 @@ const verdictOf = async (run: NetworkRun): Promise<Verdict> => {
 
 const runs = [
   { nodes: 3, losesPower: false, clockMinutes: 2 },
-  { nodes: 3, losesPower: true, clockMinutes: 0, quorum: 2 },
+  { nodes: 3, losesPower: true, clockMinutes: 0, hasObservers: true },
   { nodes: 5, losesPower: true, clockMinutes: 2 },
 ]
 
 for (const each of chooseCases(runs)) {
-  test(`${each.nodes} members with a quorum of ${each.quorum ?? 1} survive all faults`, async (t) => {
+  test(`${each.nodes} members${each.hasObservers ? ' with observers' : ''} survive all faults`, async (t) => {
     const dir = t.testdir()
     const verdict = await verdictOf({
       ...each,

@@ -18,7 +18,7 @@ export interface NetworkRun {
   readonly program: string
   readonly nodes: number
   /** With it, there are two observers, and the first member and the first observer have two workers each. */
-  readonly quorum?: number
+  readonly hasObservers?: boolean
   readonly seed: string
   readonly seconds: number
   /** Killed nodes leave their peers without a reset. */
@@ -29,9 +29,9 @@ export interface NetworkRun {
 }
 
 const run: NetworkRun = JSON.parse(process.argv[2] ?? '')
-const { quorum = 1 } = run
+const { hasObservers } = run
 const members = Array.from({ length: run.nodes }, (_, i) => `node-${i + 1}`)
-const names = [...members, ...(quorum > 1 ? ['observer-1', 'observer-2'] : [])]
+const names = [...members, ...(hasObservers ? ['observer-1', 'observer-2'] : [])]
 const network = new HostNetwork(names, run.losesPower)
 const random = new Prng(`${run.seed} clocks`)
 const clocks = mkdtempSync(join(tmpdir(), 'clocks-'))
@@ -51,7 +51,6 @@ const options = {
   retentionBytes: 2 ** 32,
   drainTimeout: 3,
   trackChannels: ['verify-*:*'],
-  quorum,
 } as const
 
 const planOf = (name: string): NodePlan & VerifiedNode => {
@@ -65,7 +64,7 @@ const planOf = (name: string): NodePlan & VerifiedNode => {
     listen: `${address}:7400`,
     adminListen: `${address}:7401`,
     peerListen: `${address}:7500`,
-    workers: quorum > 1 && name.endsWith('-1') ? 2 : 0,
+    workers: hasObservers && name.endsWith('-1') ? 2 : 0,
     ...(observes ? { observe: seeds } : { join: seeds }),
   }
   const program = [process.execPath, '--import', preload, run.program, 'start', '--tethered']
@@ -109,9 +108,8 @@ const verdict = await verify({
   tenant: 'main',
   seed: run.seed,
   faults: faultKinds,
-  quorum,
   durationMs: run.seconds * 1000,
-  rate: quorum > 1 ? 100 : 300,
+  rate: hasObservers ? 100 : 300,
   channels: 12,
   subscribers: 8,
   publishers: 6,

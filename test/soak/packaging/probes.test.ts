@@ -9,7 +9,7 @@ import { compare } from '../../support/compare.js'
 import { readText } from '../../support/paths.js'
 
 await runShell(home, findCommands('openssl rand'))
-const set = render({ replicaCount: 1, config: { join: null } })['StatefulSet/carillon']
+const set = render({ replicaCount: 1 })['StatefulSet/carillon']
 const [container] = set.spec.template.spec.containers
 const probes = ['livenessProbe', 'readinessProbe']
 

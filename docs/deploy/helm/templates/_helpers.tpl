@@ -94,7 +94,9 @@ peer-ca: /etc/carillon-tls/ca.crt
 {{- if eq .component "observer" }}
 observe: {{ $name }}-peers:7500,{{ $name }}-seed:7500
 {{- else }}
+{{- if gt (int .Values.replicaCount) 1 }}
 join: {{ $name }}-peers:7500,{{ $name }}-seed:7500
+{{- end }}
 quorum: {{ div .Values.replicaCount 2 | add1 }}
 {{- if include "carillon.hasState" . }}
 state-file: /var/lib/carillon/state

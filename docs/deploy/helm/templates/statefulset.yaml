@@ -7,7 +7,7 @@
 {{- end }}
 {{- $majority := div .Values.replicaCount 2 | add1 }}
 {{- if and (hasKey .Values.config "quorum") (lt (int .Values.config.quorum) $majority) }}
-{{- fail (printf "config.quorum is below the majority of %d, which allows split brain: remove it" $majority) }}
+{{- fail (printf "config.quorum is below the majority of %d, so empty pods could found a second cluster: remove it" $majority) }}
 {{- end }}
 {{- if gt (int .Values.config.quorum) (int .Values.replicaCount) }}
 {{- fail "config.quorum is above replicaCount, so no pod would become ready: remove it" }}

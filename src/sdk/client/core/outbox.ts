@@ -20,10 +20,7 @@ export interface PublishOptions {
   /** A `traceparent` header (W3C Trace Context) that is passed on to subscribers. It is ignored if malformed. */
   readonly traceparent?: string | undefined
   /**
-   * When the publish is acknowledged:
-   * - `all` (default): once every active node of the cluster has stored the message.
-   * - `local`: once the receiving node has stored the message. The message is lost if that node crashes before
-   *   replicating it.
+   * Both values have the same effect: a publish is acknowledged once every active node of the cluster has stored it.
    */
   readonly ack?: 'all' | 'local' | undefined
   /**

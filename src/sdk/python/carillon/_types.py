@@ -51,7 +51,7 @@ class Gap:
     - `unknown_cursor`: the cursor refers to nodes that this cluster does not know.
     - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
     - `data_lost`: acknowledged messages may be gone. The nodes that held them crashed before the others had copied
-      them, a majority restarted together under `--quorum`, or a node merged with a separately founded cluster.
+      them, a majority restarted together or was removed, or a node merged with a separately founded cluster.
     """
 
     reason: str

@@ -24,14 +24,15 @@ export type DialOutcome =
   | { readonly type: 'found'; readonly peer: NodeId; readonly own: boolean }
   | { readonly type: 'self' }
   /** The TCP connection was refused, so no process listens at the address. */
-  | { readonly type: 'nobody' }
+  | { readonly type: 'nobody'; readonly reason: string }
   /** A server has responded at the address, but has rejected this node. */
   | { readonly type: 'refused'; readonly reason: string }
-  | { readonly type: 'failed' }
+  | { readonly type: 'failed'; readonly reason: string }
 
 interface DialTarget {
   readonly address: string
-  readonly seed: boolean
+  /** True if the address is in `--join` or `--observe`. */
+  seed: boolean
   /** The IP address to dial, if `address` has a host name. Each IP address of a host name is a separate dial target. */
   readonly ip: string | undefined
   /** The peer that was last reached at this address, or that advertises this address. */
@@ -46,9 +47,13 @@ interface DialTarget {
   dialling: boolean
   /** True once the first connection attempt has ended, with any result. */
   isTried: boolean
-  refusal: string | undefined
+  /** The result of the last attempt, unless the address has had a link since. */
+  outcome: DialOutcome | undefined
   timer: NodeJS.Timeout | undefined
 }
+
+const unresolvable = 'the name does not resolve: check it, and DNS'
+const undialable = 'a WebSocket cannot connect to that address: use one without an IPv6 zone'
 
 const observerOnly = 'it is an observer: --join needs the address of a member'
 
@@ -65,6 +70,8 @@ export interface DialerDependencies extends Pick<ClusterTransportOptions, 'step'
   blockedMs(peer: NodeId): number
   connect(address: string, ip?: string): Promise<DialOutcome>
   readonly resolve: Resolve
+  /** Called when an address has turned out to lead to this node itself. */
+  onOwnAddress(address: string): void
 }
 
 /**
@@ -90,6 +97,7 @@ export class Dialer {
   readonly #unresolved = new Set<string>()
   /** The host names in `--join` whose last DNS lookup has failed temporarily. */
   readonly #failing = new Set<string>()
+  #seeds: readonly string[] = []
   #resolveTimer: NodeJS.Timeout | undefined
 
   constructor(private readonly dependencies: DialerDependencies) {}
@@ -105,21 +113,43 @@ export class Dialer {
     )
   }
 
+  /** The addresses of `--join` or `--observe` that lead to no link, each with its last error. */
+  get unreached(): DialRefusal[] {
+    return this.#seeds.flatMap((address) => {
+      if (!canDial(address)) return { address, reason: undialable }
+      const targets = [...this.#targets.values()].filter((target) => target.address === address)
+      if (targets.length === 0 && !this.#unresolved.has(address)) return { address, reason: unresolvable }
+      return targets.flatMap(({ ip, outcome }) =>
+        outcome && 'reason' in outcome ? { address: ip ? `${address} (${ip})` : address, reason: outcome.reason } : [],
+      )
+    })
+  }
+
   /**
-   * Adds the addresses of `--join` or `--observe`. Host names are looked up at regular intervals, because one name may
-   * stand for all nodes of a cluster.
+   * Sets the addresses of `--join` or `--observe`. Host names are looked up at regular intervals, because one name may
+   * stand for all nodes of a cluster. A former address is still dialled if a peer advertises it.
    */
-  addSeeds(addresses: readonly string[]): void {
-    const names = addresses.filter(hasHostName)
-    const explore = (): void => {
-      for (const name of names) void this.#lookUp(name)
-      this.#dialShared()
+  setSeeds(addresses: readonly string[]): void {
+    const added = addresses.filter((address) => !this.#seeds.includes(address))
+    this.#seeds = addresses
+    for (const name of added.filter(hasHostName)) this.#unresolved.add(name)
+    for (const name of this.#failing) if (!addresses.includes(name)) this.#failing.delete(name)
+    for (const target of this.#targets.values()) {
+      const isSeed = addresses.includes(target.address)
+      if (target.seed && !isSeed && !(target.own && target.peer)) this.#remove(target)
+      target.seed = isSeed
     }
-    for (const name of names) this.#unresolved.add(name)
-    if (addresses.length > 0) this.#resolveTimer ??= setInterval(explore, this.dependencies.options.resolveMs)
-    explore()
-    for (const address of addresses) if (!hasHostName(address)) this.#add(address, true)
+
+    if (addresses.length > 0)
+      this.#resolveTimer ??= setInterval(() => this.#explore(), this.dependencies.options.resolveMs)
+    this.#explore()
+    for (const address of added) if (!hasHostName(address)) this.#add(address, true)
     this.#report()
+  }
+
+  #explore(): void {
+    for (const name of this.#seeds.filter(hasHostName)) void this.#lookUp(name)
+    this.#dialShared()
   }
 
   /**
@@ -147,8 +177,9 @@ export class Dialer {
       .resolve(host)
       .catch((error): string[] | undefined => (isTemporary(error) ? undefined : []))
     this.#unresolved.delete(address)
-
-    if (ips) {
+    // A reload may have removed the name meanwhile.
+    if (!this.#seeds.includes(address)) this.#failing.delete(address)
+    else if (ips) {
       this.#failing.delete(address)
       for (const target of this.#targets.values()) {
         if (target.address !== address || !target.ip) continue
@@ -192,7 +223,7 @@ export class Dialer {
     for (const target of this.#targetsOf(peer)) {
       target.attempts = 0
       target.isTried = true
-      target.refusal = undefined
+      target.outcome = undefined
       this.#cancel(target)
     }
     this.#report()
@@ -255,7 +286,7 @@ export class Dialer {
     if (this.#closed || isFull) return undefined
     if (this.#targets.has(key) || !canDial(address)) return undefined
 
-    const initial = { own: false, attempts: 0, dialling: false, isTried: false, refusal: undefined, timer: undefined }
+    const initial = { own: false, attempts: 0, dialling: false, isTried: false, outcome: undefined, timer: undefined }
     const target: DialTarget = { address, seed, ip, peer: undefined, ...initial }
     this.#targets.set(key, target)
     this.#report()
@@ -282,12 +313,12 @@ export class Dialer {
     const leadsToNoMember = ({ peer, isTried }: DialTarget): boolean =>
       peer ? this.dependencies.cannotJoin(peer) : isTried
     const hasNoMember = !this.#hasFoundSelf && seeds.every(leadsToNoMember)
-    const refusals = targets.flatMap(({ address, seed, peer, refusal }): DialRefusal[] => {
+    const refusals = targets.flatMap(({ address, seed, peer, outcome }): DialRefusal[] => {
       const error = peer && this.#incompatible.get(peer)
       if (error) return [{ address, reason: error.reason, incompatible: peer }]
       const isObserverOnly = seed && peer && hasNoMember
-      const reason = isObserverOnly ? observerOnly : refusal
-      return reason ? [{ address, reason }] : []
+      if (isObserverOnly) return [{ address, reason: observerOnly }]
+      return outcome?.type === 'refused' ? [{ address, reason: outcome.reason }] : []
     })
 
     // A host name whose DNS lookup fails temporarily may belong to a running cluster, so this node waits for DNS. It
@@ -356,8 +387,11 @@ export class Dialer {
    */
   #handleOutcome(target: DialTarget, outcome: DialOutcome): void {
     target.isTried = true
-    target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
-    if (outcome.type === 'self') this.#hasFoundSelf = true
+    target.outcome = outcome
+    if (outcome.type === 'self') {
+      this.#hasFoundSelf = true
+      this.dependencies.onOwnAddress(target.address)
+    }
 
     // Stop dialling an address that leads to this node itself, unless it comes from `--join`. A `--join` address may be
     // a load balancer, which can route the next attempt to another node.

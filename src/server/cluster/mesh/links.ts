@@ -9,10 +9,11 @@ import { setMaxListeners } from 'node:events'
 import type { NodeId } from '../../../core/log/node-id.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 import type { LinkMessage } from '../../../core/peer-messages.js'
+import type { DialRefusal } from '../../../core/step.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { ClusterTransportOptions } from '../transport.js'
 import { encode } from '../wire/codec.js'
-import { closeCodes, describeCloseCode, isResponse, PeerError } from '../wire/peer-error.js'
+import { closeCodes, describeCloseCode, howToGrow, isResponse, PeerError } from '../wire/peer-error.js'
 import { negotiateVersion, type Protocols } from '../wire/versions.js'
 import { type DialFailure, dial } from './dial.js'
 import { Dialer, type DialerDependencies, type DialOutcome } from './dialer.js'
@@ -23,9 +24,11 @@ import { RefusalLog } from './refusal-log.js'
 
 export interface LinksOptions
   extends ClusterTransportOptions,
-    Pick<DialerDependencies, 'options' | 'random' | 'resolve'> {
+    Pick<DialerDependencies, 'options' | 'random' | 'resolve' | 'onOwnAddress'> {
   readonly cluster: string
   readonly protocols: Protocols
+  /** True while this node admits no member. Observers and workers may still connect. */
+  isClusterOfOne(): boolean
 }
 
 /** Reasons for a failed connection that occur in normal operation, and so are not logged. */
@@ -37,6 +40,8 @@ const unreported = new Set<number | string>([
 ])
 
 const alreadyLinked = new PeerError(closeCodes.doubled, 'linked already')
+
+const admitsNoMember = new PeerError(closeCodes.clusterOfOne, `this node is a cluster of one: ${howToGrow}`)
 
 /**
  * All links of a node to its peers.
@@ -145,9 +150,14 @@ export class Links {
     return this.#trustRemovedMs + graceMs
   }
 
-  /** Adds the addresses of `--join` or `--observe`, which are dialled for as long as the node runs. */
-  addSeeds(addresses: readonly string[]): void {
-    this.#dialer.addSeeds(addresses)
+  /** Sets the addresses of `--join` or `--observe`, which are dialled until a reload removes them. */
+  setSeeds(addresses: readonly string[]): void {
+    this.#dialer.setSeeds(addresses)
+  }
+
+  /** The addresses of `--join` or `--observe` that lead to no link, each with its last error. */
+  get unreached(): readonly DialRefusal[] {
+    return this.#dialer.unreached
   }
 
   /** Dials this peer, and redials whenever its link is lost, until `forget` is called. */
@@ -237,7 +247,7 @@ export class Links {
       handshake,
       options,
       on: {
-        onHello: (hello) => this.#reasonToRefuse(hello.id),
+        onHello: (hello) => this.#reasonToRefuse(hello),
         admit: (hello, decide) => this.#admit(hello.id, decide),
         onAuthenticated: (connection) => {
           release()
@@ -273,7 +283,7 @@ export class Links {
         reached = hello
         const old = this.#links.get(hello.id)
         const hasWorkingLink = old !== undefined && !old.isQuiet && !old.isOutdated
-        const refusal = this.#reasonToRefuse(hello.id)
+        const refusal = this.#reasonToRefuse(hello)
         if (refusal) return refusal
         if (hasWorkingLink || this.#inProgress.has(hello.id)) return alreadyLinked
 
@@ -303,9 +313,10 @@ export class Links {
    * Returns a reason to refuse this peer before it has authenticated itself, or undefined if the handshake may
    * continue.
    */
-  #reasonToRefuse(peer: NodeId): PeerError | undefined {
-    const { self, options } = this.dependencies
+  #reasonToRefuse({ id: peer, observes }: Hello): PeerError | undefined {
+    const { self, options, isClusterOfOne } = this.dependencies
     if (peer === self.id) return new PeerError(closeCodes.itself, 'itself')
+    if (!observes && !self.observes && isClusterOfOne()) return admitsNoMember
     if (this.#blockedMs(peer) > 0) return new PeerError(closeCodes.tryLater, 'blocked after a protocol error')
     if (this.#links.size >= options.maxLinks && !this.#links.has(peer))
       return new PeerError(closeCodes.tryLater, 'too many links')
@@ -346,13 +357,13 @@ export class Links {
     if (reached?.id === this.dependencies.self.id) return { type: 'self' }
     const isLinked = !failure || failure.code === closeCodes.doubled
     if (reached && isLinked) return { type: 'found', peer: reached.id, own: reached.address === address }
-    if (failure?.code === 'ECONNREFUSED') return { type: 'nobody' }
+    const { code = closeCodes.goingAway, reason = describeCloseCode(code) } = failure ?? {}
+    if (code === 'ECONNREFUSED') return { type: 'nobody', reason }
     // A stopping node ends its own attempts.
-    if (!failure || unreported.has(failure.code) || this.#abort.signal.aborted) return { type: 'failed' }
+    if (unreported.has(code) || this.#abort.signal.aborted) return { type: 'failed', reason }
 
-    const reason = failure.reason ?? describeCloseCode(failure.code)
-    this.#refusals.add(address, reason, failure.code)
-    return isResponse(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
+    this.#refusals.add(address, reason, code)
+    return { type: isResponse(code) ? 'refused' : 'failed', reason }
   }
 
   /** Counts a sent frame of this size. A size of 0 means that nothing was sent. */

@@ -6,7 +6,7 @@ import { MeshLog } from '../../../core/mesh/mesh-log.js'
 import { ObserverLog } from '../../../core/observer/observer-log.js'
 import type { CoreOptions } from '../../../core/options.js'
 import type { Survey } from '../../../core/peer-messages.js'
-import type { Effect } from '../../../core/step.js'
+import type { DialRefusal, Effect } from '../../../core/step.js'
 import { type Address, parseAddress } from '../../runtime/address.js'
 import { clock, random } from '../../runtime/clock.js'
 import { resolveAddresses } from '../../runtime/listening.js'
@@ -16,11 +16,10 @@ import { protocols } from '../wire/versions.js'
 import { hasHostName, isTemporary, resolveHost } from './dialer.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
+import { checkRoom, computeMinimum, isClusterOfOne, type PeerSettings } from './minimum.js'
 
-export interface MeshOptions {
+export interface MeshOptions extends PeerSettings {
   readonly cluster: string
-  /** The peer addresses of `--join`, through which this node finds its cluster. */
-  readonly join: readonly string[]
   /**
    * The peer addresses of `--observe`. If there are any, this node is an observer: it copies messages from those nodes
    * without being a cluster member.
@@ -34,10 +33,12 @@ export interface MeshOptions {
 /** The transport for a cluster that replicates between its own nodes. */
 export class Mesh implements ClusterTransport {
   readonly #dependencies: ClusterTransportOptions
-  readonly #options: MeshOptions
+  #options: MeshOptions
   readonly #links: Links
   /** The host names of `--join` or `--observe` whose last DNS lookup failed, each with its error. */
   readonly #unknownNames = new Map<string, unknown>()
+  /** The addresses that have turned out to lead to this node, such as its host name. */
+  readonly #ownAddresses = new Set<string>()
 
   constructor(options: MeshOptions, dependencies: ClusterTransportOptions) {
     this.#options = options
@@ -50,6 +51,11 @@ export class Mesh implements ClusterTransport {
       protocols,
       random,
       resolve: (name) => this.#resolve(name),
+      isClusterOfOne: () => isClusterOfOne(this.#options),
+      onOwnAddress: (address) => {
+        this.#ownAddresses.add(address)
+        this.#updateMinimum()
+      },
     })
   }
 
@@ -61,8 +67,22 @@ export class Mesh implements ClusterTransport {
     return [...this.#unknownNames.keys()].map((name) => this.#warningFor(name))
   }
 
+  get unreached(): readonly DialRefusal[] {
+    return this.#links.unreached
+  }
+
   get isFounder(): boolean {
-    return this.#joinAddresses.length === 0 && !this.#observes
+    return isClusterOfOne(this.#options) && this.#joinAddresses.length === 0 && !this.#observes
+  }
+
+  get #minimum(): number {
+    return this.#computeMinimum(this.#options)
+  }
+
+  #computeMinimum(settings: PeerSettings): number {
+    const isOwn = (address: string): boolean =>
+      address === this.#dependencies.self.address || this.#ownAddresses.has(address)
+    return computeMinimum(settings, isOwn)
   }
 
   get #observes(): boolean {
@@ -70,7 +90,7 @@ export class Mesh implements ClusterTransport {
   }
 
   /**
-   * The addresses from `--join` and `--observe`, with this node's own address filtered out. There are two exceptions:
+   * The addresses from `--observe`, or else from `--join`, with this node's own address filtered out. There are two exceptions:
    * - A DNS name is kept, because it may also resolve to other nodes.
    * - A worker process keeps the address, because it really belongs to the main process, to which the worker must
    *   connect.
@@ -78,7 +98,7 @@ export class Mesh implements ClusterTransport {
   get #joinAddresses(): readonly string[] {
     const { join, observe, listen } = this.#options
     const ownAddress = listen && this.#dependencies.self.address
-    return [...join, ...observe].filter((other) => other !== ownAddress || hasHostName(other))
+    return (this.#observes ? observe : join).filter((other) => other !== ownAddress || hasHostName(other))
   }
 
   async listen(): Promise<Address | undefined> {
@@ -89,15 +109,34 @@ export class Mesh implements ClusterTransport {
   }
 
   createEngine(options: CoreOptions): Engine {
-    return new Engine({ options, random, now: clock.now(), Log: this.#observes ? ObserverLog : MeshLog })
+    const Log = this.#observes ? ObserverLog : MeshLog
+    return new Engine({ options: { ...options, quorum: this.#minimum }, random, now: clock.now(), Log })
   }
 
   applyConfig(tls: Tls | undefined): void {
     this.#links.applyConfig(tls)
   }
 
+  checkPeers(settings: PeerSettings, others: readonly string[]): void {
+    const minimum = this.#computeMinimum(settings)
+    if (!this.#observes && minimum < this.#minimum) checkRoom(minimum, others)
+  }
+
+  applyPeers({ join, quorum }: PeerSettings): void {
+    this.#options = { ...this.#options, join, quorum }
+    const isListed = (name: string): boolean =>
+      this.#joinAddresses.some((address) => parseAddress(address)?.host === name)
+    for (const name of this.#unknownNames.keys()) if (!isListed(name)) this.#unknownNames.delete(name)
+    this.#updateMinimum()
+    this.start()
+  }
+
   start(): void {
-    this.#links.addSeeds(this.#joinAddresses)
+    this.#links.setSeeds(this.#joinAddresses)
+  }
+
+  #updateMinimum(): void {
+    this.#dependencies.step({ type: 'minimum', minimum: this.#minimum })
   }
 
   /** Carries out a network request of the core. Other effects are ignored. */
@@ -153,7 +192,7 @@ export class Mesh implements ClusterTransport {
     const waits = isTemporary(this.#unknownNames.get(name))
     const isAlone = this.#links.peers.length === 0 && (waits || !this.#joinAddresses.some(isKnown))
     const option = this.#observes ? '--observe' : '--join'
-    const effect = waits ? 'waits for a DNS server' : 'runs alone'
+    const effect = waits ? 'waits for a DNS server' : 'has no other address to try'
     const consequence = isAlone ? `; this node ${effect}` : ''
     return `${name} does not resolve${consequence}: check ${option} and DNS`
   }

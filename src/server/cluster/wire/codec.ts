@@ -108,8 +108,9 @@ const observers = list(
   maxNodes,
 )
 
-const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), silentMs: count }), maxNodes)
-const roster = struct<Roster>({ founder: nodeId, nodes: rosterNodes, hasLoss: flag })
+const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
+const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), isNew: flag }), maxNodes)
+const roster = struct<Roster>({ founder: nodeId, view: viewId, nodes: rosterNodes, hasLoss: flag })
 
 /** A run of committed records. It is encoded as its origin, its first sequence number, and the records. */
 const run: Field<CommittedRun> = {
@@ -178,7 +179,6 @@ const outcome: Field<Outcome> = {
 
 const ids = list(nodeId, maxNodes)
 const ascending = where(ids, 'members in order', ascends)
-const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), maxOrigins)
 
 const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(maxIdBytes) })
@@ -219,6 +219,8 @@ const memberState = struct<MemberState>({
   lacksRooms: flag,
   currentWith: ids,
   roster,
+  minimum: count,
+  blamed: ids,
   info: nodeInfo,
   observers,
   clocks: clockTimes,

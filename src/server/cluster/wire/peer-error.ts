@@ -19,16 +19,24 @@ export const closeCodes = {
   tooSlow: 4408,
   /** The two nodes already have a link to each other, so this duplicate link is closed. */
   doubled: 4409,
+  /** The node is a cluster of one, and the peer wants to be a member. */
+  clusterOfOne: 4410,
 } as const
 
 /** The log text for a handshake that has failed because the two nodes have different secrets. Both nodes log it. */
 export const secretsDiffer = 'the secrets differ: all nodes need the same one (--secret-file)'
+
+/** Says what a cluster of one needs in order to admit members. Both nodes log it. */
+export const howToGrow =
+  'list the peer addresses of all nodes in its --join, remove --quorum 1 if it has that, and restart it. With --config, SIGHUP is enough'
 
 /** Explanations for the close codes and errors that a dialling node may get from its peer. */
 const meanings = new Map<number | string, string>([
   [closeCodes.wrongSecret, secretsDiffer],
   [closeCodes.wrongCluster, 'it belongs to another cluster (--cluster)'],
   [closeCodes.wrongVersion, 'it uses another protocol version'],
+  [closeCodes.clusterOfOne, `it is a cluster of one: ${howToGrow}`],
+  ['ECONNREFUSED', 'the connection was refused: start that node, or check the address in its --peer-listen'],
   [closeCodes.tryLater, 'it is not accepting more connections'],
   [closeCodes.tooSlow, 'it did not respond in time'],
   ['Unexpected server response: 503', 'too many connections are pending at its peer port'],

@@ -8,7 +8,7 @@ import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { freePort, host } from '../../../support/free-port.js'
 import { Inbox } from '../../../support/push-clients.js'
 import { ask, expectStatus } from '../../../support/request.js'
-import { agreed, poll, reload, secret, startNode, type TestOptions } from '../../../support/test-nodes.js'
+import { agreed, joinList, poll, reload, secret, startNode, type TestOptions } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 
@@ -24,14 +24,15 @@ const open = (t: Test, { url }: NodeRuntime, options: Partial<ConnectOptions> = 
 }
 
 const join = async (t: Test, first: NodeRuntime, options: TestOptions = {}): Promise<NodeRuntime> => {
-  const node = await startNode(t, { ...quick, join: [first.address], ...options })
-  await agreed([first, node])
+  const node = await startNode(t, { ...quick, join: joinList(first), ...options })
+  await until('it has joined', () => first.ready && node.ready)
   return node
 }
 
 for (const transport of ['ws', 'sse'] as const) {
   test(`${transport}: an idle user learns of a new node without a request, and holds one connection`, async (t) => {
     const first = await startNode(t, { ...quick, ...withTokens })
+    await join(t, first, withTokens)
     const bus = open(t, first, { transport, token: await mint(), pingIntervalMs: 3_600_000 })
     await bus.subscribe('a', () => {}).ready
     const second = await join(t, first, withTokens)
@@ -75,12 +76,12 @@ for (const [what, differs] of [
 
 test('a publisher that was idle during a rotation of the secret can still use a discovered node', async (t) => {
   const first = await startNode(t, quick)
-  const second = await join(t, first)
+  const others = [await join(t, first), await join(t, first)]
   const bus = open(t, first, { pingIntervalMs: 20 })
-  await until('it knows both nodes', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
+  await until('it knows all nodes', () => bus.publish('warm', {}).then(() => bus.servers.length === 3))
   await first.close()
   const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
-  for (const file of ['both', 'new']) await reload(second, { secretFile: `${folder}/${file}` })
+  for (const file of ['both', 'new']) for (const node of others) await reload(node, { secretFile: `${folder}/${file}` })
   await t.resolves(bus.publish('a', {}))
 })
 

@@ -9,7 +9,7 @@ import { Entry } from '../../../../src/core/log/record-store.js'
 import { Gossip } from '../../../../src/core/mesh/gossip.js'
 import { Channels } from '../../../../src/core/retention/channels.js'
 import { ask } from '../../../support/request.js'
-import { agreed, poll, publish, secret, startNode, startNodes } from '../../../support/test-nodes.js'
+import { agreed, joinList, poll, publish, secret, startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 import { once, plant } from '../../../unit/server/node/plant.js'
 
@@ -85,7 +85,7 @@ test('a message that throws when it is copied gives a gap at the joining node, a
   const { cursor } = await poll(first, { channels: ['a'], timeout: 0 })
   for (const message of [{ poison: 1 }, { n: 1 }]) await publish(first, 'a', message)
   plant(t, Entry.prototype, 'copy', isPoison)
-  const second = await startNode(t, { name: 'second', secret, join: [first.address] })
+  const second = await startNode(t, { name: 'second', secret, join: joinList(first) })
   await agreed([first, second])
   const { gap, messages } = await poll(second, { channels: ['a'], cursor, timeout: 0 })
   t.equal(gap, true)

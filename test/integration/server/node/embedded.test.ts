@@ -96,7 +96,7 @@ test('an observer needs no port, and knows the members', async (t) => {
 })
 
 test('nodes join after a message on very many channels was evicted', async (t) => {
-  const [first] = await embedCluster(t, 1, { retentionCount: 1 })
+  const [first] = await embedCluster(t, 2, { retentionCount: 1 })
   const channels = Array.from({ length: 1000 }, (_, i) => `user:${i}`)
   for (const n of [1, 2]) await first?.publish(channels, { n })
   const addresses = [first?.address ?? '']
@@ -110,6 +110,7 @@ test('nodes join after a message on very many channels was evicted', async (t) =
 test('invalid options are explained', async (t) => {
   const wrong: readonly (readonly [object, RegExp])[] = [
     [{ join: ['127.0.0.1:1'] }, /join needs peerListen/],
+    [{ quorum: 2 }, /quorum needs peerListen/],
     [{ workers: 2 }, /carillon start/],
     [{ auth: 'jwt', authenticate: () => undefined }, /are mutually exclusive/],
     [{ listen: '0.0.0.0:0' }, /open to other machines/],

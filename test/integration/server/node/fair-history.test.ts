@@ -4,7 +4,7 @@ import type { GaugeName } from '../../../../src/core/metric-names.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { expectStatus } from '../../../support/request.js'
-import { agreed, type Batch, secret, startNode, type TestOptions } from '../../../support/test-nodes.js'
+import { agreed, type Batch, joinList, secret, startNode, type TestOptions } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
@@ -34,7 +34,7 @@ test('large messages of one user evict only its own history, also at a new membe
     for (let i = 0; i < 12; i++) await post(node, '/main/bus/publish', { sub: 'eve', publish: 'typing' }, body)
   }
   await flood(first)
-  const second = await startNode(t, { ...options, name: 'second', join: [first.address] })
+  const second = await startNode(t, { ...options, name: 'second', join: joinList(first) })
   await agreed([first, second])
   const observer = await startNode(t, { ...options, name: 'observer', observe: [first.address] })
   await until('the observer is ready', () => observer.ready)
@@ -56,7 +56,7 @@ test('an eviction between two pages of `last` is a gap, at another node too', as
     post(first, '/main/bus/publish', bob, { messages: new Array(count).fill({ channel, message: {} }) })
   await publish('quiet', 3)
   await publish('busy', 4)
-  const second = await startNode(t, { ...options, name: 'second', join: [first.address] })
+  const second = await startNode(t, { ...options, name: 'second', join: joinList(first) })
   await agreed([first, second])
   const channels = ['quiet', 'busy']
   const { cursor } = await post(first, '/main/bus/poll', bob, { channels, cursor: 'last:3', limit: 1 })
@@ -96,7 +96,7 @@ test('a channel for each job is never refused, and a node that joins knows of th
   const chat = await read(first, 'main', ['chat'], cursor)
   t.equal(chat.messages.length, 1)
   t.equal(chat.gap, undefined)
-  const second = await startNode(t, { ...options, name: 'second', join: [first.address] })
+  const second = await startNode(t, { ...options, name: 'second', join: joinList(first) })
   await agreed([first, second])
   for (const node of [first, second]) t.equal((await read(node, 'main', ['job:0:0'], cursor)).gap, true)
 })

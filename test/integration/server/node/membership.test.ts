@@ -4,7 +4,7 @@ import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { advanceClocks } from '../../../support/clock.js'
 import { freePort } from '../../../support/free-port.js'
 import { EventReader } from '../../../support/push-clients.js'
-import { agreed, poll, publish, secret, startNode } from '../../../support/test-nodes.js'
+import { agreed, graceful, joinList, poll, publish, secret, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const portOf = (address: string): number => Number(address.split(':').at(-1))
@@ -12,12 +12,11 @@ const portOf = (address: string): number => Number(address.split(':').at(-1))
 const readAll = (node: NodeRuntime) => poll(node, { channels: ['a'], cursor: 'earliest', timeout: 0 })
 
 test('a restart of the first node, which has no --join, gives no gap', async (t) => {
-  // The restarted node must not found a cluster of its own before the other node has dialled it.
-  const limits = { core: { bootstrapMs: 60_000 } }
-  const options = { name: 'a', secret, peerListen: `127.0.0.1:${await freePort()}`, limits }
+  const options = { name: 'a', secret, peerListen: `127.0.0.1:${await freePort()}`, quorum: 2, ...graceful }
   const old = await startNode(t, options)
   const b = await startNode(t, { name: 'b', secret, join: [old.address] })
-  await agreed([old, b])
+  const c = await startNode(t, { name: 'c', secret, join: [old.address] })
+  await agreed([old, b, c])
   await publish(old, 'a', { n: 1 })
   const { cursor } = await readAll(old)
   await old.close()
@@ -25,11 +24,10 @@ test('a restart of the first node, which has no --join, gives no gap', async (t)
   // A node delays the gap for any unknown node that started in the last five seconds, which would hide a bug.
   advanceClocks(6000)
   const a = await startNode(t, options)
-  const events = new EventReader(portOf(a.url), `/main/bus/events?channel=a&cursor=${cursor}`)
+  t.equal(a.ready, false, 'it waits to be dialled')
+  await agreed([a, b, c])
+  const events = new EventReader(portOf(a.url), `/main/bus/events?channel=a&from=${cursor}`)
   t.teardown(() => events.close())
-  const early = await poll(a, { channels: ['a'], cursor, timeout: 0 })
-  t.equal(early.gap, undefined)
-  await agreed([a, b])
   const answer = await poll(a, { channels: ['a'], cursor, timeout: 0 })
   t.equal(answer.gap, undefined)
   t.strictSame(
@@ -45,7 +43,7 @@ test('a restart of the first node, which has no --join, gives no gap', async (t)
 const startSuccessor = async (t: Test, drainTimeout: number) => {
   const old = await startNode(t, { name: 'old', secret, drainTimeout })
   await publish(old, 'a', { n: 1 })
-  const next = await startNode(t, { name: 'next', secret, join: [old.address] })
+  const next = await startNode(t, { name: 'next', secret, join: joinList(old) })
   const step = next.step.bind(next)
   const copying = { isStalled: true }
   next.step = (input) => {
@@ -55,14 +53,18 @@ const startSuccessor = async (t: Test, drainTimeout: number) => {
   return { old, next, copying, reports: t.capture(old, 'report', old.report) }
 }
 
+/** Starts the member again beside its successor, and returns how many messages they have. */
+const countAfterRestart = async (t: Test, next: NodeRuntime): Promise<number> => {
+  await agreed([next, await startNode(t, { name: 'old', secret, join: [next.address] })])
+  return (await readAll(next)).messages.length
+}
+
 test('the only member stops after its successor has copied the messages', async (t) => {
   const { old, next, copying, reports } = await startSuccessor(t, 60)
   const closed = old.close()
-  await t.resolves(publish(old, 'a', { n: 2 }), 'it serves meanwhile')
   copying.isStalled = false
   await closed
-  await agreed([next])
-  t.equal((await readAll(next)).messages.length, 2)
+  t.equal(await countAfterRestart(t, next), 1)
   t.notMatch(JSON.stringify(reports().map(({ args }) => args)), 'handover_incomplete')
 })
 
@@ -71,11 +73,9 @@ test('the only member waits beyond --drain-timeout while its successor copies a 
   const status = old.status.bind(old)
   old.status = () => ({ ...status(), gauges: { retained_messages: 10_000_000 } })
   const closed = old.close()
-  await publish(old, 'a', { n: 2 })
   copying.isStalled = false
   await closed
-  await agreed([next])
-  t.equal((await readAll(next)).messages.length, 2)
+  t.equal(await countAfterRestart(t, next), 1)
 })
 
 test('the only member warns if --drain-timeout ends before the copy', async (t) => {
@@ -88,7 +88,7 @@ test('a member does not wait for a joining node that another member can serve', 
   const { old, next, copying } = await startSuccessor(t, 600)
   copying.isStalled = false
   await agreed([old, next])
-  const third = await startNode(t, { name: 'third', secret, join: [old.address] })
+  const third = await startNode(t, { name: 'third', secret, join: joinList(old) })
   const step = third.step.bind(third)
   third.step = (input) => {
     if (input.type !== 'received' || input.message.type === 'heartbeat') step(input)

@@ -7,6 +7,7 @@ import { ask, expectStatus } from '../../../support/request.js'
 import {
   agreed,
   graceful,
+  joinList,
   reload,
   secret,
   startNode,
@@ -40,10 +41,9 @@ test('nodes warn of each setting that differs, and show no digest', async (t) =>
     [{ jwtSecret: 'k'.repeat(32) }, 'the keys that verify tokens'],
     [{ apiKey: 'u'.repeat(16) }, 'the API keys'],
     [{ retentionSeconds: 60, corsOrigin: ['https://a.example'] }, '--cors-origin, --retention-seconds'],
-    [{ quorum: 2 }, '--quorum'],
   ]
   for (const [options, names] of differences) {
-    const other = await startNode(t, { ...shared, ...options, name: 'b', join: [first.address] })
+    const other = await startNode(t, { ...shared, ...options, name: 'b', join: joinList(first) })
     await until(`both warn of ${names}`, () =>
       [first, other].every((node) => warningsOf(node).includes(`in ${names}:`)),
     )
@@ -70,7 +70,7 @@ test('a reload that makes the settings equal ends the warning', async (t) => {
 
 test('with --balance off, no subscriber is moved, and a lasting skew is reported', async (t) => {
   const crowded = new NodeClient(t, await startNode(t, { name: 'a', secret, limits, balance: 'off' }))
-  const empty = await startNode(t, { name: 'b', secret, limits, join: [crowded.node.address] })
+  const empty = await startNode(t, { name: 'b', secret, limits, join: joinList(crowded.node) })
   await agreed([crowded.node, empty])
   const moves = t.capture(crowded.node.http.server, 'move')
   for (let i = 0; i < 10; i++) crowded.events('channel=a', ['Accept: text/event-stream'])
@@ -80,11 +80,16 @@ test('with --balance off, no subscriber is moved, and a lasting skew is reported
 })
 
 test('nodes that have left do not count towards the majority', async (t) => {
-  const [first, ...others] = await startNodes(t, 3, graceful)
-  if (!first) return
+  const [first, second, ...others] = await startNodes(t, 4, { ...graceful, quorum: 2 })
+  if (!first || !second) return
   for (const node of others) await node.close()
-  await agreed([first])
-  t.match((await statusOf(first)).members, [{ state: 'alive' }, { state: 'left' }, { state: 'left' }])
+  await agreed([first, second])
+  t.match((await statusOf(first)).members, [
+    { state: 'alive' },
+    { state: 'alive' },
+    { state: 'left' },
+    { state: 'left' },
+  ])
   t.match((await ask(first.url, 'GET', '/metrics')).text, /^carillon_has_quorum 1$/m)
 })
 

@@ -11,6 +11,7 @@ import {
   agreed,
   embed,
   graceful,
+  joinList,
   namesInView,
   poll,
   publish,
@@ -117,14 +118,14 @@ test('long messages are returned unchanged after the read buffer was reused', as
 })
 
 test('close() finishes a publish that the node has accepted', async (t) => {
-  const [one, two] = (await startNodes(t, 2, graceful)) as [NodeRuntime, NodeRuntime]
+  const [one, two] = (await startNodes(t, 3, graceful)) as [NodeRuntime, NodeRuntime]
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
   const message = { tenant: 'main', channel: 'a', head: '', tail: '"n":1}' }
   one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minReplicas: 1 })
-  t.strictSame(outcomes, [], 'the other one has not confirmed it yet')
+  t.strictSame(outcomes, [], 'the others have not confirmed it yet')
   await one.close()
-  t.match(outcomes, [{ type: 'published', outcome: { ok: true, replicas: 2 } }])
+  t.match(outcomes, [{ type: 'published', outcome: { ok: true, replicas: 3 } }])
   t.match((await poll(two, { channels: ['a'], cursor: 'earliest' })).messages, [{ message: { n: 1 } }])
 })
 
@@ -185,9 +186,9 @@ test("nodes join if they accept each other's secrets", async (t) => {
   const [old, current] = ['the secret that counted last year', 'the secret that counts this year']
   const both = await secretFile(t, `${current}\n\n  ${old}\n`)
   const one = await startNode(t, { name: 'node-1', secretFile: await secretFile(t, `${old}\n${current}`) })
-  const two = await startNode(t, { name: 'node-2', secretFile: both, join: [one.address] })
+  const two = await startNode(t, { name: 'node-2', secretFile: both, join: joinList(one) })
   t.ok(await agreed([one, two]))
-  const three = await startNode(t, { name: 'node-3', secret: old, join: [two.address] })
+  const three = await startNode(t, { name: 'node-3', secret: old, join: joinList(two) })
   t.ok(await agreed([one, two, three]))
 })
 
@@ -195,7 +196,7 @@ test('the view does not change while nodes rotate their secret', async (t) => {
   const [old, current] = ['the secret that counted last year', 'the secret that counts this year']
   const file = await secretFile(t, old)
   const one = await startNode(t, { name: 'node-1', secretFile: file })
-  const two = await startNode(t, { name: 'node-2', secretFile: file, join: [one.address] })
+  const two = await startNode(t, { name: 'node-2', secretFile: file, join: joinList(one) })
   await agreed([one, two])
   const turn = async (node: NodeRuntime, secrets: string): Promise<void> => {
     await writeFile(file, secrets)
@@ -210,7 +211,7 @@ test('the view does not change while nodes rotate their secret', async (t) => {
     }
     t.strictSame(one.status().view, view)
     const by = secrets.split('\n')[0] ?? ''
-    const guest = await startNode(t, { name: `with ${by} of ${secrets.length}`, secret: by, join: [two.address] })
+    const guest = await startNode(t, { name: `with ${by} of ${secrets.length}`, secret: by, join: joinList(two) })
     await agreed([one, two, guest])
     await guest.close()
     await agreed([one, two])
@@ -218,7 +219,7 @@ test('the view does not change while nodes rotate their secret', async (t) => {
   const late = await startNode(t, {
     name: 'late',
     secret: old,
-    join: [one.address],
+    join: joinList(one),
     limits: { core: { bootstrapMs: 300 } },
   })
   await until('it knows why', () => late.status().refusals?.length === 1)

@@ -6,14 +6,14 @@ import { shedding } from '../../../../src/server/http/errors.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { advanceClocks } from '../../../support/clock.js'
 import { ask } from '../../../support/request.js'
-import { agreed, secret, startNode } from '../../../support/test-nodes.js'
+import { agreed, joinList, secret, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const limits = { monitor: { checkMs: 10, episodeMs: 30_000 } }
 
 test('an episode of overload is logged once, shown as a warning, and stops the balancers of all nodes', async (t) => {
   const node = await startNode(t, { name: 'a', secret, limits })
-  const other = await startNode(t, { name: 'b', secret, limits, join: [node.address] })
+  const other = await startNode(t, { name: 'b', secret, limits, join: joinList(node) })
   await agreed([node, other])
   const mayMove = (wanted: boolean) => [node, other].every(({ monitor }) => monitor.mayMove === wanted)
   const weightAt = (each: NodeRuntime) => each.status().members.find(({ name }) => name === 'a')?.weight

@@ -308,10 +308,8 @@ test('without a file, the last member to stop logs what it discards', async (t) 
   // Each node must have time to see the others go on without it.
   const nodes = await startNodes(t, 3, { channelRetention, ...graceful })
   const reports = nodes.map((node) => t.capture(node, 'report'))
-  for (const node of nodes) {
-    await publish(node, `v:${node.name}`, {})
-    await node.close()
-  }
+  for (const node of nodes) await publish(node, `v:${node.name}`, {})
+  for (const node of nodes) await node.close()
   const discarded = reports.map((each) =>
     each().flatMap(({ args: [one] }) => (one.event === 'state_discarded' ? [one.detail] : [])),
   )

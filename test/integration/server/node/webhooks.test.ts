@@ -14,7 +14,7 @@ import { examineCluster } from '../../../../src/tools/cli/doctor.js'
 import { holdTimeouts } from '../../../support/clock.js'
 import { freePort, host } from '../../../support/free-port.js'
 import { ask } from '../../../support/request.js'
-import { graceful, publish, reload, secret, startNode } from '../../../support/test-nodes.js'
+import { graceful, joinList, publish, reload, secret, startNode } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 import { makeSecret, quickOccupancy, startEndpoint } from '../../../support/webhooks.js'
@@ -170,7 +170,7 @@ test('the warning names the error of the network, but not the URL', async (t) =>
 test('nodes warn if their endpoints differ, and pause if they track different names', async (t) => {
   const options = { ...(await startEndpoint(t)).options, ...quickOccupancy, secret }
   const first = await startNode(t, options)
-  await startNode(t, { ...options, join: [first.address], webhookUrl: `${options.webhookUrl}2`, trackChannels: ['*'] })
+  await startNode(t, { ...options, join: joinList(first), webhookUrl: `${options.webhookUrl}2`, trackChannels: ['*'] })
   await warns(first, /--webhook-url or its secrets.*webhooks are paused/)
   t.match(await metricsOf(first), 'failing 1')
 })

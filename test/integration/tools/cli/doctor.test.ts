@@ -85,7 +85,7 @@ const cutOff = 'error b is running, but disconnected from the cluster'
 const oneOfTwo = 'error Only 1 of 2 nodes are serving'
 const refusals = [{ address: 'b:7500', reason: 'another secret' }]
 const refused = 'error a cannot connect to the peer at b:7500: another secret'
-const noSpareNode = 'warning With 2 nodes, one failure loses the quorum'
+const noSpareNode = 'warning The two nodes need each other'
 const sharedHost = 'warning The host x runs a, b, so its loss would stop the cluster'
 /** The nodes a and b share a host. Each letter of `view` is a member. */
 const onOneHost = (view: string, quorum: number): Scenario => {

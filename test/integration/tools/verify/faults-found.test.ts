@@ -20,6 +20,7 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
     drainTimeout: 0.2,
     suspectTimeout: testDefaults.suspectTimeout,
     secret,
+    quorum: 2,
   } as const
   const founder = await plantedNode(name as Planted, { ...quiet, ...options, name: 'node-1' })
   t.teardown(() => founder.close())

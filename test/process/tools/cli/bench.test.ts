@@ -193,7 +193,7 @@ test('bad settings end with status 2 and say what to do', async (t) => {
     [`--save ${folder}/a.json --repeat 1`, /--repeat 2/],
     [`--baseline ${folder}/missing.json`, /--save/],
     [`--baseline ${folder}/other.json`, /not a report/],
-    ['--kill --nodes 1', /--nodes 2/],
+    ['--kill --nodes 2', /--nodes 3/],
     ['--kill --server a:1', /--kill cannot be used with --server/],
     ['--server a:1', /--allow-overload/],
     ['--server a:1 --rate 1 --tokens', /CARILLON_JWT_SECRET/],

@@ -123,7 +123,7 @@ test('a token for commands, left in the terminal, does not keep a cluster withou
 })
 
 test('the folder with the secret is deleted even if the command is killed', async (t) => {
-  const { cli } = await ClusterCommand.start(t, 1)
+  const { cli } = await ClusterCommand.start(t, 2)
   const [, configFile = ''] = await cli.shows(/--config (\S+)/)
   t.ok(existsSync(configFile))
   cli.process.kill('SIGKILL')

@@ -175,25 +175,12 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   t.end()
 })
 
-test('for production, a cluster that may have three or more nodes needs a majority as its quorum', (t) => {
-  const peers = (count: number): string[] => Array.from({ length: count }, (_, i) => `10.0.0.${i + 1}:7500`)
-  const cases: readonly (readonly [Partial<Options>, string | undefined])[] = [
-    [{ join: peers(3) }, 'has no quorum, .* --quorum 2 for 3 nodes'],
-    [{ join: peers(2), peerListen: '10.0.0.3:7500' }, '--quorum 2 for 3 nodes'],
-    [{ join: ['carillon.internal:7500'] }, '--quorum 2 for 3 nodes'],
-    [{ join: peers(4), quorum: 2 }, 'not a majority, .* --quorum 3 for 4 nodes'],
-    [{ join: peers(3), quorum: 2 }, undefined],
-    [{ join: peers(1) }, undefined],
-    [{ join: peers(2), peerListen: '10.0.0.1:7500' }, undefined],
-    [{ join: ['a:7500', 'b:7500'], advertise: 'a:7500' }, undefined],
-    [{ join: peers(3), jetstream: 'nats://10.0.0.1:4222' }, undefined],
-    [{ observe: peers(3) }, undefined],
-    [{}, undefined],
-  ]
-  for (const [given, expected] of cases) {
-    const found = listProductionProblems({ ...defaults, ...given }).filter((text) => text.includes('--quorum'))
-    t.match(found.join(), expected ? new RegExp(expected) : /^$/, JSON.stringify(given))
-  }
+test('for production, a cluster of one is a problem, however it is configured', (t) => {
+  const join = ['10.0.0.2:7500', '10.0.0.3:7500']
+  const isAlone = (given: Partial<Options>): boolean =>
+    listProductionProblems({ ...defaults, ...given }).some((text) => text.startsWith('a single node'))
+  t.strictSame([{}, { join, quorum: 1 }].map(isAlone), [true, true])
+  t.strictSame([{ join }, { quorum: 2 }, { observe: join }].map(isAlone), [false, false, false])
   t.end()
 })
 

@@ -12,7 +12,7 @@ import { forward } from '../../../support/forward.js'
 import { freePort } from '../../../support/free-port.js'
 import { ask } from '../../../support/request.js'
 import { serve as serveProgram } from '../../../support/serve.js'
-import { agreed, secret, startNode, startNodes } from '../../../support/test-nodes.js'
+import { agreed, joinList, secret, startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const examine = (url: string): Promise<readonly DoctorFinding[]> =>
@@ -80,19 +80,18 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   for (const text of ['e is down', 'b before is down']) t.notMatch(found, text)
 })
 
-test('the doctor warns once if three nodes have no quorum', async (t) => {
-  for (const [count, quorum, expected] of [
-    [3, 1, 1],
-    [3, 2, 0],
-    [2, 1, 0],
+test('the doctor warns once if two nodes need each other', async (t) => {
+  for (const [count, expected] of [
+    [1, 0],
+    [2, 1],
+    [3, 0],
   ] as const) {
-    const [first] = await startNodes(t, count, { quorum })
+    const [first] = await startNodes(t, count)
     const { address, url } = first ?? missing()
     const observer = await startNode(t, { secret, observe: [address] })
     const found = textOf(await examineCluster({ server: [url, observer.url], tenant: 'main', timeout: 30 }))
-    const warnings = found.match(/^warning: The cluster has 3 nodes but no quorum.* --quorum 2 on every node\.$/gm)
-    t.equal(warnings?.length ?? 0, expected, `${count} nodes, quorum ${quorum}`, { found })
-    t.equal(found.match(/no quorum/g)?.length ?? 0, expected)
+    const warnings = found.match(/^warning: The two nodes need each other\. With a third/gm)
+    t.equal(warnings?.length ?? 0, expected, `${count} nodes`, { found })
   }
 })
 
@@ -166,7 +165,7 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   const tls = { tlsCert, tlsKey, peerCa: authority.file }
   const node = await startNode(t, { ...tls, url: member.url, auth: 'jwt', jwtSecret, apiKey: token })
   const server = `https://127.0.0.1:${node.http.port}`
-  const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: [node.address] })
+  const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: joinList(node) })
   await agreed([node, other])
   const env = { CARILLON_TOKEN: token, NODE_EXTRA_CA_CERTS: authority.file }
   t.match((await run(['doctor', '--server', server], '', env)).stdout, /^warning +Nodes without TLS were skipped/m)
@@ -178,7 +177,7 @@ test("the doctor does not blame the CA for a certificate that lacks a node's add
   const { cert: tlsCert, key: tlsKey } = authority.issue('node')
   const tls = { tlsCert, tlsKey, peerCa: authority.file }
   const node = await startNode(t, tls)
-  const other = await startNode(t, { ...tls, listen: '127.0.0.2:0', join: [node.address] })
+  const other = await startNode(t, { ...tls, listen: '127.0.0.2:0', join: joinList(node) })
   await agreed([node, other])
   const { stdout } = await run(['doctor', '--server', node.url], '', { NODE_EXTRA_CA_CERTS: authority.file })
   t.match(stdout, /was not checked: .*altnames.*add that address to the certificate\.$/m)
@@ -187,7 +186,7 @@ test("the doctor does not blame the CA for a certificate that lacks a node's add
 
 test('the doctor asks every URL, and reports separate clusters and settings that differ', async (t) => {
   const a = await startNode(t, { name: 'a', secret })
-  const b = await startNode(t, { name: 'b', secret, join: [a.address], retentionSeconds: 60 })
+  const b = await startNode(t, { name: 'b', secret, join: joinList(a), retentionSeconds: 60 })
   const alone = await startNode(t, { name: 'c', secret })
   await until('a and b have compared their settings', () =>
     [a, b].every((node) => node.ready && node.status().warnings),
@@ -212,14 +211,14 @@ test('the doctor notices separate clusters behind a proxy, which hides their sta
 
 test('without the admin permission, the views before and after a restart are not called two clusters', async (t) => {
   const a = await startNode(t, { name: 'a', secret })
-  const b = await startNode(t, { name: 'b', secret, join: [a.address] })
+  const b = await startNode(t, { name: 'b', secret, join: joinList(a) })
   const askHidden = async ({ url }: typeof a) =>
     (await fetch(`${url}/cluster`, { headers: { 'x-forwarded-for': '192.0.2.1' } })).text()
   const [older, younger] = a.status().id < b.status().id ? [a, b] : [b, a]
   await agreed([a, b])
   const before = await askHidden(older)
   await older.close()
-  await agreed([younger])
+  await agreed([younger, await startNode(t, { name: older.name, secret, join: [younger.address] })])
   const reports = [before, await askHidden(younger)]
   let turn = 0
   const { host } = await serveProgram(t, (_request, response) => response.end(reports[turn++ % reports.length]))

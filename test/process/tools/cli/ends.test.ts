@@ -38,7 +38,8 @@ test('the exit status is 3 until a node is ready, 1 if its port is taken, 0 afte
     // Not a publish: if the deadline interrupts its last attempt, the outcome is unknown, and the status is 1.
     run(['presence', 'a', '--timeout', '5', '--server', first.url]),
   ])
-  t.match(status, { code: 3, stdout: /joining/, stderr: /not ready/ })
+  t.match(status, { code: 3, stdout: /1 of the 2 members that it needs/, stderr: /not ready/ })
+  t.equal(status.stdout.match(/the connection was refused/g)?.length, 1)
   t.match(taken, {
     code: 1,
     stdout: '',

@@ -11,7 +11,7 @@ import { host } from '../../../support/free-port.js'
 import { clientAt, startWays, type Way } from '../../../support/kinds-of-nodes.js'
 import { startProcess } from '../../../support/node-processes.js'
 import { askAnew, expectStatus } from '../../../support/request.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { joinList, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
@@ -116,7 +116,7 @@ test('history prints all pages, and says that the beginning is lost', async (t) 
 
 test('clients and top name a node that does not respond', async (t) => {
   const node = await startNode(t, { name: 'awake' })
-  const hung = await startProcess(t, ['--name', 'hung', '--join', node.address])
+  const hung = await startProcess(t, ['--name', 'hung', '--join', ...joinList(node)])
   await hung.answers('/readyz', 200)
   hung.cli.process.kill('SIGSTOP')
   const { code, stderr } = await carillon(node, 'clients')

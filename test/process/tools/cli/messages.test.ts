@@ -25,7 +25,7 @@ test('subscribe prints one line for each message, byte for byte, and reports gap
 })
 
 test('subscribe continues at a node that it has discovered', async (t) => {
-  const [first, second] = await startNodes(t, 2)
+  const [first, second, third] = await startNodes(t, 3)
   const cli = new Cli(['subscribe', 'a', '--count', '2', '--server', `${first?.url}`])
   t.teardown(() => cli.kill())
   await cli.shows(/subscribed/, 'stderr')
@@ -35,7 +35,7 @@ test('subscribe continues at a node that it has discovered', async (t) => {
   const { code, stdout, stderr } = await cli.ended
   t.equal(code, 0)
   t.strictSame(numbersIn(stdout), [0, 1])
-  t.match(stderr, `reconnected to ${second?.url}`)
+  t.match(stderr, new RegExp(`reconnected to (${second?.url}|${third?.url})`))
 })
 
 test('after Ctrl-C, the cursor continues behind the last line, also if the reader of the pipe is slow', async (t) => {

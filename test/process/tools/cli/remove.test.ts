@@ -15,7 +15,7 @@ test('after two crashes, status names the command with which the cluster goes on
   const { cursor } = JSON.parse((await ask(a.url, 'POST', '/main/bus/poll', { channels: ['a'], timeout: 0 })).text)
   await Promise.all([b.kill(), c.kill()])
   b.start()
-  await until('a waits for c', async () => (await a.status())?.unready?.includes('carillon remove node-3'))
+  await until('a waits for c', async () => (await a.status())?.unready?.endsWith('carillon remove node-3'))
   t.match(a.said, /"level":40.*"name":"node-3".*member_lost/, 'a crash is a warning in the log')
   t.match(await run([...patientStatus, '--server', a.url]), { code: 3, stdout: /run: carillon remove node-3$/m })
   t.equal((await run(['remove', 'node-3', '--server', a.url])).code, 0)

@@ -3,6 +3,7 @@ import { type Test, test } from 'tap'
 import { signToken } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { sign } from '../../../../src/server/auth/jwt.js'
+import { missing } from '../../../../src/shared/missing.js'
 import { run } from '../../../support/cli.js'
 import { host } from '../../../support/free-port.js'
 import { production } from '../../../support/limits.js'
@@ -37,10 +38,10 @@ const clientOf = (t: Test, { url }: Server, token: string, more = {}) => {
   t.teardown(() => bus.close())
   return bus
 }
-const startThird = async (t: Test, join: string, ...flags: string[]) => {
+const startThird = async (t: Test, ...flags: string[]) => {
   const folder = t.testdir({ secret, jwtSecret })
   const files = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
-  const node = await startProcess(t, [...files, '--name', 'third', '--join', join, ...flags])
+  const node = await startProcess(t, [...files, '--name', 'third', ...flags])
   await node.answers('/readyz', 200)
   return node
 }
@@ -49,7 +50,7 @@ test('a user is gone from members, an observer and a worker, and stays out after
   const options = { ...access, retentionSeconds: 1, maxObserverLag: 5 }
   const members = [...(await startNodes(t, 2, options))]
   const addresses = members.map(({ address }) => address)
-  const third = await startThird(t, addresses.join(), '--workers', '1')
+  const third = await startThird(t, '--join', addresses.join(), '--workers', '1')
   const observer = await startNode(t, { ...access, name: 'observer', observe: addresses })
   const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
   const subscriptions = [...members, third, observer].flatMap((node) =>
@@ -80,19 +81,21 @@ test('a user is gone from members, an observer and a worker, and stays out after
   }
 })
 
-test('a node that was cut off is named, and ends the connection when it returns', async (t) => {
-  const { suspectTimeout } = production
-  const node = await startNode(t, { ...access, name: 'first', suspectTimeout })
-  const away = await startThird(t, node.address, '--suspect-timeout', `${suspectTimeout}`)
-  const subscription = clientOf(t, away, await tokenOf('eve')).subscribe('a', () => {})
-  await subscription.ready
-  away.cli.process.kill('SIGSTOP')
-  const { code, stderr } = await revoke(node, 'eve')
-  t.equal(code, 1)
-  t.match(stderr, /not confirmed by third/)
-  away.cli.process.kill('SIGCONT')
-  await t.rejects(subscription.done, { message: /the token was revoked/ })
-})
+for (const [title, option, result] of [
+  ['a member that was cut off is waited out', '--join', { code: 0 }],
+  ['an observer that was cut off is named', '--observe', { code: 1, stderr: /not confirmed by third/ }],
+] as const)
+  test(`${title}, and ends the connection when it returns`, async (t) => {
+    const { suspectTimeout } = production
+    const [node = missing()] = await startNodes(t, 2, { ...access, suspectTimeout })
+    const away = await startThird(t, option, node.address, '--suspect-timeout', `${suspectTimeout}`)
+    const subscription = clientOf(t, away, await tokenOf('eve')).subscribe('a', () => {})
+    await subscription.ready
+    away.cli.process.kill('SIGSTOP')
+    t.match(await revoke(node, 'eve'), result)
+    away.cli.process.kill('SIGCONT')
+    await t.rejects(subscription.done, { message: /the token was revoked/ })
+  })
 
 test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   const node = await startNode(t, access)

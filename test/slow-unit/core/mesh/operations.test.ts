@@ -8,7 +8,14 @@ import { message } from '../../../support/single-node.js'
 class BusyCluster {
   readonly net = new ScriptedNetwork()
 
-  constructor(readonly quorum: number) {}
+  constructor(public quorum: number) {}
+
+  /** Raises the minimum for five nodes, and starts two. */
+  grow(): void {
+    if (this.quorum > 1) this.quorum = 3
+    for (const node of this.running) this.net.step(node, { type: 'minimum', minimum: this.quorum })
+    this.start('de')
+  }
 
   get running(): ScriptedNode[] {
     return this.net.nodes.filter(({ up }) => up)
@@ -53,7 +60,7 @@ class BusyCluster {
 }
 
 const operations: readonly [title: string, names: string, operate: (cluster: BusyCluster) => void][] = [
-  ['a joint start of two new nodes', 'abc', (cluster) => cluster.start('de')],
+  ['a joint start of two new nodes', 'abc', (cluster) => cluster.grow()],
   ['a rolling restart of two nodes', 'ab', (cluster) => cluster.roll(true)],
   ['a rolling restart of three nodes', 'abc', (cluster) => cluster.roll(true)],
   ['killing each node in turn', 'abc', (cluster) => cluster.roll(false)],

@@ -1,9 +1,11 @@
 import { test } from 'tap'
 import * as scenarios from '../../../scenarios/quorum.js'
+import * as model from '../../../scenarios/quorum-model.js'
 import { playAll } from '../../../scenarios/support/play.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 
 playAll(scenarios)
+playAll(model)
 
 test('a node without a quorum says how many members it has', (t) => {
   const net = new ScriptedNetwork()

@@ -186,7 +186,7 @@ test('a pause of this node restarts the timeouts only of the peers that were ali
   peer(2).reported = 'lost'
   detector.resetTimers(9000)
   t.strictSame(
-    [1, 2, 3].map((n) => detector.silentMs(nodeId(n), 9000)),
+    [1, 2, 3].map((n) => 9000 - peer(n).aliveMs),
     [0, 9000, 9000],
   )
   t.equal(namesOf(detector.reachable(9000)), '1')

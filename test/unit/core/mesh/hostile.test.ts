@@ -126,7 +126,7 @@ test('unrequested pages are ignored, and impossible ones close the link', (t) =>
 test('frames of a view change that their sender may not make are ignored', (t) => {
   const { net, a, b, say } = pair()
   const id = { ballot: 50, proposer: nodeId(9) }
-  const roster = { founder: b.id, nodes: [], hasLoss: false }
+  const roster = { founder: b.id, view: { ballot: 0, proposer: b.id }, nodes: [], hasLoss: false }
   const sync: Sync = {
     type: 'sync',
     roster,

@@ -80,18 +80,13 @@ test('the other members keep their leases while one is silent', (t) => {
   t.end()
 })
 
-test('without a quorum that is a majority, a dead member may always be serving', (t) => {
-  for (const names of [
-    ['a', 'b', 'c'],
-    ['a', 'b', 'c', 'd'],
-  ]) {
-    const net = new ScriptedNetwork()
-    const nodes = net.start(names, { hasUsers: true, quorum: names.length - 2 })
-    const [dead] = nodes.splice(2, 1)
-    if (dead) net.kill(dead)
-    net.pass(10_000)
-    t.equal(servingMsOfC(...nodes), Number.POSITIVE_INFINITY)
-  }
+test('the lease of a dead member ends, even if the minimum is less than a majority', (t) => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start(['a', 'b', 'c', 'd'], withUsers)
+  const [dead] = nodes.splice(2, 1)
+  if (dead) net.kill(dead)
+  net.pass(10_000)
+  t.equal(servingMsOfC(...nodes), 0)
   t.end()
 })
 

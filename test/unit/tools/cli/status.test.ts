@@ -45,9 +45,8 @@ test('the status lists each node with its subscribers, and what is wrong', (t) =
   t.match(textOf({ skew: 'uneven' }), /^uneven$/m)
   t.match(textOf({ refusals: [{ address: '10.0.0.2:7500', reason: 'why' }] }), /10.0.0.2:7500.*why/)
   t.match(textOf({ clock_ahead_seconds: -7200 }), '7200 s behind')
-  const viewOf = (names: string) => ({ quorum: 2, view: { id: '7', members: [...names] } })
-  t.match(textOf(viewOf('abcd')), /^--quorum 2 is not a majority of 4 nodes/m)
-  t.notMatch(textOf(viewOf('abc')), 'majority')
+  const unreached = [{ address: 'b:7500 (10.0.0.2)', reason: 'why' }]
+  t.equal(textOf({ unreached, refusals: [{ address: 'b:7500', reason: 'why' }] }).match(/b:7500/g)?.length, 1)
   t.end()
 })
 
@@ -93,7 +92,6 @@ test('a healthy node shows no warning and no empty table', (t) => {
     'NAME|STATE|VERSION|UPTIME|SUBSCRIBERS|MSG IN/S|MSG OUT/S|URL',
     `node-1 *|ready|${figures}`,
   ])
-  t.equal(show({ view: { members: ['a', 'b'] } }).length, 3, 'without --quorum, no majority is expected')
   t.end()
 })
 

@@ -68,7 +68,7 @@ const codeFor = async (
 ): Promise<unknown> => {
   const found = (): unknown =>
     node.reports(event).find(({ detail }) => detail?.['address'] === address)?.detail?.['code']
-  node.links.addSeeds([address])
+  node.links.setSeeds([address])
   await node.until(() => found() !== undefined)
   return found()
 }
@@ -116,7 +116,7 @@ test('dialling a server that is not a peer takes limited time and bytes', async 
 
 test('closing ends an attempt to connect, and logs no warning for it', async (t) => {
   const node = await startPeer(t, { id: idOf(1) })
-  await new Promise((resolve) => busy(t, resolve).then((address) => node.links.addSeeds([address])))
+  await new Promise((resolve) => busy(t, resolve).then((address) => node.links.setSeeds([address])))
   await node.links.close()
   await setImmediate()
   t.strictSame(node.reports('peer_rejected'), [])
@@ -124,7 +124,7 @@ test('closing ends an attempt to connect, and logs no warning for it', async (t)
 
 test('closing does not wait for an attempt to connect', async (t) => {
   const node = await startPeer(t, { id: idOf(1) })
-  node.links.addSeeds([await silent(t), await speaking(t, () => {})])
+  node.links.setSeeds([await silent(t), await speaking(t, () => {})])
   await node.links.close()
   t.strictSame(node.links.status().addresses, [])
 })
@@ -133,7 +133,7 @@ test('an attempt to connect that began before a secret was removed gives no last
   const secrets = [secret, Buffer.from('another secret')]
   const node = await startPeer(t, { secrets, options: { preauthMs: 60_000, proveAgainMs: 0 } })
   const socket = await new Promise<WebSocket>((resolve) => {
-    void speaking(t, resolve).then((address) => node.links.addSeeds([address]))
+    void speaking(t, resolve).then((address) => node.links.setSeeds([address]))
   })
   const handshake = handshakeOf(idOf(2), [secret], 'accept')
   handshake.readHello(await nextFrame(socket))

@@ -25,7 +25,7 @@ const large = (bytes: number): PeerMessage => ({
 
 test('when one node dials, both are linked, and messages pass in both directions', async (t) => {
   const { a, b } = await pairOf(t)
-  b.links.addSeeds([a.address])
+  b.links.setSeeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
   const leave: PeerMessage = { type: 'leave', promised: { ballot: 0, proposer: b.id } }
   a.links.send([b.id, idOf(9)], heartbeat)
@@ -37,7 +37,7 @@ test('when one node dials, both are linked, and messages pass in both directions
 
 test('frames of every kind of header arrive in order, from both ends', async (t) => {
   const { a, b } = await pairOf(t)
-  b.links.addSeeds([a.address])
+  b.links.setSeeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
   const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, maxShortFrameBytes - i]).flat()
   for (const [from, to] of [
@@ -247,7 +247,7 @@ test('after a secret is removed, the link of a member stays until a new one repl
     const secrets = [secret, Buffer.from('an old secret')]
     const node = await startPeer(t, { id, secrets, options: { proveAgainMs: 600_000 } })
     const other = await startPeer(t, { id: idOf(2) })
-    other.links.addSeeds([node.address])
+    other.links.setSeeds([node.address])
     await Promise.all([node.linkedTo(other), other.linkedTo(node)])
     secrets.pop()
     node.links.applyConfig(undefined)

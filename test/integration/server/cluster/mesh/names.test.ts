@@ -11,11 +11,11 @@ test('with one name for all nodes, each links with all others, also with later o
   const first = await startPeer(t, { id: idOf(1), host: '127.0.0.1', options: soon, resolve })
   const { port } = first
   const name = `nodes.test:${port}`
-  first.links.addSeeds([name])
+  first.links.setSeeds([name])
   const second = await startPeer(t, { id: idOf(2), host: '127.0.0.2', port, options: soon, resolve })
   const third = await startPeer(t, { id: idOf(3), host: '127.0.0.3', port, options: soon, resolve })
   ips.push('127.0.0.2', '127.0.0.3')
-  second.links.addSeeds([name])
+  second.links.setSeeds([name])
   const all = [first, second, third]
   await Promise.all([first.linkedTo(second), first.linkedTo(third), second.linkedTo(third)])
   for (const node of all) t.strictSame(node.eventsOf('refusal'), [])
@@ -25,7 +25,7 @@ test('a name that resolves to this node may resolve to another node later', asyn
   let ip = '127.0.0.1'
   const first = await startPeer(t, { id: idOf(1), options: soon, resolve: async () => [ip] })
   const second = await startPeer(t, { id: idOf(2), host: '127.0.0.2', port: first.port, options: soon })
-  first.links.addSeeds([`nodes.test:${first.port}`])
+  first.links.setSeeds([`nodes.test:${first.port}`])
   await first.waitFor('dialled', undefined, 2)
   ip = '127.0.0.2'
   await first.linkedTo(second)

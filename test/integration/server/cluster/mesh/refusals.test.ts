@@ -3,7 +3,7 @@ import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { type Test, test } from 'tap'
 import { closeCodes, isResponse } from '../../../../../src/server/cluster/wire/peer-error.js'
-import { startNode } from '../../../../support/test-nodes.js'
+import { joinList, startNode } from '../../../../support/test-nodes.js'
 import { until } from '../../../../support/until.js'
 import { idOf } from '../../../../unit/server/cluster/mesh/support.js'
 import { startPeer, TestPeer, type TestPeerOptions } from './test-peer.js'
@@ -25,7 +25,7 @@ test('a refused node reports the reason and the remedy', async (t) => {
   for (const [what, given, reason] of others) {
     const other = await startPeer(t, { id: idOf(1), ...given })
     const node = await startPeer(t, { id: idOf(2), options: soon })
-    node.links.addSeeds([other.address])
+    node.links.setSeeds([other.address])
     await node.waitFor('refusal')
     t.match(node.eventsOf('refusal')[0]?.refusals, [{ address: other.address, reason }], what)
     await other.links.close()
@@ -39,11 +39,11 @@ test('a refusal is cleared when the other node dials and is accepted', async (t)
   const other = await startPeer(t, { id: idOf(1), secrets: [Buffer.from('a secret of other nodes')] })
   const options = { redialAgainMs: 60_000, minDialMs: 60_000, maxDialMs: 60_000 }
   const node = await startPeer(t, { id: idOf(2), options })
-  node.links.addSeeds([other.address])
+  node.links.setSeeds([other.address])
   await node.waitFor('refusal')
   await other.links.close()
   const correct = await startPeer(t, { id: idOf(3), port: other.port })
-  correct.links.addSeeds([node.address])
+  correct.links.setSeeds([node.address])
   await node.linkedTo(correct)
   t.strictSame(node.eventsOf('dialled').at(-1)?.refusals, [])
 })
@@ -54,7 +54,7 @@ test('another kind of server at the address of a peer is reported as a refusal',
   for (const server of [web, text]) {
     const address = await serving(t, server)
     const node = await startPeer(t, { id: idOf(2), options: soon })
-    node.links.addSeeds([address])
+    node.links.setSeeds([address])
     await node.waitFor('refusal')
     t.match(node.eventsOf('refusal')[0]?.refusals, [{ address, reason: /--join/ }])
   }
@@ -63,7 +63,7 @@ test('another kind of server at the address of a peer is reported as a refusal',
 test('a node that dials a client port is told to use the peer port', async (t) => {
   const member = await startNode(t)
   const node = await startPeer(t, { id: idOf(2), options: soon })
-  node.links.addSeeds([new URL(member.url).host])
+  node.links.setSeeds([new URL(member.url).host])
   await node.waitFor('refusal')
   const reason = 'that address is a client port or a web server; --join needs the peer port, usually 7500'
   t.match(node.eventsOf('refusal')[0]?.refusals, [{ reason }])
@@ -74,7 +74,7 @@ test('a node that reaches only an observer is told so', async (t) => {
   const observer = await startNode(t, { observe: [member.address] })
   const wrong = await startNode(t, { join: [observer.address, '127.0.0.1:1'] })
   t.match(await until('a refusal', () => wrong.status().refusals), [{ reason: /an observer: --join/ }])
-  const correct = await startNode(t, { join: [observer.address, member.address] })
+  const correct = await startNode(t, { join: [observer.address, ...joinList(member)] })
   await until('the other node has joined', () => correct.ready)
   t.equal(wrong.ready, false)
   t.equal(correct.status().refusals, undefined)
@@ -88,7 +88,7 @@ test('an address without a server does not count as a refusal', async (t) => {
     createServer((socket) => socket.destroy()),
   )
   const node = await startPeer(t, { id: idOf(2), options: soon })
-  node.links.addSeeds([gone.address, proxy])
+  node.links.setSeeds([gone.address, proxy])
   await node.waitFor('dialled', undefined, 2)
   t.strictSame(
     node.eventsOf('dialled').flatMap(({ refusals }) => refusals),
@@ -102,7 +102,7 @@ test('an address without a server does not count as a refusal', async (t) => {
 const breakLink = async (t: Test, options: TestPeerOptions['options']) => {
   const node = await startPeer(t, { id: idOf(1), options: { ...soon, blockedMs: 20, ...options } })
   const other = await startPeer(t, { id: idOf(2), options: { ...soon, ...options } })
-  node.links.addSeeds([other.address])
+  node.links.setSeeds([other.address])
   await Promise.all([node.linkedTo(other), other.linkedTo(node)])
   node.links.hangup(other.id, closeCodes.badFrame, 'expected a list')
   await Promise.all([node.waitFor('refusal'), other.waitFor('refusal')])

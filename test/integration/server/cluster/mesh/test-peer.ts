@@ -53,6 +53,8 @@ export class TestPeer {
       protocols: given.protocols ?? protocols,
       random: () => 0.5,
       resolve: given.resolve ?? resolveHost,
+      isClusterOfOne: () => false,
+      onOwnAddress: () => {},
       tls: undefined,
       step: (input) => {
         if (input.type === 'received') this.#record({ event: 'message', peer: input.from, message: input.message })

@@ -107,7 +107,7 @@ test('if the secrets differ, both nodes report it once', async (t) => {
   const options = { minDialMs: 1, maxDialMs: 5 }
   const a = await startPeer(t, { id: idOf(1), options })
   const b = await startPeer(t, { id: idOf(2), options, secrets: [Buffer.from('another secret altogether')] })
-  b.links.addSeeds([a.address])
+  b.links.setSeeds([a.address])
   await until('it was tried more than once', () => a.links.status().refused > 2 && b.links.status().refused > 2)
   const words = { detail: { reason: 'the secrets differ: all nodes need the same one (--secret-file)', code: 4401 } }
   t.match(a.reports('peer_rejected'), [words])
@@ -162,7 +162,7 @@ test('silent connections do not keep a node from linking', async (t) => {
     ),
   )
   const newcomer = await startPeer(t, { id: idOf(2) })
-  newcomer.links.addSeeds([node.address])
+  newcomer.links.setSeeds([node.address])
   await newcomer.linkedTo(node)
   t.strictSame(newcomer.eventsOf('refusal'), [])
 })

@@ -10,7 +10,7 @@ test('nodes with a common protocol are linked, whichever dials', async (t) => {
   const older = await startPeer(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
   const newer = await startPeer(t, { id: idOf(2), protocols: { min: 2, max: 3 } })
   const newest = await startPeer(t, { id: idOf(3), protocols: { min: 2, max: 3 } })
-  newer.links.addSeeds([older.address, newest.address])
+  newer.links.setSeeds([older.address, newest.address])
   await Promise.all([newer.linkedTo(older), newer.linkedTo(newest), older.linkedTo(newer)])
   const spoken = newer.links.status().links.map(({ id, protocol }) => [id, protocol])
   t.strictSame(
@@ -32,8 +32,8 @@ test('a later release links with this one, whichever dials', async (t) => {
     await startPeer(t, { id: idOf(2) }),
     await startPeer(t, { id: idOf(3), protocols: later }),
   ]
-  dialling.links.addSeeds([current.address])
-  current.links.addSeeds([accepting.address])
+  dialling.links.setSeeds([current.address])
+  current.links.setSeeds([accepting.address])
   await Promise.all([current.linkedTo(dialling), current.linkedTo(accepting)])
   t.match(current.links.status().links, [{ protocol: protocols.max }, { protocol: protocols.max }])
   current.links.send([dialling.id, accepting.id], heartbeat)
@@ -44,7 +44,7 @@ test('nodes without a common protocol do not link, and both report it until one 
   const soon = { minDialMs: 5, maxDialMs: 10 }
   const older = await startPeer(t, { id: idOf(1), protocols: { min: 1, max: 2 } })
   const newer = await startPeer(t, { id: idOf(2), protocols: { min: 3, max: 4 }, options: soon })
-  newer.links.addSeeds([older.address])
+  newer.links.setSeeds([older.address])
   await Promise.all([newer.waitFor('refusal'), older.waitFor('report')])
   t.match(newer.eventsOf('dialled').at(-1)?.refusals, [{ address: older.address, reason: /speaks protocols 1 to 2/ }])
   const code = closeCodes.wrongVersion

@@ -124,7 +124,7 @@ const checks: Readonly<Record<string, (t: Test, backend: Backend) => Promise<voi
   },
 
   'a stopping node ends its subscriptions, and another node resumes them': async (t, backend) => {
-    const [one, two] = (await backend.startNodes(t, 2, options)) as Pair
+    const [one, two] = (await backend.startNodes(t, 3, options)) as Pair
     const subscribers = subscribeAll(t, { node: one, channels: ['a'], from: 'earliest' })
     const from = await send(one, 'a', 0)
     for (const each of subscribers) await each.numbers(1)

@@ -1,14 +1,20 @@
 // Polls of Tryton clients without a message id, on the mesh. test/interop/jetstream runs the same on JetStream.
 import { test } from 'tap'
-import { publish, secret, startNode } from '../../../../support/test-nodes.js'
+import type { NodeRuntime } from '../../../../../src/server/node/node.js'
+import { joinList, publish, secret, startNode, type TestOptions } from '../../../../support/test-nodes.js'
 import { checkFirstPoll, firstPollOptions, pollBus, publishOld } from './first-poll.js'
 
 const options = { ...firstPollOptions, secret }
 
-for (const [kind, option] of Object.entries({ 'a member': 'join', 'an observer': 'observe' })) {
+const readers = {
+  'a member': (writer) => ({ join: joinList(writer) }),
+  'an observer': (writer) => ({ observe: [writer.address] }),
+} satisfies Record<string, (writer: NodeRuntime) => TestOptions>
+
+for (const [kind, peersOf] of Object.entries(readers)) {
   test(`a client without an id gets recent messages at ${kind}, and a chat repeats no popup`, async (t) => {
     const writer = await startNode(t, options)
-    await checkFirstPoll(t, writer, () => startNode(t, { ...options, [option]: [writer.address] }))
+    await checkFirstPoll(t, writer, () => startNode(t, { ...options, ...peersOf(writer) }))
   })
 }
 

@@ -33,7 +33,8 @@ for (const type of ['nobody', 'failed'] as const)
       isLinked: () => true,
       cannotJoin: () => false,
       blockedMs: () => 0,
-      connect: async () => ({ type }),
+      connect: async () => ({ type, reason: '' }),
+      onOwnAddress: () => {},
       resolve: async () => [],
     })
     t.teardown(() => dialer.close())

@@ -40,10 +40,10 @@ const deadEnds = [{ id: b, seq: 2, after: have }]
 const retired = [{ id: b, seq: 2, after: have, lastTime: 7, time: 9 }]
 const memberHeartbeat = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
-const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
+const roster = { founder: a, view, nodes: [{ id: b, name: 'two', isNew: true }], hasLoss: true }
 const rates = { published_per_second: 5, delivered_per_second: 6, catch_up: 'far' }
 const load = { subscribers: 2, polls: 1, capacity: 5, processes: 3, weight: 1 }
-const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: { quorum: 7 }, removed: [b] }
+const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: { maxObserverLag: 7 }, removed: [b] }
 const observers = [{ id: b, name: 'two', url: 'http://two', ready: true, info }]
 const forwardId = { observer: b, number: 8 }
 
@@ -61,6 +61,8 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         have,
         isLagging: false,
         lacksRooms: false,
+        minimum: 2,
+        blamed: [b],
         isRestoring: true,
         currentWith: [b],
         roster,

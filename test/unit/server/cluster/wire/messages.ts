@@ -36,7 +36,8 @@ const name = fc.oneof(
 
 const roster = fc.record({
   founder: id,
-  nodes: fc.array(fc.record({ id, name: text, silentMs: count }), { maxLength: 3 }),
+  view: viewId,
+  nodes: fc.array(fc.record({ id, name: text, isNew: fc.boolean() }), { maxLength: 3 }),
   hasLoss: fc.boolean(),
 })
 
@@ -71,6 +72,8 @@ const state: Arbitrary<MemberState> = fc.record({
   have: reaches,
   isLagging: fc.boolean(),
   lacksRooms: fc.boolean(),
+  minimum: count,
+  blamed: ids,
   isRestoring: fc.boolean(),
   currentWith: ids,
   roster,
