@@ -168,7 +168,7 @@ export class FailureDetector {
    * heartbeat arrives.
    */
   readonly #links = new Set<NodeId>()
-  /** Nodes that an operator has removed, but that this node has never seen. The roster may still list them. */
+  /** Nodes that an operator has removed, and this node has never seen. Its list of voters may still name them. */
   readonly #removedUnknown = new Set<NodeId>()
   /** How much longer this node currently waits for its peers, because it is slow itself. See `slownessLimits`. */
   extensionMs = 0

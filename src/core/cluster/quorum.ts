@@ -11,7 +11,7 @@ import { compareViews, type NamedNode, type Roster, type RosterNode, type ViewId
 
 export const computeMajority = (nodes: number): number => Math.floor(nodes / 2) + 1
 
-/** Returns how many members a cluster with this minimum admits. */
+/** Returns the largest size of a cluster whose nodes serve with as few as `minimum` members. See `admit`. */
 export const computeMaxMembers = (minimum: number): number => (minimum === 1 ? 1 : 2 * minimum)
 
 /** A node that would be a member of the proposed view. */
@@ -83,7 +83,7 @@ const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[], { found
 
 const findLowestMinimum = (voters: readonly Voter[]): number => Math.min(...voters.map(({ minimum }) => minimum))
 
-/** Counts how many of `voters` this roster lists. A voter from a separately founded cluster does not count. */
+/** Counts the `voters` in this list of a cluster's members, except those from a separately founded cluster. */
 const countVotes = (voters: Voters, { founder, nodes }: Pick<Roster, 'founder' | 'nodes'>): number => {
   const hasVote = ({ id, roster }: Voter): boolean => {
     const isSameCluster = roster.founder === founder || roster.nodes.length === 0

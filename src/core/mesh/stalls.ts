@@ -29,7 +29,7 @@ interface History {
 export class Stalls {
   /** The nodes that the members leave out of their views, which may include this one. */
   leftOut: readonly NodeId[] = []
-  /** The peers that have stalled within `windowMs`. */
+  /** The peers that have held up commits within the last `windowMs`. */
   readonly #histories = new Map<NodeId, History>()
 
   constructor(private readonly mesh: StallsContext) {}

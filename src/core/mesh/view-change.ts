@@ -348,7 +348,7 @@ export class ViewChange {
     })
   }
 
-  /** Decides for which of these nodes the cluster has room. This node is always one of the candidates. */
+  /** Decides which of this node and these others may be members, given the size limit of a cluster (rule R12). */
   admissionsAmong(candidates: readonly NodeId[]): Admissions {
     return admit(this.#listVoters(candidates), (id) => this.mesh.detector.hasDeparted(id))
   }
