@@ -201,7 +201,7 @@ export interface PublishLog {
    * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads
    * are valid only during this call.
    */
-  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack'], all: readonly Block[]): void
+  append(publish: PendingPublish, blocks: readonly Block[], all: readonly Block[]): void
 }
 
 interface AdmissionContext {
@@ -382,7 +382,7 @@ export class Admission {
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
     const hasRepeats = repeats.some(Boolean)
     const fresh = hasRepeats ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
-    if (fresh.length > 0 || log.settlesDuplicates) log.append(pending, fresh, publish.ack, publish.messages)
+    if (fresh.length > 0 || log.settlesDuplicates) log.append(pending, fresh, publish.messages)
     else results.settlePublish(publish.publisher, pending.outcome(this.context.replicas()), sinceMs)
   }
 

@@ -403,9 +403,7 @@ export class Engine {
   /** Removes expired occupancy leases, and publishes those of this process that have changed or are due. */
   #publishOccupancy(nowMs: number): void {
     this.occupancy?.table.sweep(nowMs)
-    // A new node that may still be found by its former cluster writes no leases. Its log thus stays empty, and it can
-    // join that cluster without merging two logs.
-    if (!this.occupancy || !this.#log.serves || this.#log.expectsCluster) return
+    if (!this.occupancy || !this.#log.serves) return
     this.occupancy.report(nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.drain()) this.#log.publish(publish)
   }

@@ -28,12 +28,17 @@ export const compareViews = (a: ViewId, b: ViewId): number => {
   return a.proposer < b.proposer ? -1 : 1
 }
 
+export const laterView = (a: ViewId, b: ViewId): ViewId => (compareViews(b, a) > 0 ? b : a)
+
 export const viewText = (id: ViewId): string => `${id.ballot}.${id.proposer}`
 
 export interface View {
   readonly id: ViewId
   readonly members: readonly NodeId[]
 }
+
+/** Identifies one order of messages. It has the form of a node id, so older ones sort first. See `core/mesh/history.ts`. */
+export type HistoryId = NodeId
 
 /** The two clocks of a node, in milliseconds since 1970. */
 export interface ClockTimes {
@@ -56,11 +61,11 @@ export interface RosterNode extends NamedNode {
  * as it holds all messages that the view starts with.
  */
 export interface Roster {
-  /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
-  readonly founder: NodeId
+  /** The history that the view continues or begins. */
+  readonly history: HistoryId
   /** The view to which this roster belongs. */
   readonly view: ViewId
-  /** The voting nodes. The list is empty at a node that has just started, and in a cluster of one. */
+  /** The voting nodes. The list is empty until a node has accepted its first view. */
   readonly nodes: readonly RosterNode[]
   /**
    * True if acknowledged messages may have been lost, and subscribers have not been told yet. Subscribers receive a gap
@@ -121,21 +126,18 @@ export interface NodeInfo {
  */
 export interface MemberState extends KnownMember {
   readonly counter: number
+  /** True if other nodes may copy from this node: it has a complete history, and neither copies nor stops. */
   readonly ready: boolean
   readonly leaving: boolean
+  /** The history to which this node's committed records belong. */
+  readonly history: HistoryId
+  /** True while this node is in a view in which it may serve clients. */
+  readonly hasQuorum: boolean
   readonly view: ViewId
   readonly members: readonly NodeId[]
   /** The nodes from which this node has received a message on a direct link within the suspect timeout. */
   readonly receivesFrom: readonly NodeId[]
-  /**
-   * For each origin, the last sequence number that this node holds. It includes records that were fetched for a view
-   * change and are not in the log yet.
-   */
-  readonly have: readonly LogEnd[]
-  /**
-   * True while this node is switching to another view: it has left its old group, and is copying the messages of the
-   * group that it wants to join.
-   */
+  /** True while this node is outside its view, and copies from the view that it wants to join. */
   readonly isLagging: boolean
   /** True if the node has too little memory for all presence records, and so should not be the presence leader. */
   readonly lacksRooms: boolean
@@ -145,8 +147,8 @@ export interface MemberState extends KnownMember {
    */
   readonly isRestoring: boolean
   /**
-   * The nodes that are not yet in one view with this node, but whose records this node has almost all copied. The few
-   * remaining records can be copied during a membership change.
+   * The node from which this node copies, if so few records remain that a view change can copy them. Otherwise the list
+   * is empty.
    */
   readonly currentWith: readonly NodeId[]
   readonly roster: Roster
@@ -207,6 +209,7 @@ export interface RecordBatch {
  */
 export interface Propose extends View {
   readonly type: 'propose'
+  readonly history: HistoryId
 }
 
 /**
@@ -228,18 +231,19 @@ export interface State {
   readonly id: ViewId
   /** The id of the last view that has taken effect at the sender. */
   readonly view: ViewId
-  /**
-   * True if the sender has left the last view that it belonged to. It may since have committed records that it copied
-   * from another group.
-   */
-  readonly hasLeftView: boolean
+  /** The last proposed view for which the sender has held all records. `roster` comes from that proposal. */
+  readonly accepted: ViewId
+  readonly roster: Roster
+  /** The latest view whose commits the sender has made or copied. */
+  readonly committedIn: ViewId
+  /** The highest sequence number that the sender has used in its own log. */
+  readonly highestSeq: number
   readonly have: readonly LogEnd[]
   /**
    * For each node's log that `have` lists, the sequence number up to which the sender has committed that log's records.
    */
   readonly committed: readonly number[]
   readonly time: number
-  readonly ready: boolean
   /**
    * The dead nodes whose logs the sender is ready to discard. Each is paired with the Lamport time of its last record,
    * not with a sequence number.
@@ -259,51 +263,31 @@ export interface State {
    * sequence number. Such a node may only have been partitioned, and may have returned since.
    */
   readonly forgotten: readonly LogEnd[]
-  /**
-   * The last proposed view for which the sender had obtained all records that the proposal required (its `target`). The
-   * fields `closed` and `roster` come from that proposal.
-   */
-  readonly accepted: ViewId
-  readonly closed: readonly ClosedLog[]
-  readonly roster: Roster
+}
+
+/** What a view change has decided about the log of the node `id`. */
+export interface TargetLog {
+  readonly id: NodeId
+  /** The sequence number up to which every member must hold the log, and a member that does. */
+  readonly to: number
+  readonly holder: NodeId
+  /** The highest sequence number that any member has committed, and that member. */
+  readonly decided: number
+  readonly decider: NodeId
 }
 
 /**
- * A quorum's decision that the log of the absent node `origin` ends at sequence number `seq`. The later records of that
- * log cannot have been committed by any member of the cluster membership `view`, or of an earlier membership.
- */
-export interface ClosedLog {
-  readonly origin: NodeId
-  readonly seq: number
-  readonly view: ViewId
-}
-
-/**
- * View change, step 3: the proposer announces which records every member must hold before the view begins (`target`),
+ * View change, step 3: the proposer announces which records every member must hold before the view begins (the target),
  * and from which members to fetch them.
  */
 export interface Sync extends View {
   readonly type: 'sync'
-  readonly target: readonly LogEnd[]
-  /**
-   * For each node's log that the view change must synchronize (`target`), a member from which the required records can
-   * be fetched.
-   */
-  readonly holders: readonly NodeId[]
-  /**
-   * For each node's log that the view change must synchronize (`target`), the highest sequence number that any member
-   * has committed. `deciders` names the member that has committed each number.
-   */
-  readonly decided: readonly number[]
-  readonly deciders: readonly NodeId[]
-  /**
-   * For each node in `members`, the id of the view in whose message order that node has committed its records. A node
-   * that has left its view shares its order with no other node, so it is listed with the single-node view in which it
-   * started.
-   */
-  readonly views: readonly ViewId[]
+  readonly logs: readonly TargetLog[]
+  /** The latest view whose commits any member has. */
+  readonly committedIn: ViewId
+  /** Each member's `highestSeq`, after which its log continues. Unused numbers up to there are skipped. */
+  readonly starts: readonly LogEnd[]
   readonly time: number
-  readonly ready: boolean
   /**
    * The dead nodes whose logs all members discard when the new membership takes effect, each with the last sequence
    * number of its log.
@@ -320,7 +304,7 @@ export interface Sync extends View {
    */
   readonly lossHorizon: number
   /**
-   * The nodes in `target` that some member had considered dead, and whose logs that member had already discarded. Each
+   * The nodes in `logs` that some member had considered dead, and whose logs that member had already discarded. Each
    * is listed with the last discarded sequence number, and all members discard that node's log up to this number.
    */
   readonly returned: readonly LogEnd[]
@@ -334,15 +318,10 @@ export interface Sync extends View {
    * All other entries were agreed on earlier.
    */
   readonly retired: readonly Retirement[]
-  /**
-   * For each absent node, the sequence number at which a quorum has declared that node's log
-   * to end. Records after that number are dropped, unless some member has already committed them.
-   */
-  readonly closed: readonly ClosedLog[]
   readonly roster: Roster
 }
 
-/** View change, step 4: a member tells the proposer that it now holds all records that `Sync.target` requires. */
+/** View change, step 4: a member tells the proposer that it now holds all records that `Sync.logs` requires. */
 export interface Synced {
   readonly type: 'synced'
   readonly id: ViewId
@@ -378,6 +357,8 @@ export interface Fetch {
    * - `follow`: an observer catches up, and then receives `Following` and every later commit.
    */
   readonly purpose: 'join' | 'sync' | 'follow'
+  /** For `sync`, the proposed view. */
+  readonly view: ViewId | undefined
   /**
    * For each node's log, the last sequence number that the requesting node already has; the catch-up transfer begins
    * after it. Like `until`, this field is sent only until the first page has arrived (while `acked` is 0).
@@ -396,6 +377,10 @@ export interface Fetch {
  */
 export interface Page {
   readonly type: 'page'
+  /** The history of the records. */
+  readonly history: HistoryId
+  /** The latest view whose commits the sender has. Only members read it. */
+  readonly committedIn: ViewId
   readonly transfer: number
   /** The serial number of this page. The sender uses a single counter for all of its transfers. */
   readonly number: number
@@ -450,11 +435,8 @@ export interface PagePart {
 /** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
 export interface Leave {
   readonly type: 'leave'
-  /**
-   * The id of the last proposed view that the departing node has promised to join. The node accepts no further
-   * proposals.
-   */
-  readonly promised: ViewId
+  /** The last view that the sender has accepted. No later view can be installed with it. */
+  readonly accepted: ViewId
 }
 
 /**
@@ -555,19 +537,6 @@ export const knownMember = (id: NodeId, { name, address, url }: Omit<KnownMember
   url,
 })
 
-/** The clock readings that a node sends to the observers that follow it, in milliseconds since 1970. */
-export interface SourceClocks {
-  /** The current time of the cluster's clock. */
-  readonly clusterMs: number
-  /**
-   * When the sender's current view began. The nodes' clocks differ, so the time is given by the clock that is furthest
-   * behind.
-   */
-  readonly viewSinceMs: number
-  /** The current time according to the most advanced wall clock among the cluster's nodes. */
-  readonly latestMs: number
-}
-
 /** Tells an observer that its catch-up is finished: it now has every record that the sender has committed. */
 export interface Following {
   readonly type: 'following'
@@ -591,7 +560,8 @@ export interface Following {
   readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]
   readonly retired: readonly Retirement[]
-  readonly clocks: SourceClocks
+  /** The current time of the cluster's clock, in milliseconds since 1970. */
+  readonly clockMs: number
   readonly members: readonly KnownMember[]
   /**
    * The replication lag, in milliseconds, of the node that the observer copies from. It is 0 if that node is a cluster
@@ -686,7 +656,6 @@ export interface Forward extends ForwardId {
   readonly type: 'forward'
   /** The milliseconds that have passed since the observer received this publish from its client. */
   readonly ageMs: number
-  readonly ack: 'all' | 'local'
   readonly minReplicas: number
   readonly messages: readonly Owned<Block>[]
   /** True if the publish is split over several frames, and this frame is not the last. */

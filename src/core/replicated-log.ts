@@ -75,8 +75,6 @@ export interface LeaseSource {
    * misses no renewal meanwhile, so presence must not treat this time as an outage.
    */
   readonly isStarting: boolean
-  /** True while a new node serves alone, but may still be found by the cluster that it belonged to before. */
-  readonly expectsCluster: boolean
   readonly isObserver: boolean
   /**
    * A value that changes whenever the cluster's membership does, which makes this node republish the member lists of

@@ -22,7 +22,6 @@ export interface Publish {
    * holds one message; the engine merges similar consecutive messages into blocks, which are replicated together.
    */
   readonly messages: readonly Block[]
-  readonly ack: 'all' | 'local'
   readonly minReplicas: number
   /**
    * True if the messages bypass the log. The `dedupKey` of each then names its sender in URL-safe characters, and the
@@ -139,11 +138,6 @@ export interface Subscribe {
 export interface DialRefusal {
   readonly address: string
   readonly reason: string
-  /**
-   * The id of the node that rejects this node. It is known only if the handshake succeeded, and a protocol error then
-   * closed the link.
-   */
-  readonly incompatible?: NodeId
 }
 
 export interface Dialled {
@@ -212,11 +206,6 @@ export interface DeliveredMessage extends MessageBody {
   readonly channels?: readonly string[]
   /** Empty for an ephemeral message, whose `head` is empty too. */
   readonly id: string
-  /**
-   * True if the message is ordered before a message that this subscriber has already received, which happens after a
-   * network partition.
-   */
-  readonly late: boolean
   /**
    * Further JSON fields that are delivered with the message, such as `traceparent`, as text that begins with a comma.
    */

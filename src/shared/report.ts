@@ -136,6 +136,8 @@ export const reportLevels = {
   invariant_broken: 'error',
   /** Acknowledged messages may be lost, for example after most nodes crash. Every subscriber receives a gap. */
   memory_lost: 'error',
+  /** This node has met a cluster with another history, and has dropped its own messages to join that cluster. */
+  history_discarded: 'error',
   /** The node stops because of a bug. Please report it. */
   node_failed: 'error',
   /** A frame for a peer exceeds the size limit. */

@@ -25,31 +25,22 @@ export const purgeLimits = { names: 100, count: 100_000, perByte: 1 / 16_384 }
 export type Selection = Pick<Subscribe, 'tenant' | 'channels'>
 
 /**
- * Returns the two publishes that make up a purge. The first must be confirmed before the second is sent.
- *
- * Both publishes write the same markers. One round is not enough, because a message with `ack: 'local'` may have been
- * confirmed to its publisher before it has reached this node. That message can be ordered after the first markers,
- * and would survive the purge. This node commits the first markers only after it has received that message (rule R3
- * in core/mesh/README.md), so the second markers are ordered after the message.
- *
- * `keyOf` returns an idempotency key for each marker. Without the key, a delayed retry of the purge would also delete
- * messages that were published in the meantime.
+ * Returns the markers that make up a purge. `keyOf` returns an idempotency key for each marker. Without the key, a
+ * delayed retry of the purge would also delete messages that were published in the meantime.
  */
-export const toPublishes = (
+export const toMarkers = (
   { tenant, channels }: Selection,
   publisher = '',
-  keyOf?: (text: string) => string,
-): NewMessage[][] =>
-  ['first', 'second'].map((round) =>
-    channels.map((name) => ({
-      tenant,
-      channel: markerName(name),
-      head: '',
-      tail: '"purge":true}',
-      publisher,
-      ...(keyOf && { dedupKey: { user: publisher, key: keyOf(round + name), digest: 0 } }),
-    })),
-  )
+  keyOf?: (name: string) => string,
+): NewMessage[] =>
+  channels.map((name) => ({
+    tenant,
+    channel: markerName(name),
+    head: '',
+    tail: '"purge":true}',
+    publisher,
+    ...(keyOf && { dedupKey: { user: publisher, key: keyOf(name), digest: 0 } }),
+  }))
 
 /** The latest purge of one channel, or of all channels that begin with `prefix`. */
 export interface Marker {
@@ -109,9 +100,9 @@ export class Purges {
    */
   readonly #lengths = new Set<number>()
   /**
-   * The markers whose records are not stored. They stay in force until they expire. An observer drops all its
-   * records when it switches to the other side of a partition, and that side may still hold the purged messages.
-   * Without the markers, the observer would deliver those messages again.
+   * The markers whose records are not stored. They stay in force until they expire. A node drops all its
+   * records when it switches to another history, which may still hold the purged messages. Without the markers, the
+   * node would deliver those messages again.
    */
   readonly #orphans = new Set<Marker>()
 

@@ -7,7 +7,7 @@
 import type { Refusal } from '../../shared/errors.js'
 import { stopping } from '../admission.js'
 import { MessageStore } from '../delivery/message-store.js'
-import { UnknownOrigins } from '../delivery/read-position.js'
+import type { CursorContext } from '../delivery/read-position.js'
 import { type HybridLogicalClock, type Now, ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import { isJetStreamId, type NodeId } from '../log/node-id.js'
@@ -22,10 +22,9 @@ import type {
   KnownMember,
   MemberHeartbeat,
   ObserverState,
+  Page,
   Roster,
-  SourceClocks,
   View,
-  ViewId,
 } from '../peer-messages.js'
 import type { LogContext, LogInput } from '../replicated-log.js'
 import type { Results } from '../results.js'
@@ -40,12 +39,6 @@ import type { Admissions, Quorum } from './quorum.js'
 import { ReadBarrier } from './read-barrier.js'
 import { Staging } from './staging.js'
 import { Tombstones } from './tombstones.js'
-
-/**
- * How long a slow node may take to learn that a new node has joined. It is added to the time needed to detect a failed
- * node.
- */
-const joinPropagationMs = 2000
 
 /** The inputs that concern other nodes. */
 export type PeerInput = Exclude<
@@ -65,8 +58,6 @@ export abstract class ClusterLog {
   /** The fewest members with which this node serves. See `CoreOptions.quorum`. */
   minimum: number
   readonly isStarting = false
-  /** True once this node has copied all messages of its cluster, or has founded the cluster. */
-  isCaughtUp = false
   /** Why this node refuses clients although it is caught up, for instance because it reaches too few members. */
   #unavailability: Refusal | undefined
   /** The monotonic time and the wall-clock time of the current engine step. */
@@ -85,13 +76,8 @@ export abstract class ClusterLog {
   readonly receiver: PageReceiver
   readonly staging: Staging
   readonly barrier: ReadBarrier = new ReadBarrier(this)
-  readonly #unknownOrigins: UnknownOrigins
 
-  /**
-   * Creates the log. The parameter `silenceMs` is the longest time that this node may take to detect the failure of
-   * another node.
-   */
-  constructor({ self, options, random, now, results, usage, onPresence, onEphemeral }: LogContext, silenceMs: number) {
+  constructor({ self, options, random, now, results, usage, onPresence, onEphemeral }: LogContext) {
     this.now = now
     this.self = self
     this.options = options
@@ -100,19 +86,13 @@ export abstract class ClusterLog {
     this.results = results
     this.onEphemeral = onEphemeral
 
-    const unknownOrigins = new UnknownOrigins({
+    const cursors: CursorContext = {
       originStatus: (id, seq) => (isJetStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
-      viewSince: () => this.viewSinceMs,
-      latestMs: () => this.latestMs,
-      graceMs: silenceMs + joinPropagationMs,
-      currentMs: () => this.currentMs,
-      expectsCluster: () => this.expectsCluster,
-      maxOrigins: options.maxCursorOrigins,
       hasReadAll: (id, reached) => this.tombstones.hasReadAll(id, reached),
-    })
-    this.#unknownOrigins = unknownOrigins
+      isCurrent: () => this.isCurrent,
+    }
     const ageMs = ({ time }: Entry): number => this.clockMs - time / ticksPerMs
-    this.store = new MessageStore({ options, results, usage, onPresence, unknownOrigins, ageMs })
+    this.store = new MessageStore({ options, results, usage, onPresence, cursors, ageMs })
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
@@ -140,17 +120,15 @@ export abstract class ClusterLog {
   abstract readonly isObserver: boolean
   /** The refusal that polls and publishes get while this node is still copying messages. */
   abstract readonly notCaughtUp: Refusal
-  /** When the current view began, measured by whichever node's clock is furthest behind. */
-  abstract readonly viewSinceMs: number
-  /** The highest current reading among the clocks of all known nodes. */
-  abstract readonly latestMs: number
-  /** The clock readings that this node sends to the observers that follow it. */
-  abstract readonly clockTimes: SourceClocks
+  /** True once this node has copied all messages of its cluster, or has founded the cluster. */
+  abstract readonly isCaughtUp: boolean
+  /** What the pages that this node sends say about its records. */
+  abstract readonly pageHeader: Pick<Page, 'history' | 'committedIn'>
   abstract readonly viewMembers: readonly KnownMember[]
   /** The observers that follow other nodes, as far as those nodes have reported them. */
   protected abstract readonly reportedObservers: readonly ObserverState[]
-  /** The latest time, by the monotonic clock, at which this node's list of cluster members was certainly complete. */
-  abstract readonly currentMs: number
+  /** True if this node has heard from the members so recently that no cluster can have been founded in their place. */
+  protected abstract readonly isCurrent: boolean
   /** How many milliseconds this node lags behind the members. It is reported to observers in `Pong`. */
   abstract readonly behindMs: number
   /** How suitable this node is for an observer to follow; higher is better. It is reported to observers in `Pong`. */
@@ -174,14 +152,6 @@ export abstract class ClusterLog {
   protected abstract receive(input: PeerInput): void
   protected abstract tick(): void
   protected abstract leave(): void
-
-  /**
-   * True while this node may belong to a running cluster that it has not discovered yet, and that could still admit it
-   * as a member.
-   */
-  get expectsCluster(): boolean {
-    return false
-  }
 
   /** Why this node refuses requests, or undefined if it serves them. */
   get refusal(): Refusal | undefined {
@@ -213,14 +183,12 @@ export abstract class ClusterLog {
     this.results.report('not_ready', { reason: refusal.reason })
   }
 
-  /** Drops every record that this node has copied from other nodes, as if it had just started. */
+  /** Drops every record, as if it had just started. */
   clear(): void {
-    const { orderedLog, tombstones, store, self } = this
+    const { orderedLog, tombstones, store } = this
     for (const origin of orderedLog.origins) {
-      if (origin.id === self) continue
       orderedLog.remove(origin.id)
       store.channels.forget(origin)
-      this.#unknownOrigins.startGracePeriod(origin.id, Number.NEGATIVE_INFINITY)
     }
     // Remove the dropped records from their channels now. This node is not serving clients, and may copy the same
     // records again in its next engine step.
@@ -289,7 +257,6 @@ export abstract class ClusterLog {
   }
 
   begin(now: Now): void {
-    this.#unknownOrigins.begin(now)
     this.now = now
   }
 
@@ -371,18 +338,17 @@ export interface MemberContext extends ClusterLog {
   readonly lacksRooms: boolean
   readonly viewChange: {
     readonly view: View
-    readonly promised: ViewId
-    readonly roster: Roster
     readonly frozen: boolean
+    readonly hasQuorum: boolean
+    readonly source: PeerState | undefined
     readonly installs: number
-    readonly isOut: boolean
-    readonly hasLeftView: boolean
-    readonly isCopying: boolean
-    readonly tooFew: number | undefined
+  }
+  readonly history: {
+    readonly id: NodeId
+    readonly roster: Roster
     readonly quorum: number
     quorumWith(members: readonly NodeId[]): Quorum
     admissionsAmong(candidates: readonly NodeId[]): Admissions
-    isBusyWithout(leader: PeerState | undefined): boolean
   }
-  readonly catchUp: { readonly leader: PeerState | undefined; readonly currentWith: readonly NodeId[] }
+  readonly catchUp: { readonly currentWith: readonly NodeId[] }
 }

@@ -19,10 +19,6 @@ export class PeerState {
   /** The number of connection attempts that the peer's address has refused since its last heartbeat. */
   refusals = 0
   /**
-   * The last time at which the peer was ready but outside this node's view, and so may have served clients separately.
-   */
-  otherViewMs = Number.NEGATIVE_INFINITY
-  /**
    * True if another node still receives messages from the peer. In that case, the peer's process is running even if it
    * refuses our connections.
    */
@@ -488,18 +484,6 @@ export class FailureDetector {
   }
 
   /**
-   * Records the current time for every ready peer outside this view, because such a peer may be serving clients in a
-   * view of its own.
-   */
-  recordOtherViews(view: readonly NodeId[], nowMs: number): void {
-    for (const peer of this.#peers.values()) {
-      const { state, superseded, refused, id } = peer
-      const mayServeClients = state.ready && !state.leaving && !superseded && !refused
-      if (mayServeClients && !view.includes(id)) peer.otherViewMs = nowMs
-    }
-  }
-
-  /**
    * True if a node outside this view may still be running. Such a node could return with old records, and its clients
    * could bring their cursors to this node. A silent node may merely be partitioned away, so it counts as running until
    * `--dead-node-timeout` has passed.
@@ -508,14 +492,6 @@ export class FailureDetector {
     for (const { superseded, refused, id } of this.#peers.values()) {
       const hasEnded = superseded || refused || this.isDead(id, nowMs)
       if (!hasEnded && !view.includes(id)) return true
-    }
-    return false
-  }
-
-  /** True if any peer other than `except` may have served clients in another view since the given time. */
-  servedOtherViews(except: NodeId, sinceMs: number): boolean {
-    for (const { id, otherViewMs } of this.#peers.values()) {
-      if (id !== except && otherViewMs >= sinceMs) return true
     }
     return false
   }

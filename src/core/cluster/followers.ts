@@ -19,7 +19,6 @@ import type {
   MemberHeartbeat,
   ObserverMessage,
   ObserverState,
-  SourceClocks,
   Unfollowed,
 } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
@@ -33,7 +32,7 @@ interface FollowedNode extends Pick<LogContext, 'options' | 'now' | 'self' | 're
   readonly orderedLog: LamportOrderedLog
   readonly tombstones: Tombstones
   readonly refusal: Refusal | undefined
-  readonly clockTimes: SourceClocks
+  readonly clockMs: number
   readonly viewMembers: readonly KnownMember[]
   readonly allObservers: readonly ObserverState[]
   readonly behindMs: number
@@ -165,7 +164,7 @@ export class Followers implements CommitListener {
    * nodes.
    */
   #describeFollowing(transfer: number): Following {
-    const { orderedLog, tombstones, clockTimes, viewMembers } = this.log
+    const { orderedLog, tombstones, clockMs, viewMembers } = this.log
     return {
       type: 'following',
       transfer,
@@ -178,7 +177,7 @@ export class Followers implements CommitListener {
       lossHorizon: orderedLog.lossHorizon,
       deadEnds: tombstones.deadEnds,
       retired: tombstones.retired,
-      clocks: clockTimes,
+      clockMs: Math.floor(clockMs),
       members: viewMembers,
       behindMs: this.log.behindMs,
     }

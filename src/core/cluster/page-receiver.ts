@@ -6,7 +6,7 @@
 
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import type { Fetch, Page } from '../peer-messages.js'
+import type { Fetch, Page, ViewId } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
 import { queueMs } from './page-sender.js'
 import type { Staging } from './staging.js'
@@ -68,13 +68,26 @@ export class PageReceiver {
    * Opens a transfer from this peer, replacing any earlier transfer from the same peer. `Fetch` describes the
    * arguments.
    */
-  open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
+  open(
+    peer: NodeId,
+    purpose: Fetch['purpose'],
+    have: readonly LogEnd[],
+    until: readonly LogEnd[] = [],
+    view?: ViewId,
+  ): void {
     this.#opened++
-    const request: Fetch = { type: 'fetch', transfer: this.#opened, acked: 0, purpose, have, until }
+    const request: Fetch = { type: 'fetch', transfer: this.#opened, acked: 0, purpose, view, have, until }
     const times = { openedMs: this.log.now.ms, roundTripMs: 0, requestedMs: 0, currentUntilMs: 0 }
     const transfer = { request, acked: 0, isComplete: false, ...times }
     this.transfers.set(peer, transfer)
     this.#sendFetch(peer, transfer)
+  }
+
+  /** Closes the transfers of a view change. */
+  endSyncs(): void {
+    for (const [peer, { request }] of this.transfers) {
+      if (request.purpose === 'sync') this.transfers.delete(peer)
+    }
   }
 
   /**

@@ -59,6 +59,7 @@ export const maxResumes = 5
 export interface SenderContext extends Pick<LogContext, 'options' | 'now'> {
   readonly store: MessageStore
   readonly tombstones: Tombstones
+  readonly pageHeader: Pick<Page, 'history' | 'committedIn'>
   send(to: readonly NodeId[], page: Page): void
   /**
    * Returns the sequence number up to which this node's copy of the log may lack records whose channels are unknown, so
@@ -112,7 +113,7 @@ export class PageSender {
     } else {
       // This node no longer has the requested transfer. Send a page that is out of sequence, which makes the receiver
       // open a new transfer.
-      const start = { transfer: fetch.transfer, number: fetch.acked + 1, previous: 0 }
+      const start = { ...this.log.pageHeader, transfer: fetch.transfer, number: fetch.acked + 1, previous: 0 }
       this.log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [], retired: [] })
     }
     this.flush()
@@ -144,6 +145,13 @@ export class PageSender {
     this.log.send([peer], page)
     transfer.isFinished = page.isComplete && transfer.purpose === 'follow'
     if (transfer.isFinished) this.log.followers.add(peer, transfer.number)
+  }
+
+  /** Ends the transfers of a view change. */
+  endSyncs(): void {
+    for (const [peer, { purpose }] of this.#transfers) {
+      if (purpose === 'sync') this.#transfers.delete(peer)
+    }
   }
 
   /** Ends the transfers to the given nodes, or to all nodes by default. */
@@ -341,6 +349,7 @@ class OutgoingTransfer {
     this.window.onSent(number, bytes, now.ms)
     return {
       type: 'page',
+      ...this.#log.pageHeader,
       transfer: this.number,
       number,
       previous,

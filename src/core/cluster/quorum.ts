@@ -4,7 +4,7 @@
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
 // restarted node has lost its in-memory state, so it cannot carry those messages. As in the recovery protocol of
 // Viewstamped Replication (Liskov and Cowling, 2012, section 4.3), it therefore gets a vote only after a quorum has
-// admitted it to a view. `ViewChange` checks the quorum twice: before it proposes a view, using the states from gossip,
+// admitted it to a view. All voters belong to one history. `ViewChange` checks the quorum twice: before it proposes a view, using the states from gossip,
 // and again when all members have responded.
 import type { NodeId } from '../log/node-id.js'
 import { compareViews, type NamedNode, type Roster, type RosterNode, type ViewId } from '../peer-messages.js'
@@ -42,83 +42,77 @@ export interface Quorum {
   /** The absent nodes, if the voters are too few without them. The view must wait until they return or are removed. */
   readonly awaited: readonly NamedNode[]
   /** The nodes that have a vote once the new view is installed. */
-  readonly roster: Omit<Roster, 'view'>
+  readonly nodes: readonly RosterNode[]
+  /** True if the voters may lack acknowledged messages, so that their view begins a new history. */
+  readonly isFork: boolean
+  /** See `Roster.hasLoss`. */
+  readonly hasLoss: boolean
 }
 
-/**
- * Decides whether these nodes are a majority of the previous members, and returns the roster of their view. The
- * proposer is recorded as the cluster's founder if no voter has a roster yet.
- */
+/** Decides whether these nodes are a majority of the previous members, and returns the roster of their view. */
 export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: QuorumRules): Quorum => {
-  const main = findMainRoster(voters)
-  const previous = listPreviousMembers(voters, main)
-  const isPresent = ({ name }: NamedNode): boolean => voters.some((voter) => voter.name === name)
+  const previous = listPreviousMembers(voters)
+  const isPresent = (node: NamedNode): boolean => hasName(voters, node)
   const isAbsent = (node: NamedNode): boolean => !isPresent(node) && !hasDeparted(node.id)
 
   // The view change that has added the new nodes may have failed, and the others may then count without them. So the
   // voters need a majority both with and without those nodes, as in the joint consensus of Raft.
   const electorates = [previous, previous.filter(({ isNew }) => !isNew)]
   const isMajority = electorates.every((nodes) => nodes.filter(isPresent).length > nodes.filter(isAbsent).length)
-  const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes, main))
+  const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes))
 
   const absent = previous.filter(isAbsent)
   const isNew = ({ name }: NamedNode): boolean =>
     previous.length > 0 && !previous.some((node) => node.name === name && !node.isNew)
   const nodes = [...absent, ...voters].map((node) => ({ id: node.id, name: node.name, isNew: isNew(node) }))
-  const owesGap = voters.some((voter) => voter.roster.hasLoss || isForeignTo(main, voter))
   return {
     awaited: isMajority && hasLatestMessages ? [] : absent,
-    roster: { founder: main.founder, nodes, hasLoss: owesGap || !hasLatestMessages },
+    nodes,
+    isFork: !hasLatestMessages,
+    hasLoss: !hasLatestMessages || voters.some(({ roster }) => roster.hasLoss),
   }
 }
 
+const hasName = (voters: Voters, { name }: NamedNode): boolean => voters.some((voter) => voter.name === name)
+
 /** True if no view can have been formed without one of the voters, and these nodes are the previous members. */
-const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[], { founder }: Roster): boolean => {
-  const votes = countVotes(voters, { founder, nodes })
+const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[]): boolean => {
+  const votes = countVotes(voters, nodes)
   const others = nodes.length - votes
-  // Half of the votes suffice, as with one of two, unless the other half is enough to found a cluster after a restart.
-  const isHalfEnough = others < findLowestMinimum(voters)
+  // Half of the votes suffice, as with one of two, if a node of the other half has restarted. Otherwise that half may
+  // only be out of reach, and have removed this one. It must also be too small to found a cluster.
+  const hasRestarted = nodes.filter((node) => hasName(voters, node)).length > votes
+  const isHalfEnough = others === 0 || (hasRestarted && others < findLowestMinimum(voters))
   return votes > others || (votes === others && isHalfEnough)
 }
 
 const findLowestMinimum = (voters: readonly Voter[]): number => Math.min(...voters.map(({ minimum }) => minimum))
 
-/** Counts the `voters` in this list of a cluster's members, except those from a separately founded cluster. */
-const countVotes = (voters: Voters, { founder, nodes }: Pick<Roster, 'founder' | 'nodes'>): number => {
+/** Counts the `voters` in this list of a cluster's members. A node that has discarded its records has no vote. */
+const countVotes = (voters: Voters, nodes: readonly RosterNode[]): number => {
   const hasVote = ({ id, roster }: Voter): boolean => {
-    const isSameCluster = roster.founder === founder || roster.nodes.length === 0
-    return isSameCluster && nodes.some((node) => node.id === id)
+    const hasDiscarded = roster.nodes.length === 0 && roster.hasLoss
+    return !hasDiscarded && nodes.some((node) => node.id === id)
   }
   return voters.filter(hasVote).length
 }
 
 /** Returns the voters' rosters, except those that an installed view has replaced. */
 const listCurrentRosters = (voters: Voters): Roster[] => {
-  const isReplaced = ({ founder, view }: Roster): boolean =>
-    voters.some((voter) => voter.roster.founder === founder && compareViews(voter.view, view) > 0)
+  const isReplaced = ({ view }: Roster): boolean =>
+    voters.some((voter) => compareViews(voter.view, view) > 0 && voter.view.ballot > 0)
   return voters.map(({ roster }) => roster).filter((roster) => !isReplaced(roster))
 }
 
-/** Returns the roster that gives these voters the most votes. Its cluster is the one that the view continues. */
-const findMainRoster = (voters: Voters): Roster =>
-  listCurrentRosters(voters).reduce((a, b) => (countVotes(voters, b) > countVotes(voters, a) ? b : a))
-
-/** Returns the nodes that any current roster of the main cluster lists, one for each name. */
-const listPreviousMembers = (voters: Voters, main: Roster): RosterNode[] => {
-  const rosters = listCurrentRosters(voters).filter(({ founder }) => founder === main.founder)
-  // `main` comes last, so that its entry wins if a name occurs twice.
-  const listed = [...rosters, main].flatMap(({ nodes }) => nodes)
+/** Returns the nodes that any current roster lists, one for each name. */
+const listPreviousMembers = (voters: Voters): RosterNode[] => {
+  // The roster with the most votes comes last, so that its entry wins if a name occurs twice.
+  const rosters = listCurrentRosters(voters).sort((a, b) => countVotes(voters, a.nodes) - countVotes(voters, b.nodes))
+  const listed = rosters.flatMap(({ nodes }) => nodes)
   const established = new Set(listed.filter(({ isNew }) => !isNew).map(({ name }) => name))
   const byName = new Map(listed.map(({ id, name }) => [name, { id, name, isNew: !established.has(name) }]))
   return [...byName.values()]
 }
-
-/**
- * True if the voting node comes from a different cluster than `roster`, that is, from a cluster that was founded
- * separately.
- */
-export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, 'view' | 'roster'>): boolean =>
-  view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== founder
 
 export interface Admissions {
   /** The candidates that may be in the next view. */
@@ -141,7 +135,7 @@ export const admit = (candidates: Voters, hasDeparted: HasDeparted): Admissions 
   const names = new Set([...remaining, ...admitted].map(({ name }) => name))
 
   // One enlargement must be installed before the next begins, because a quorum covers only two electorates.
-  const previous = listPreviousMembers(candidates, findMainRoster(candidates))
+  const previous = listPreviousMembers(candidates)
   const isGrowing = previous.some(({ name, isNew }) => isNew && names.has(name))
   const newcomers = isGrowing ? [] : candidates.filter((candidate) => !admitted.includes(candidate))
 

@@ -1,13 +1,15 @@
 // Buffers the records that were copied from other nodes until they may enter the log.
 //
-// A node that serves clients must add all copied records to its log in one engine step (rule R6), because a partial
-// copy could contain a message without the messages that preceded it. A node that serves no clients commits the records
-// as they arrive. Staged records have their own record store, so they use no more heap than retained records.
+// An observer that serves clients must add all copied records to its log in one engine step, because a partial copy
+// could contain a message without the messages that preceded it. So must a member in a view change (rule R6). Any other
+// node commits the records as they arrive. Staged records have their own record store, so they use no more heap than
+// retained records.
 //
 // Staged messages share the limit of the retained messages. If both do not fit, each gets half of it, and loses its
 // oldest messages. As in the log, dedup keys have a separate limit, and last values and presence records are never
 // evicted.
 
+import { missing } from '../../shared/missing.js'
 import { namesIn } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { freeUnusedMemory } from '../log/arena.js'
@@ -38,8 +40,6 @@ interface Staged {
    */
   readonly log: OriginLog
   from: number
-  /** The nodes from which the buffered records were copied. */
-  readonly senders: Set<NodeId>
   /**
    * The sequence number at which the newest publish batch in the buffer of copied records ends, even if the batch's
    * last record has not arrived yet.
@@ -94,8 +94,8 @@ export class Staging {
   #messageBytes = 0
   /** The number of staged records that are only kept for their dedup keys. */
   #keyCount = 0
-  /** The size of the messages that have moved into the log, and wait there for the view to be installed. */
-  #movedBytes = 0
+  /** For each log, the highest sequence number that the ids of the committed copies cover. See invariant I13. */
+  readonly covered = new Map<NodeId, number>()
 
   constructor(private readonly context: StagingContext) {
     this.records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
@@ -122,26 +122,6 @@ export class Staging {
       const seq = isCommitted ? store.orderedLog.get(id)?.committed : undefined
       return [id, this.endOf(id, seq)]
     })
-  }
-
-  /** True if the staged copy of the log `id` begins at or before the sequence number `seq`. */
-  hasCopiesUpTo(id: NodeId, seq: number): boolean {
-    return (this.#staged.get(id)?.from ?? seq) < seq
-  }
-
-  /**
-   * True if a staged record of the log `id`, after the sequence number `after` and up to `to`, has a position that
-   * covers more of some log than `ends` allows.
-   */
-  hasPositionBeyond(id: NodeId, after: number, to: number, ends: ReadonlyMap<NodeId, number>): boolean {
-    for (const { position } of this.#staged.get(id)?.log.between(after, to) ?? []) {
-      if (position?.origins.some((origin, i) => (position.seqs[i] ?? 0) > (ends.get(origin) ?? 0))) return true
-    }
-    return false
-  }
-
-  get ids(): NodeId[] {
-    return [...this.#staged.keys()]
   }
 
   /**
@@ -183,7 +163,6 @@ export class Staging {
       const staged = this.#getOrCreate(part)
       const origin = isDirect ? this.context.store.orderedLog.get(part.origin) : undefined
       const log = origin?.received === staged.log.received ? origin : staged.log
-      staged.senders.add(sender)
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       this.#addEvictions(staged, part, sender, isComplete)
@@ -211,7 +190,7 @@ export class Staging {
 
   /** The bytes that count against the limit on retained messages. */
   get #chargedBytes(): number {
-    return Math.max(0, this.#messageBytes + this.#movedBytes - this.context.options.stagingAllowanceBytes)
+    return Math.max(0, this.#messageBytes - this.context.options.stagingAllowanceBytes)
   }
 
   #updateCharge(): void {
@@ -309,7 +288,6 @@ export class Staging {
     const none = { from: 0, batchEnd: 0, undecided: 0, examined: { message: 0, key: 0 }, since, lost: 0, owed: [] }
     const staged: Staged = this.#staged.get(id) ?? {
       log: new OriginLog(id, this.records),
-      senders: new Set(),
       floors: new Map(),
       ...none,
     }
@@ -361,7 +339,6 @@ export class Staging {
   #freeAll(staged: Staged, seq: number): void {
     this.#freeUpTo(staged)
     staged.log.restart(seq)
-    staged.senders.clear()
     staged.from = seq
     staged.batchEnd = 0
     staged.undecided = Number.POSITIVE_INFINITY
@@ -369,15 +346,19 @@ export class Staging {
   }
 
   /**
-   * Drops the buffered copies of one log's records if the callback `isUseless` returns true, and returns whether they
-   * were dropped. The callback receives the nodes that sent the records, and the sequence number of the first record
-   * that its sender had not committed.
+   * Drops the staged records of the log `id`, unless their sender had committed exactly those up to the sequence number
+   * `decided`. Returns true if any were dropped.
    */
-  dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): boolean {
+  dropUnlessCommittedUpTo(id: NodeId, decided: number): boolean {
     const staged = this.#staged.get(id)
     if (!staged || staged.log.received === staged.from) return false
-    if (!isUseless([...staged.senders], staged.undecided)) return false
+    const committed = Math.min(staged.undecided - 1, staged.log.received)
+    const isUseless = staged.undecided <= decided || committed > Math.max(decided, staged.from)
+    if (isUseless) this.#dropRecords(id, staged)
+    return isUseless
+  }
 
+  #dropRecords(id: NodeId, staged: Staged): void {
     // Discard the copied records, but keep their floors up to the end of this node's log. They still tell which
     // messages the sender has evicted there.
     const seq = this.context.tombstones.heldUpTo(id)
@@ -388,23 +369,23 @@ export class Staging {
     staged.lost = Math.min(staged.from, lostIn(staged))
     staged.owed = []
     if (staged.from <= staged.since) this.#staged.delete(id)
-    return true
   }
 
   /** Drops all records that were copied from other nodes and have not entered the log yet. */
   drop(): void {
-    for (const id of this.ids) this.dropIf(id, () => true)
+    for (const [id, staged] of this.#staged) {
+      if (staged.log.received > staged.from) this.#dropRecords(id, staged)
+    }
   }
 
   /**
-   * Drops all records and eviction information that were copied from other nodes and not yet applied. Called when the
-   * log is being emptied.
+   * Drops all records and eviction information that were copied from other nodes and not yet applied.
    */
   clear(): void {
     this.drop()
     this.#staged.clear()
     this.#retirements.clear()
-    this.releaseMoved()
+    this.covered.clear()
   }
 
   /**
@@ -465,38 +446,33 @@ export class Staging {
     const time = log.timeAt(to)
     for (const run of toRuns(log.between(origin.received, to))) {
       this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
-      for (const entry of run) {
-        if (this.#classify(entry) === 'message') this.#movedBytes += sizeOfStaged(entry)
-      }
       // Free each run immediately, or the node would hold everything that it has copied twice.
       this.#freeUpTo(staged, lastOf(run).seq)
     }
     origin.skip(to, time, ms)
   }
 
-  /** Must be called before the moved records are committed, from when they count as retained messages. */
-  releaseMoved(): void {
-    this.#movedBytes = 0
-    this.#updateCharge()
-  }
-
   /**
-   * Commits all buffered copies of records in the order in which their sender committed them, and applies the evictions
-   * that the sender has reported. The sender must have committed all of these records.
+   * Commits the staged records in the order in which their sender committed them, and applies the evictions that the
+   * sender has reported. The sender must have committed all of them, or all up to `limits` if those are given.
    */
-  commit(): void {
+  commit(limits?: readonly LogEnd[]): void {
     const { store } = this.context
     const { orderedLog } = store
-    const ends = [...this.#staged].flatMap(([id, { log, from }]): LogEnd[] =>
-      log.received > from ? [[id, log.received]] : [],
-    )
+    const limitOf = new Map(limits)
+    const ends = [...this.#staged].flatMap(([id, { log, from }]): LogEnd[] => {
+      const to = Math.min(log.received, limits ? (limitOf.get(id) ?? 0) : log.received)
+      return to > from ? [[id, to]] : []
+    })
     this.move(ends)
-    this.releaseMoved()
 
-    const endsById = new Map(ends.map(([id, to]) => [id, { to }]))
-    for (const run of toRuns(uncommitted(orderedLog.origins, endsById))) {
+    const entries = ends.flatMap(([id, to]) => [...orderedLog.add(id).between(orderedLog.add(id).committed, to)])
+    entries.sort(byOrder)
+    // Ids only grow along the order, so the last one covers the most.
+    const { origins = [], seqs = [] } = entries.at(-1)?.position ?? {}
+    for (const [i, id] of origins.entries()) this.covered.set(id, seqs[i] ?? missing())
+    for (const run of toRuns(entries)) {
       orderedLog.advance(lastOf(run))
-      run[0].positionSource ??= orderedLog.positionOfLate(run[0])
       store.adopt(run)
     }
 
@@ -548,24 +524,11 @@ export class Staging {
   }
 }
 
-/** Returns the records of these logs that are held but not committed, up to `ends`, in Lamport order. */
-export const uncommitted = (
-  origins: readonly OriginLog[],
-  ends: ReadonlyMap<NodeId, { readonly to: number }>,
-): Entry[] => {
-  const entries: Entry[] = []
-  for (const origin of origins) {
-    const to = ends.get(origin.id)?.to ?? 0
-    for (const entry of origin.between(origin.committed, to)) entries.push(entry)
-  }
-  return entries.sort(byOrder)
-}
-
 /**
  * Groups copied records into runs: consecutive records that can be committed together. A record that carries no commit
  * position from its sender forms a run of its own.
  */
-export function* toRuns(entries: Iterable<Entry>): Generator<Run> {
+function* toRuns(entries: Iterable<Entry>): Generator<Run> {
   let run: [Entry, ...Entry[]] | undefined
   for (const entry of entries) {
     if (run && entry.positionSource && entry.continues(lastOf(run))) {

@@ -28,8 +28,8 @@ const originRetentions = 4
 const maxForgotten = 1024
 
 /**
- * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
- * after a three-way network partition in which each side has different dead nodes.
+ * The fraction of a cursor's entries that the logs of dead nodes may take up. The rest is for the members, and for the
+ * dead nodes that a lagging node has yet to forget.
  */
 const deadShare = 1 / 3
 /**
@@ -62,10 +62,7 @@ interface OriginEnd {
 
 /** Keeps the logs of dead nodes until no cursor needs them (rule R8). All members then drop them in one view change. */
 export class Tombstones {
-  /**
-   * The last sequence number of each dead node's log that has been discarded. After a long network partition, a cursor
-   * may contain a higher number for that log.
-   */
+  /** The last sequence number of each dead node's log that has been discarded. */
   readonly #forgotten = new Map<NodeId, number>()
   readonly #ends = new Map<NodeId, OriginEnd>()
 
@@ -130,23 +127,17 @@ export class Tombstones {
    */
   findDue(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const oldBeforeMs = nowMs - originRetentions * this.options.retentionMs
-    // True if some node has served clients separately from this view since the log's last record arrived. Those clients
-    // may not have seen that record.
-    const mayBeUnseen = ({ id, lastAppendMs }: OriginLog): boolean => detector.servedOtherViews(id, lastAppendMs)
     const dead = this.#dead(detector, view, nowMs)
     const crowding = this.#findExcess(dead)
     const mayForget = !detector.mayLiveOutside(proposed, nowMs)
 
-    // Only an empty log is certain to have been read. A cursor from a network partition can be later than the log's
-    // records without having passed them, and no running node may remember that partition.
-    const isRead = (origin: OriginLog): boolean => origin.received === 0 && !mayBeUnseen(origin)
     // True if subscribers of long-lived channels may still return with cursors that need this log.
     const isNeeded = ({ time, retirement }: OriginLog): boolean =>
       this.rules.hasLongLived && this.#ageMsOf(Math.max(time, retirement?.time ?? 0)) <= this.rules.ages[0]
 
     const mayDiscard = (origin: OriginLog): boolean => {
-      // With too many dead logs, the oldest ones go early, provided that a loss would still be noticed.
-      if (crowding.has(origin)) return this.#hasLater(origin) || !mayBeUnseen(origin)
+      // With too many dead logs, the oldest ones go early.
+      if (crowding.has(origin)) return true
       // Otherwise a log goes only when no outside node may be running, and nothing needs the log any longer.
       if (!mayForget) return false
       // The log must be old, and have no retained message left.
@@ -154,7 +145,7 @@ export class Tombstones {
       if (!isOldAndEmpty) return false
       if (isNeeded(origin)) return false
       if (this.#hasDiedRecently(origin, nowMs)) return false
-      return this.#isGapRevealed(origin, nowMs) || isRead(origin)
+      return origin.received === 0 || this.#isGapRevealed(origin, nowMs)
     }
     return dead.filter(mayDiscard)
   }
@@ -232,14 +223,6 @@ export class Tombstones {
     listedInCursors.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
     const keptCount = Math.floor(maxDead * targetShare)
     return new Set(listedInCursors.slice(0, listedInCursors.length - keptCount))
-  }
-
-  /**
-   * True if some committed record is ordered after the last record of this dead node's log. A subscriber that missed
-   * the end of the log has also missed that later record, so the loss can be detected without the log.
-   */
-  #hasLater({ id }: OriginLog): boolean {
-    return this.#ends.get(id)?.later !== undefined
   }
 
   /**

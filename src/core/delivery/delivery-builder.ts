@@ -20,13 +20,7 @@ import type { Results } from '../results.js'
 import type { Channels, PresenceListener } from '../retention/channels.js'
 import type { DeliveredMessage, Delivery, GapReason, Subscribe } from '../step.js'
 import { computeGapExemption, findGap, hashFloors, hasLossesAhead } from './gaps.js'
-import {
-  createCursorQuery,
-  ReadPosition,
-  type ReadQuery,
-  type UnknownOrigins,
-  waitingQueries,
-} from './read-position.js'
+import { type CursorContext, createCursorQuery, ReadPosition, type ReadQuery, waitingQueries } from './read-position.js'
 import {
   bytesOf,
   countMatches,
@@ -40,7 +34,7 @@ import {
 
 export interface MessageStoreOptions {
   readonly options: CoreOptions
-  readonly unknownOrigins: UnknownOrigins
+  readonly cursors: CursorContext
   readonly results: Results
   readonly usage: Usage
   readonly onPresence?: PresenceListener
@@ -91,7 +85,7 @@ export class DeliveryBuilder {
   }
 
   at(position: Position | Cursor, query?: ReadQuery): ReadPosition {
-    return ReadPosition.at(this.context.orderedLog, position, this.context.unknownOrigins, query)
+    return ReadPosition.at(this.context.orderedLog, position, this.context.cursors, query)
   }
 
   /**
@@ -221,7 +215,7 @@ export class DeliveryBuilder {
   buildMemberLists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
     return channels.flatMap(({ name, ring }) => {
       const list = isPresenceName(name) ? ring.at(0) : undefined
-      return list ? toDelivered(list, cursor, false) : []
+      return list ? toDelivered(list, cursor) : []
     })
   }
 
@@ -262,7 +256,6 @@ export class DeliveryBuilder {
     gap: GapReason | undefined,
   ): Delivery {
     const { orderedLog, results } = this.context
-    if (gap === 'unknown_cursor') reading.markGapReported()
     const reason = gap === 'evicted' && this.#missesPurge(channels, reading) ? 'purged' : gap
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
@@ -331,10 +324,9 @@ export class DeliveryBuilder {
     let i = 0
     while (i < entries.length) {
       const entry = entries[i] as Entry
-      const late = entry.time < reading.time
       last = reading.advancePast(entry)
       const id = entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last
-      let message = toDelivered(entry, id, late)
+      let message = toDelivered(entry, id)
       results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
       if (showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
 
@@ -430,17 +422,12 @@ export const endsAt = (orderedLog: LamportOrderedLog, entry: Entry | undefined, 
   return position?.origins === orderedLog.ids && position.seqs.every((seq, slot) => orderedLog.committed[slot] === seq)
 }
 
-/** Converts a stored record into a message for subscribers. `late` marks a message that is delivered out of order. */
-export const toDelivered = (
-  { channel, head, tail, attributes }: Entry,
-  id: string,
-  late: boolean,
-): DeliveredMessage => ({
+/** Converts a stored record into a message for subscribers. */
+export const toDelivered = ({ channel, head, tail, attributes }: Entry, id: string): DeliveredMessage => ({
   channel,
   head,
   tail,
   id,
-  late,
   attributes,
 })
 
@@ -477,7 +464,7 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
   for (let i = 0; i < run.length; i++) {
     const { channel, payloadBytes, attributes } = run[i] as Entry
     const tail = content.slice(at, at + payloadBytes)
-    messages[from + i] = { channel, head: '', tail, id: ids[i] ?? missing(), late: false, attributes }
+    messages[from + i] = { channel, head: '', tail, id: ids[i] ?? missing(), attributes }
     at += payloadBytes
   }
   return at

@@ -21,10 +21,7 @@ import type { ReadPosition } from './read-position.js'
  */
 export const maxDirect = { subscribers: 4, channels: 32, messages: 32 }
 
-/**
- * Builds the deliveries to subscribers for one batch of newly committed messages. The batch must not contain a late
- * message, that is, one that sorts before a message committed earlier.
- */
+/** Builds the deliveries to subscribers for one batch of newly committed messages. */
 export class DirectPush {
   readonly #reading: ReadPosition
   /** The cursor after this batch of commits, which all deliveries share. */
@@ -55,7 +52,7 @@ export class DirectPush {
       if (!isPlain || isTooMuch) return undefined
       const id = formatId(entry)
       this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.atTip().format()
-      messages.push(toDelivered(entry, id, false))
+      messages.push(toDelivered(entry, id))
     }
 
     const { length } = messages

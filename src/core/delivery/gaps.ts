@@ -29,7 +29,6 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
     const missesStart = reading.query.isEarliest && channels.some(({ losses }) => losses.size > 0)
     return missesStart ? 'evicted' : reading.missed
   }
-  if (reading.hasNewGap) return 'unknown_cursor'
 
   // Check for losses that affect all channels.
   const time = Math.max(reading.time, reading.reported?.time ?? 0)

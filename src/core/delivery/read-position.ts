@@ -2,36 +2,20 @@
 // its next cursor.
 //
 // `DeliveryBuilder` creates a `ReadPosition` for each poll. A cursor is a version vector with one sequence number for
-// each origin, and may come from any node, even from the other side of a network partition. The sequence numbers of
-// origins that this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a
-// message that can never be delivered is reported as a gap exactly once.
+// each origin, and may come from any node. A cursor from a node that is ahead is passed on unchanged, so that no
+// message is delivered twice. A cursor from another history gets one gap, and then continues in this one (rule R7).
 
 import { missing } from '../../shared/missing.js'
 import { hashChannel } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
-import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
-import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
-import type { Now } from '../log/hybrid-logical-clock.js'
+import { isPatternName, plainName } from '../channels/names.js'
+import { type Cursor, formatCursor, formatId } from '../log/cursor.js'
 import { orderPositionOf } from '../log/lamport-order.js'
 import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
-import { type NodeId, startTimeOf } from '../log/node-id.js'
-import type { OrderPosition, Position } from '../log/record.js'
+import type { NodeId } from '../log/node-id.js'
+import type { LogEnd, OrderPosition, Position } from '../log/record.js'
 import { type Entry, noSlot, type OriginLog } from '../log/record-store.js'
 import type { GapReason, Subscribe } from '../step.js'
-
-const { none, gapReported, gapPending } = originMarks
-
-/** An entry in a subscriber's cursor for an origin whose log this node does not have. */
-interface UnknownOrigin {
-  readonly id: NodeId
-  readonly seq: number
-  mark: OriginMark
-  /**
-   * True while an unknown node in a subscriber's cursor could still turn out to be a member that has only just joined.
-   * During that time, the subscriber is not told that it has missed messages.
-   */
-  inGracePeriod: boolean
-}
 
 /** What a subscriber wants to read. Unlike its position, this does not change while messages are read. */
 export interface ReadQuery {
@@ -72,7 +56,9 @@ export const waitingQueries = { ordinary: createCursorQuery(false), longLived: c
  */
 export class ReadPosition {
   /** The entries in the subscriber's cursor for nodes that this node does not know. */
-  readonly unknownOrigins: UnknownOrigin[] = []
+  unknownOrigins: LogEnd[] = []
+  /** True if the cursor may come from a history that began after this node's history had ended. */
+  mayBeOfLaterHistory = false
   /**
    * The reason why the subscriber has permanently missed messages, if its cursor shows that it has. The reason is sent
    * to the subscriber once, in a gap event.
@@ -102,7 +88,6 @@ export class ReadPosition {
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
-  #maxOrigins = Number.POSITIVE_INFINITY
   /** The origins that the subscriber's cursor names, unless they are those of this node. */
   #cursorOrigins: readonly NodeId[] | undefined
   #query: ReadQuery
@@ -127,12 +112,12 @@ export class ReadPosition {
 
   /**
    * Converts a cursor or log position into a read position in this node's log. If the cursor lists other origins than
-   * this node does, `unknownOrigins` decides whether the subscriber has missed messages.
+   * this node does, `context` decides whether the subscriber has missed messages.
    */
   static at(
     orderedLog: LamportOrderedLog,
     cursor: Position | Cursor,
-    unknownOrigins: UnknownOrigins,
+    context: CursorContext,
     query?: ReadQuery,
   ): ReadPosition {
     const hasSameOrigins = cursor.origins === orderedLog.ids
@@ -143,51 +128,52 @@ export class ReadPosition {
       ? orderedLog.withRetired(cursor.seqs).slice()
       : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, query, cursor.time, seqs)
-    reading.#maxOrigins = unknownOrigins.options.maxOrigins
     if ('reported' in cursor) reading.reported = cursor.reported
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
-    if (!hasSameOrigins) reading.#readOtherOrigins(cursor, unknownOrigins)
+    if (!hasSameOrigins) reading.#readOtherOrigins(cursor, context)
+    reading.#checkHistory()
     return reading
   }
 
   /** Reads the entries of a cursor whose list of origins is not this node's current list. */
-  #readOtherOrigins(cursor: Position | Cursor, unknownOrigins: UnknownOrigins): void {
+  #readOtherOrigins({ origins, seqs }: Position, context: CursorContext): void {
     const { orderedLog } = this
-    this.#cursorOrigins = cursor.origins
-
-    // Track whether the cursor names any node that is known here. If so, the cursor's unknown nodes are on the other
-    // side of a network partition, and their messages are delayed but not lost.
-    let isRelated = false
-    cursor.origins.forEach((id, i) => {
-      const seq = cursor.seqs[i] ?? missing()
+    this.#cursorOrigins = origins
+    origins.forEach((id, i) => {
+      const seq = seqs[i] ?? missing()
       const origin = orderedLog.get(id)
-      const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
-      if (origin) {
-        this.seqs[origin.slot] = seq
-        // An entry for a known node normally shows that the cursor belongs to this cluster, but not if the entry is
-        // marked `gapReported`. That mark means that the subscriber has since used a different cluster, which did not
-        // know the node.
-        isRelated ||= mark !== gapReported
-      } else {
-        this.#readUnknownOrigin(id, seq, mark, unknownOrigins)
-      }
+      if (origin) this.seqs[origin.slot] = seq
+      else this.#readUnknownOrigin(id, seq, context)
     })
-    this.#addForgotten(cursor.origins, unknownOrigins)
+    this.#addForgotten(origins, context)
     this.#mergeSlots(orderedLog.withRetired(this.seqs))
 
-    // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
-    // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
-    // gap is reported without delay.
-    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.#maxOrigins
-    // Treat the cursor as coming from another cluster if it names no node known here, or if an earlier request has
-    // marked it as still owing the subscriber a gap event. The mark counts even if this node knows some of the cursor's
-    // nodes, as an observer with the old cluster's data would.
-    const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(gapPending))
-    for (const origin of this.unknownOrigins) {
-      if (isCrowded) origin.inGracePeriod = false
-      if (origin.mark === none && (isCrowded || isApart)) origin.mark = gapPending
-    }
+    // A cursor that names only unknown nodes comes from a cluster that was founded separately.
+    if (origins.length === 0 || this.unknownOrigins.length < origins.length) return
+    this.mayBeOfLaterHistory = (origins.at(-1) ?? '') > (orderedLog.ids.at(-1) ?? '')
+    this.#leaveHistory('unknown_cursor')
+    this.time = 0
+  }
+
+  /**
+   * Within one history, either the cursor or this node's log covers all that the other covers. Their times say which.
+   * If that does not hold, the cursor has followed other members, as after a majority has lost its memory.
+   */
+  #checkHistory(): void {
+    const { lastTime, committed } = this.orderedLog
+    if (this.time < lastTime && this.#coversUnknownRecords) this.#leaveHistory('data_lost')
+    if (this.time > lastTime)
+      this.mayBeOfLaterHistory = this.seqs.some((seq, slot) => seq < (committed[slot] ?? missing()))
+  }
+
+  /** Drops what the cursor has read in another history, so that later messages have their usual ids. */
+  #leaveHistory(reason: GapReason): void {
+    this.missed = reason
+    this.unknownOrigins = []
+    this.reported = undefined
+    for (const { slot, committed } of this.orderedLog.origins)
+      this.seqs[slot] = Math.min(committed, this.seqs[slot] ?? missing())
   }
 
   /**
@@ -195,21 +181,20 @@ export class ReadPosition {
    * that the subscriber has read past the log's end. The entry can be missing because the node that issued the cursor
    * had already discarded the log.
    */
-  #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
+  #addForgotten(named: readonly NodeId[], context: CursorContext): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? noSlot] ?? 0
     for (const { id, slot, committed, isRetired } of this.orderedLog.origins) {
       if (isRetired) continue
-      const hasReadAll = unknownOrigins.options.hasReadAll?.(id, reached)
+      const hasReadAll = context.hasReadAll?.(id, reached)
       if (hasReadAll && !named.includes(id)) this.seqs[slot] = committed
     }
   }
 
   /** Handles a cursor's entry for a log that this node does not have. See `OriginStatus` for the cases. */
-  #readUnknownOrigin(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
-    const { options } = unknownOrigins
-    const originStatus = options.originStatus(id, seq)
+  #readUnknownOrigin(id: NodeId, seq: number, context: CursorContext): void {
+    const originStatus = context.originStatus(id, seq)
     if (originStatus === 'missed') {
-      const isUnreported = options.originStatus(id, this.#reportedOf(id)) === 'missed'
+      const isUnreported = context.originStatus(id, this.#reportedOf(id)) === 'missed'
       if (isUnreported) this.missed = 'evicted'
     }
     if (originStatus === 'log_replaced' || originStatus === 'replaced') {
@@ -218,10 +203,7 @@ export class ReadPosition {
       // compared with those in this node's log.
       this.time = 0
     }
-    if (originStatus === 'beyond') {
-      const inGracePeriod = mark !== gapReported && unknownOrigins.inGracePeriod(id)
-      this.unknownOrigins.push({ id, seq, mark, inGracePeriod })
-    }
+    if (originStatus === 'beyond') this.unknownOrigins.push([id, seq])
   }
 
   /**
@@ -238,16 +220,12 @@ export class ReadPosition {
     return this.lastOrigin !== undefined && this.lastOrigin < origin.id
   }
 
-  /**
-   * True if the subscriber should receive this message, because the message is unread and has not expired. A presence
-   * list that arrives late is skipped as outdated.
-   */
+  /** True if the subscriber should receive this message, because the message is unread and has not expired. */
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
     const { lastValue } = entry
     if (lastValue && this.orderedLog.expiryOf(entry) <= this.orderedLog.clockMs()) return false
-    if (lastValue?.original) return this.#isBefore(lastValue.original)
-    return entry.time >= this.time || !isPresenceName(entry.channel)
+    return !lastValue?.original || this.#isBefore(lastValue.original)
   }
 
   /**
@@ -303,29 +281,12 @@ export class ReadPosition {
    * messages from a node that is unknown here.
    */
   get isAhead(): boolean {
-    const { lastTime, committed } = this.orderedLog
-    return (
-      this.unknownOrigins.length > 0 ||
-      this.time > lastTime ||
-      this.seqs.some((seq, slot) => seq > (committed[slot] ?? missing()))
-    )
+    return this.time > this.orderedLog.lastTime || this.#coversUnknownRecords
   }
 
-  /**
-   * True if the cursor comes from a cluster that this node does not know, and the subscriber has not yet been sent the
-   * gap event that says so.
-   */
-  get hasNewGap(): boolean {
-    return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === gapPending && !inGracePeriod)
-  }
-
-  /**
-   * Notes that the subscriber is being sent the gap for its unknown origins, except those still in their grace period.
-   */
-  markGapReported(): void {
-    for (const origin of this.unknownOrigins) {
-      if (!origin.inGracePeriod) origin.mark = gapReported
-    }
+  get #coversUnknownRecords(): boolean {
+    const { committed } = this.orderedLog
+    return this.unknownOrigins.length > 0 || this.seqs.some((seq, slot) => seq > (committed[slot] ?? missing()))
   }
 
   /**
@@ -352,20 +313,22 @@ export class ReadPosition {
     return exact
   }
 
-  /** Returns a position's sequence numbers in the order of this node's origins. Unknown origins are left out. */
+  /**
+   * Returns a position's sequence numbers in the order of this node's origins. Records that this node has not committed
+   * are left out. The original of a restored last value can be such a record.
+   */
   #toSlots(position: Position): number[] {
     const seqs = this.orderedLog.origins.map(() => 0)
     position.origins.forEach((id, i) => {
       const origin = this.orderedLog.get(id)
-      if (origin) seqs[origin.slot] = position.seqs[i] ?? missing()
+      if (origin) seqs[origin.slot] = Math.min(origin.committed, position.seqs[i] ?? missing())
     })
     return seqs
   }
 
   /**
    * Sets the subscriber's position to just before this message, so that all earlier messages count as read. The
-   * position cannot be derived from the message's id: after a network partition, that id covers only the messages of
-   * the side that accepted the message.
+   * position cannot be derived from the message's id, because the copy of a last value has no id at that position.
    */
   startAt({ time, origin: { id } }: OrderPosition): void {
     for (const origin of this.orderedLog.origins) {
@@ -395,44 +358,26 @@ export class ReadPosition {
     return isExact && position !== undefined
   }
 
-  /**
-   * Returns the entries for unknown nodes that the next cursor keeps. If they do not all fit, the oldest entries whose
-   * gap was already reported are dropped. Should such a node come back, its messages are delivered again.
-   */
-  #unknownOriginsToKeep(): UnknownOrigin[] {
-    const knownCount = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
-    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.#maxOrigins
-    if (excess <= 0) return this.unknownOrigins
-    const reported = this.unknownOrigins
-      .filter(({ mark }) => mark === gapReported)
-      .sort((a, b) => (a.id < b.id ? -1 : 1))
-    const dropped = new Set(reported.slice(0, excess))
-    return this.unknownOrigins.filter((each) => !dropped.has(each))
-  }
-
   /** Returns this position as a cursor, with the entries for known and unknown origins sorted by id. */
   cursor(): Cursor {
-    const unknown = this.#unknownOriginsToKeep().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
-    const entries = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
+    const entries = [...this.unknownOrigins]
     const seqs = this.orderedLog.withoutRetired(this.seqs)
     for (const { id, slot } of this.orderedLog.origins) {
       const seq = seqs[slot] ?? missing()
-      if (seq > 0) entries.push([id, seq, none])
+      if (seq > 0) entries.push([id, seq])
     }
 
     // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
     // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
     // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
-    const namesNoKnownNode = entries.length === unknown.length
-    if (oldest && namesNoKnownNode && unknown.length < this.#maxOrigins) entries.push([oldest, 0, none])
+    if (oldest && entries.length === 0) entries.push([oldest, 0])
 
     entries.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
       time: this.time,
       origins: entries.map(([id]) => id),
       seqs: entries.map(([, seq]) => seq),
-      marks: entries.map(([, , mark]) => mark),
     }
   }
 
@@ -440,13 +385,6 @@ export class ReadPosition {
     return formatCursor(this.cursor())
   }
 }
-
-/**
- * The tolerated difference between two nodes' wall clocks, when the start time in a node's id is compared with this
- * node's times.
- */
-const skewMs = 5000
-const maxSeen = 1024
 
 /**
  * The result of checking a cursor's entry for a log that this node does not have:
@@ -458,76 +396,17 @@ const maxSeen = 1024
  */
 export type OriginStatus = 'known' | 'missed' | 'beyond' | 'log_replaced' | 'replaced'
 
-interface UnknownOriginsOptions {
+/** What a replicated log knows about the origins in cursors, beyond the logs that it holds. */
+export interface CursorContext {
   /**
    * Checks a cursor's entry for a log that this node does not have, against what this node remembers of discarded logs.
    */
   readonly originStatus: (id: NodeId, seq: number) => OriginStatus
-  /** Returns when the current view began, measured by whichever node's clock is furthest behind. */
-  readonly viewSince: () => number
-  /** Returns the current wall-clock time of the known node whose clock is furthest ahead. */
-  readonly latestMs: (now: Now) => number
-  /** The longest time that this node may need to learn of a new member. */
-  readonly graceMs: number
-  /**
-   * Returns the most recent time, by the monotonic clock, at which this node's list of cluster members was certainly
-   * complete.
-   */
-  readonly currentMs?: () => number
-  /** True while this node may be about to join an older cluster, none of whose members this node knows yet. */
-  readonly expectsCluster?: () => boolean
-  readonly maxOrigins: number
+  /** False while this node's history may have ended without its knowledge. */
+  readonly isCurrent: () => boolean
   /**
    * True if the subscriber has read all messages of the dead node `id`. `reached` returns the subscriber's sequence
    * number in a given member's log.
    */
   readonly hasReadAll?: (id: NodeId, reached: (member: NodeId) => number) => boolean
-}
-
-/**
- * Decides whether an unknown node id in a cursor means that the subscriber has missed messages. Usually it does,
- * because the id comes from an earlier or different cluster. But the id may belong to a new member that this node has
- * not discovered yet. So if the unknown node started after the last membership change, the gap event is delayed by a
- * grace period.
- */
-export class UnknownOrigins {
-  readonly #seenMs = new Map<NodeId, number>()
-  #now: Now = { ms: 0, wall: 0 }
-
-  constructor(readonly options: UnknownOriginsOptions) {}
-
-  begin(now: Now): void {
-    this.#now = now
-  }
-
-  inGracePeriod(id: NodeId): boolean {
-    return this.#mayHaveJustJoined(id) || this.options.expectsCluster?.() === true
-  }
-
-  /**
-   * True if this unknown node could be a new member that this node has not heard of yet. The first call for an id
-   * starts its grace period.
-   */
-  #mayHaveJustJoined(id: NodeId): boolean {
-    const { viewSince, latestMs, graceMs, currentMs } = this.options
-    const startedAtMs = startTimeOf(id)
-    // An unknown node cannot be a member that has just joined if it started before the last membership change, or if
-    // the start time in its id lies in the future. For such a node, report the gap without a grace period.
-    if (startedAtMs < viewSince() - skewMs) return false
-    if (startedAtMs > latestMs(this.#now) + skewMs) return false
-
-    if (!this.#seenMs.has(id)) this.startGracePeriod(id, this.#now.ms)
-    const seenMs = this.#seenMs.get(id) ?? missing()
-    if (this.#now.ms - seenMs >= graceMs) return false
-    // The grace period ends early if the list of members has been complete at some time since the id was first seen.
-    const wouldBeKnown = currentMs !== undefined && currentMs() > seenMs
-    return !wouldBeKnown
-  }
-
-  /** Records when this unknown node id was first seen in a cursor, which starts its grace period. */
-  startGracePeriod(id: NodeId, ms: number): void {
-    const [oldest] = this.#seenMs.keys()
-    if (this.#seenMs.size >= maxSeen && oldest) this.#seenMs.delete(oldest)
-    this.#seenMs.set(id, ms)
-  }
 }

@@ -6,7 +6,7 @@
 import type { Refusal } from '../../shared/errors.js'
 import { type Channel, hashChannel, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
-import { type Cursor, formatPosition, originMarks, parseCursor } from '../log/cursor.js'
+import { type Cursor, formatPosition, parseCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
@@ -18,13 +18,12 @@ import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
 
-/**
- * The maximum wait of a poll whose cursor names a node that is unknown here. After this time, this node usually knows
- * whether the subscriber has missed messages.
- */
-const gapDueMs = 1000
-
 const badCursor: Refusal = { code: 'bad_cursor', reason: 'the cursor is invalid: send one from a response, unchanged' }
+
+const outdated: Refusal = {
+  code: 'not_ready',
+  reason: 'this node has lost contact with its cluster, and the cursor may come from a newer one',
+}
 
 /**
  * The cost of sending a delivery to one subscriber, in units of the per-step work budget. Building the delivery is
@@ -106,6 +105,11 @@ export class Subscribers {
     const start = this.builder.resolveStart(request)
     if (!start) {
       this.reject(request, badCursor)
+      return
+    }
+    // This node would deliver the messages of the former history again.
+    if (start.mayBeOfLaterHistory && !this.context.cursors.isCurrent()) {
+      this.reject(request, outdated)
       return
     }
     // Each of these two calls defers or refuses the request itself if it cannot be served now.
@@ -201,7 +205,7 @@ export class Subscribers {
     }
 
     if (!this.#admits(request)) return
-    const ahead = this.#aheadOf(start, gap)?.cursor()
+    const ahead = aheadOf(start)?.cursor()
     const all = channels.length === request.channels.length ? channels : this.context.channels.getOrCreateAll(request)
     this.#addWaitingPoll(request, all, ahead, gap)
   }
@@ -249,7 +253,7 @@ export class Subscribers {
       return
     }
 
-    const ahead = this.#aheadOf(start, gap)
+    const ahead = aheadOf(start)
     subscription.isBehind = false
     const cursor = (ahead ?? this.builder.atTip()).format()
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
@@ -303,13 +307,6 @@ export class Subscribers {
     subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
     this.#waiting.add(subscription)
     return subscription
-  }
-
-  /** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
-  #aheadOf(start: ReadPosition, gap: GapReason | undefined): ReadPosition | undefined {
-    if (start.query.isFresh) return undefined
-    if (gap === 'unknown_cursor') start.markGapReported()
-    return start.isAhead ? start : undefined
   }
 
   /** Returns true if the limits allow this subscriber to wait. Otherwise sends it a refusal and returns false. */
@@ -516,7 +513,7 @@ export class Subscribers {
         continue
       }
       const reading = this.builder.ofSubscription(poll, channels)
-      const reason = reading.hasNewGap ? 'unknown_cursor' : gap
+      const reason = gap ?? reading.missed
       this.#results.sendPage([subscriber], {
         ...this.builder.build(channels, reading, [], reason),
         messages: ephemeral,
@@ -550,10 +547,8 @@ export class Subscribers {
     ahead?: Cursor,
     gap?: GapReason,
   ): void {
-    const mayOweGap = ahead?.marks.includes(originMarks.gapPending)
-    const timeoutMs = mayOweGap ? Math.min(waitMs, gapDueMs) : waitMs
     // Round the deadline to an integer, because V8 would allocate a heap object for a fractional number.
-    const untilMs = Math.ceil(this.#results.nowMs + timeoutMs)
+    const untilMs = Math.ceil(this.#results.nowMs + waitMs)
     const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
@@ -579,5 +574,9 @@ const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscrip
   const pushKey = 0
   return subscription.isPush ? pushKey : subscription.limit
 }
+
+/** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
+const aheadOf = (start: ReadPosition): ReadPosition | undefined =>
+  start.isAhead && !start.query.isFresh ? start : undefined
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

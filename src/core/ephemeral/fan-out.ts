@@ -133,6 +133,6 @@ const mergeTargets = (lists: readonly Target[][]): Map<Arrival, string[]> => {
 const toDelivered = ({ message }: Arrival, followed: readonly string[]): DeliveredMessage => {
   const { channel, tail, producer, sequence } = message
   const attributes = `,"ephemeral":true,"producer":"${producer}","sequence":${sequence}${message.attributes}`
-  const delivered = { channel, head: '', tail, id: '', late: false, attributes }
+  const delivered = { channel, head: '', tail, id: '', attributes }
   return isJoined(channel) ? onChannels(delivered, followed) : delivered
 }

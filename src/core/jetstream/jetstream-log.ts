@@ -78,7 +78,6 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   info = noInfo
   readonly durable = undefined
   readonly isObserver = false
-  readonly expectsCluster = false
   /** No node waits for another's acknowledgements, so a node can leave immediately. */
   readonly hasLeft = true
   /**

@@ -8,7 +8,7 @@ import { isPresenceName, kindOf, plainName } from '../channels/names.js'
 import { type Retention, retainsOnlyNewest } from '../channels/retention-rules.js'
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
-import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
+import { type OriginStatus, ReadPosition } from '../delivery/read-position.js'
 import { countMatches, expandPatterns } from '../delivery/unread.js'
 import type { JetStreamMessage, SavedValue } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
@@ -79,18 +79,12 @@ export class TenantLog {
       this.sawNewerStream ||= id > this.origin.id
       return id === noStream ? 'known' : 'replaced'
     }
-    const unknownOrigins = new UnknownOrigins({
-      originStatus,
-      viewSince: () => 0,
-      latestMs: () => Number.POSITIVE_INFINITY,
-      graceMs: 0,
-      maxOrigins: context.options.maxCursorOrigins,
-    })
+    const cursors = { originStatus, isCurrent: () => true }
     // Make a waiting subscriber poll again if its next messages were already evicted from memory. The new poll reads
     // them from the JetStream stream, so no gap is needed.
     const mustResubscribe = (channels: readonly Channel[], before: Position): boolean =>
-      this.#defersAll || findGap(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
-    this.store = new MessageStore({ ...context, unknownOrigins, mustResubscribe, ageMs: () => this.#ageMs })
+      this.#defersAll || findGap(channels, ReadPosition.at(this.store.orderedLog, before, cursors)) !== undefined
+    this.store = new MessageStore({ ...context, cursors, mustResubscribe, ageMs: () => this.#ageMs })
     this.store.orderedLog.clockMs = serverMs
     this.origin = this.store.orderedLog.add(noStream)
     this.skipTo(0)

@@ -543,7 +543,7 @@ class StoreRequests implements PublishLog {
    * Sends a publish to NATS as one batch. `blocks` are its new messages, and `all` also includes its duplicates. A
    * publish that consists only of duplicates needs no request.
    */
-  append(publish: PendingPublish, blocks: readonly Block[], _ack: unknown, all: readonly Block[]): void {
+  append(publish: PendingPublish, blocks: readonly Block[], all: readonly Block[]): void {
     const { name, context, reader, shared, log, saver } = this.tenant
     const { lastValues } = log.store.channels
     const hasValues = reader.hasValues || isMarkerName(all[0]?.channel ?? '')

@@ -9,12 +9,10 @@ import type { Entry, Run } from './record-store.js'
 
 /**
  * A parsed cursor. Its text is `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
- * checksum, with numbers in base 64. Without the checksum, a truncated cursor would name an earlier position. An origin
- * may be preceded by `~` marks (see `OriginMark`). After a gap, `..` and the position `reported` may follow. A cursor
+ * checksum, with numbers in base 64. Without the checksum, a truncated cursor would name an earlier position. After a gap, `..` and the position `reported` may follow. A cursor
  * contains no secret.
  */
 export interface Cursor extends Position {
-  readonly marks: readonly OriginMark[]
   /**
    * A position ahead of the cursor, up to which the subscriber has already been told about missed messages, so that the
    * same gap is not reported twice. On JetStream, this field has a second use: if its `time` is above 0, it marks an
@@ -35,17 +33,6 @@ export interface Cursor extends Position {
    */
   readonly floorsHash?: number
 }
-
-/**
- * A flag on one entry of a cursor, used when the entry names a node's log that the serving node does not know. The
- * cursor's text encodes the flag as zero, one or two `~`.
- * - `gapReported`: the subscriber has already been told that it may have missed messages of this log.
- * - `gapPending`: the log shares no history with the nodes at which the cursor was used. If the log stays unknown, the
- *   subscriber must be told that it may have missed messages.
- */
-export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
-
-export const originMarks = { none: 0, gapReported: 1, gapPending: 2 } as const
 
 const version = '1.'
 const dotCode = 0x2e
@@ -86,12 +73,12 @@ const writeDigits = (bits: number, from: number, count: number): number => {
 
 /**
  * Formats a cursor as text.
- * - Origins whose sequence number is 0 are omitted, unless the cursor has `marks`.
+ * - Origins whose sequence number is 0 are omitted, unless `keepsZeros` is set.
  * - If `slot` is given, the origin at that index is written with the sequence number `seq`.
  * - Only the last `origins.length` elements of `seqs` are read, so a `SharedPosition` can be passed without copying.
  */
 const format = (
-  { origins, marks }: Pick<Position, 'origins'> & Partial<Cursor>,
+  { origins, keepsZeros }: Pick<Position, 'origins'> & { readonly keepsZeros?: true },
   seqs: readonly unknown[],
   time: number,
   slot = -1,
@@ -103,9 +90,8 @@ const format = (
   let at = writeNumber(time, version.length)
   for (let i = 0; i < origins.length; i++) {
     const number = i === slot ? seq : (seqs[seqsOffset + i] as number)
-    if (number <= 0 && !marks) continue
+    if (number <= 0 && !keepsZeros) continue
     scratch[at++] = dotCode
-    for (let mark = marks?.[i] ?? 0; mark > 0; mark--) scratch[at++] = tildeCode
     const origin = origins[i] ?? ''
     for (let j = 0; j < origin.length; j++) scratch[at++] = origin.charCodeAt(j)
     at = writeNumber(number, at)
@@ -125,7 +111,8 @@ const writeChecksum = (from: number, end: number): number => {
   return writeDigits(foldTo24Bits(hash), end + 1, checksumDigits)
 }
 
-export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.seqs, cursor.time)
+export const formatCursor = ({ time, origins, seqs }: Position): string =>
+  format({ origins, keepsZeros: true }, seqs, time)
 
 /** Returns a position as text, which is a valid cursor. */
 export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins }, seqs, time)
@@ -242,8 +229,8 @@ class CursorParser {
   }
 }
 
-/** Returns the `OriginMark` at this offset of a cursor's text, which is the number of `~` characters there. */
-const markAt = (text: string, at: number): OriginMark => {
+/** Counts the `~` characters at this offset. Version 1.0.0 put up to two before an origin that it did not know. */
+const countMarks = (text: string, at: number): number => {
   if (text.charCodeAt(at) !== tildeCode) return 0
   return text.charCodeAt(at + 1) === tildeCode ? 2 : 1
 }
@@ -312,14 +299,12 @@ const parsePosition = (text: string, maxOrigins: number, known: readonly NodeId[
   // would make V8 reserve 17 slots.
   const origins = new Array<NodeId>(known.length)
   const seqs = new Array<number>(known.length)
-  const marks = new Array<OriginMark>(known.length)
   let count = 0
   let previous = ''
   let isKnown = true
   for (; parser.at < end; count++) {
     const { at } = parser
-    const mark = markAt(text, at + 1)
-    const from = at + 1 + mark
+    const from = at + 1 + countMarks(text, at + 1)
     const origin = originAt(text, from, known[count])
     parser.at = from + idLength
     const seq = parser.number()
@@ -329,17 +314,15 @@ const parsePosition = (text: string, maxOrigins: number, known: readonly NodeId[
 
     origins[count] = origin
     seqs[count] = seq
-    marks[count] = mark
     previous = origin
     isKnown &&= origin === known[count]
   }
 
   if (parser.at > end || !hasChecksum(text, end)) return undefined
-  if (isKnown && count === known.length) return { time, origins: known, seqs, marks }
+  if (isKnown && count === known.length) return { time, origins: known, seqs }
   origins.length = count
   seqs.length = count
-  marks.length = count
-  return { time, origins, seqs, marks }
+  return { time, origins, seqs }
 }
 
 const digitValues = new Int8Array(128).fill(-1)

@@ -197,7 +197,7 @@ export class LamportOrderedLog {
     for (const entry of run) entry.positionSource = positionSource
   }
 
-  /** Marks a record as committed. Also moves the end of the total order to the record, unless it is committed late. */
+  /** Marks a record as committed, and moves the end of the total order to the record, but never back. */
   advance(entry: Entry): void {
     this.advanceTo(entry.origin, entry.seq)
     if (!this.isInOrder(entry)) return
@@ -231,20 +231,6 @@ export class LamportOrderedLog {
       this.#shared = { origin: entry.origin, positions: sharePosition(this.ids, seqs) }
     }
     return this.#shared.positions
-  }
-
-  /**
-   * Returns the position for a record that is committed out of order, after a network partition. For each origin node,
-   * the position names the last committed record that does not sort after `entry`.
-   */
-  positionOfLate(entry: Entry): Position {
-    const seqs = this.origins.map((origin) => {
-      if (origin === entry.origin) return entry.seq
-      // Records with the same Lamport time are ordered by the ids of their origins.
-      const latestTime = origin.id < entry.origin.id ? entry.time : entry.time - 1
-      return Math.min(origin.committed, origin.upTo(latestTime))
-    })
-    return { time: entry.time, origins: this.ids, seqs: seqs.slice(0, this.ids.length) }
   }
 }
 

@@ -830,13 +830,14 @@ export class OriginLog {
     return this.received
   }
 
-  /** Truncates the log to its committed records. */
-  truncate(): void {
-    if (this.received === this.committed) return
-    this.time = this.timeAt(this.committed)
-    for (const { seq } of this.between(this.committed)) this.drop(seq)
+  /** Drops the uncommitted records after the sequence number `to`. */
+  truncate(to: number): void {
+    const end = Math.max(to, this.committed)
+    if (this.received <= end) return
+    this.time = this.timeAt(end)
+    for (const { seq } of this.between(end)) this.drop(seq)
     this.#rowIds.compact()
-    this.received = this.committed
+    this.received = end
   }
 
   /** Resets an empty log so that it continues after `seq`, which may be lower than the log's previous end. */

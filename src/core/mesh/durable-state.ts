@@ -1,4 +1,5 @@
-// Decides what a member writes to its state file (`--state-file`), and how it restores that file after a restart.
+// Decides what a member writes to its state file (`--state-file`), and how it restores that file after a restart. The
+// values of a discarded history are restored in the same way.
 //
 // The durable state consists of the last values, which include bans and revocations. Each value is saved as a copy that
 // records the position of its original in the total order, like the copies that are made when a value's origin has
@@ -22,7 +23,7 @@ import type { OwnLog } from './own-log.js'
 /** The most values that are saved or restored at a time, so that other work does not wait for long. */
 export const sliceValues = 500
 
-const restoring: Refusal = { code: 'not_ready', reason: 'this node or another member is restoring its state file' }
+const restoring: Refusal = { code: 'not_ready', reason: 'this node or another member is restoring its saved state' }
 
 const tooLarge = 'does not fit into memory: raise --max-memory and the heap size to what they were when it was saved'
 
@@ -91,12 +92,8 @@ export class DurableState implements SavedState {
    */
   get refusal(): Refusal | undefined {
     if (this.#hasServed) return undefined
-    this.#hasServed = this.#hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
+    this.#hasServed = this.mesh.viewChange.hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
     return this.#hasServed ? undefined : restoring
-  }
-
-  get #hasQuorum(): boolean {
-    return this.mesh.viewChange.view.members.length >= this.mesh.minimum
   }
 
   /** The oldest member that is restoring. Members take turns, so that no value is appended twice. */
@@ -146,7 +143,7 @@ export class DurableState implements SavedState {
       if (earlier) bytes -= sizeOf(earlier)
 
       // A file that was written with the same options is accepted even if it exceeds the limit. Its writer may have
-      // exceeded the limit too, because all values are kept when a network partition heals.
+      // exceeded the limit too, because a member never refuses the values that its cluster has.
       const isTooLarge = options.maxMemory !== 0 && bytes > options.maxMemory
       if (isTooLarge && !hasSameOptions) throw new NodeError('bad_option', tooLarge)
       if (isLive) latest.set(key, value)
@@ -156,6 +153,13 @@ export class DurableState implements SavedState {
     clock.advanceClock(Math.floor(clock.time / ticksPerMs), now.ms)
     this.#pending = [...latest.values()].filter((value) => !this.#applyPurge(value)).reverse()
     this.#saved = saved
+    this.#hasServed = false
+  }
+
+  /** Queues all last values for `restore`, because this node is about to drop its records (rule R14). */
+  keepValues(): void {
+    if (!this.isRestoring) this.#saved = { clockMs: this.clockMs, wallMs: this.wallMs }
+    this.#pending = this.#pending.concat(this.snapshot().toArray().flat().reverse())
     this.#hasServed = false
   }
 

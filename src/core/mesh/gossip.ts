@@ -5,7 +5,7 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
-import { collectLogEnds } from './catch-up.js'
+import type { Standing } from './history.js'
 
 /** After a change, the next heartbeat is sent early, but at least this long after the previous one. */
 const minEarlyIntervalMs = 20
@@ -17,6 +17,8 @@ const fullStateEvery = 4
 
 interface GossipContext extends MemberContext {
   readonly clocks: Clocks
+  readonly standing: Standing
+  readonly isLeaving: boolean
   resolveDuplicateName(other: MemberState): void
 }
 
@@ -48,12 +50,12 @@ export class Gossip {
   }
 
   /**
-   * Requests an early heartbeat if this node has started lagging or has caught up, because other nodes use that status
-   * to choose the next view.
+   * Requests an early heartbeat if this node has changed its history, lost its quorum, started lagging or caught up,
+   * because other nodes choose their source and the next view by that.
    */
   checkProgress(): void {
-    const { leader, currentWith } = this.mesh.catchUp
-    const progress = [leader?.id, ...currentWith].join()
+    const { viewChange, catchUp, history } = this.mesh
+    const progress = [history.id, viewChange.hasQuorum, viewChange.source?.id, ...catchUp.currentWith].join()
     if (progress !== this.#sentProgress) this.scheduleHeartbeat()
     this.#sentProgress = progress
   }
@@ -102,29 +104,25 @@ export class Gossip {
 }
 
 /** Returns the state with which this node describes itself in a heartbeat. */
-const memberState = (mesh: MemberContext, receivesFrom: readonly NodeId[], counter: number): MemberState => {
-  const { self, options, clock, viewChange, catchUp, now } = mesh
+const memberState = (mesh: GossipContext, receivesFrom: readonly NodeId[], counter: number): MemberState => {
+  const { self, options, clock, viewChange, catchUp, standing, now } = mesh
   const { name, address, url } = options
-  const { roster, isOut, promised } = viewChange
   const { members } = viewChange.view
-  // A stopping node reports the last view that it has promised to join, instead of its current view, because other
-  // nodes may already have installed the promised view.
-  const view = isOut ? promised : viewChange.view.id
-  const isLagging = catchUp.leader !== undefined
+  const isLagging = viewChange.source !== undefined
   const ready = mesh.isCaughtUp && !mesh.draining && !isLagging
-  const own = { id: self, name, address, url, counter, ready, leaving: isOut, roster, info: mesh.info }
+  const own = { id: self, name, address, url, counter, ready, leaving: mesh.isLeaving, info: mesh.info }
   // A joining node reports a clock that is at least as late as its newest record. It may hold records from an earlier
   // cluster whose clock was ahead, and peers would otherwise reject those records as coming from the future.
   const heldMs = mesh.isCaughtUp ? 0 : clock.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(clock.clockMs(now.ms), heldMs) }
-  const copies = { have: collectLogEnds(mesh), isLagging, currentWith: catchUp.currentWith }
   const { isRestoring } = mesh.durable
   return {
     ...own,
-    view,
+    ...standing,
     members,
-    receivesFrom: receivesFrom,
-    ...copies,
+    receivesFrom,
+    isLagging,
+    currentWith: catchUp.currentWith,
     isRestoring,
     lacksRooms: mesh.lacksRooms,
     minimum: mesh.minimum,
@@ -153,17 +151,10 @@ export class Clocks {
    * is within the tolerance.
    */
   aheadSeconds: number | undefined
-  /**
-   * When the current view was installed, according to the clock that is furthest behind among all nodes. A node's id
-   * contains its start time, so the id of any node that starts after the installation contains a later time than this.
-   */
-  viewSinceMs: number
   #differsSince: number | undefined
   #isReported = false
 
-  constructor(private readonly mesh: MemberContext) {
-    this.viewSinceMs = mesh.now.wall
-  }
+  constructor(private readonly mesh: MemberContext) {}
 
   /**
    * Processes the clock readings in a peer's heartbeat: notes how far the peer's wall clock is off, and follows its
@@ -189,14 +180,10 @@ export class Clocks {
     clock.advanceClock(clock.time / ticksPerMs, now.ms)
   }
 
-  /** Records the time at which a new view is installed. */
-  onInstalled(): void {
-    this.viewSinceMs = Math.min(...this.#all)
-  }
-
   /** The highest current reading among the cluster's clock and the wall clocks of all live nodes. */
   get latestMs(): number {
-    return Math.max(...this.#all)
+    const { clock, now } = this.mesh
+    return Math.max(clock.clockMs(now.ms), now.wall + Math.max(0, ...this.#differences))
   }
 
   /**
@@ -208,11 +195,6 @@ export class Clocks {
     const negated = this.#differences.map((aheadMs) => -aheadMs)
     const behindMs = -medianOf([0, ...negated])
     return this.mesh.now.wall + Math.max(0, behindMs)
-  }
-
-  get #all(): readonly number[] {
-    const { clock, now } = this.mesh
-    return [clock.clockMs(now.ms), now.wall, ...this.#differences.map((aheadMs) => now.wall + aheadMs)]
   }
 
   /** Logs a warning, once, if this node's wall clock differs from those of most other nodes. */

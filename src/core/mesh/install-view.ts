@@ -1,72 +1,59 @@
-// The last step of a view change: every member commits the agreed set of records, in the same order.
+// The last step of a view change: every member commits the records that nobody had committed, in the same order.
 
-import type { MemberContext } from '../cluster/cluster-log.js'
-import { toRuns, uncommitted } from '../cluster/staging.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
-import type { LamportOrderedLog } from '../log/lamport-ordered-log.js'
-import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
-import { type Entry, lastOf } from '../log/record-store.js'
 import type { Sync } from '../peer-messages.js'
-import type { Duplicate } from '../retention/dedup-keys.js'
-import type { CatchUp, Decision } from './catch-up.js'
 import type { OwnLog } from './own-log.js'
-import type { Replication } from './replication.js'
+import type { SyncContext } from './view-sync.js'
 
-interface InstallContext extends MemberContext {
+interface InstallContext extends SyncContext {
   readonly own: OwnLog
-  readonly catchUp: CatchUp
-  readonly replication: Replication
 }
 
 /**
- * Installs a new view (rule R6). By now, every member holds all records that the view requires, and each member commits
- * them in the same order.
+ * Installs a new view (rule R6). By now, every member holds exactly the records that the view requires. `isFirst` is
+ * true for this node's first view in its history.
  */
-export const install = (mesh: InstallContext, sync: Sync, decisions: readonly Decision[]): void => {
-  const { orderedLog, clock, store, tombstones, own, catchUp, now } = mesh
-  const { members, ends } = sync
-  const before = orderedLog.position()
-  checkTarget(mesh, sync)
-  for (const id of members) orderedLog.add(id)
+export const install = (mesh: InstallContext, sync: Sync, isFirst: boolean): void => {
+  const { orderedLog, clock, store, tombstones, own, replication, staging, receiver, now } = mesh
+  const target = sync.logs.map(({ id, to }): LogEnd => [id, to])
+  checkTarget(mesh, sync, target)
 
-  // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
-  // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
-  if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // A new node learns from the members where the dead nodes' logs end. A node without `--join` counts as caught up from
-  // its start, so it does this in its first view.
-  if (!mesh.isCaughtUp || mesh.viewChange.installs === 1) tombstones.learnEnds([], ends)
-  // Message ids leave out retired logs. So that all nodes compute the same ids, apply the retirements of earlier views
-  // before committing the remaining records, and those of this view afterwards.
+  // Message ids list all logs but the retired ones. So that all nodes compute the same ids, first apply what earlier
+  // views have agreed on about dead nodes, which a joining node has missed.
+  forget(mesh, sync, target)
+  if (isFirst) tombstones.learnEnds([], sync.ends)
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
+  replication.commitUpTo(target)
 
-  // Drop the records that a node accepted while it was partitioned from the majority. `advanceToEnds` skips their
-  // sequence numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped
-  // records, so skipping them earlier would give other messages different ids on different nodes.
-  const trimmedDecisions = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
-  mesh.staging.releaseMoved()
-  merge(mesh, trimmedDecisions)
-  advanceToEnds(orderedLog, decisions)
-  catchUp.dropUncommitted(members)
+  // A returning member never uses the sequence numbers of its dropped records again.
+  const before = orderedLog.position()
+  for (const [id, seq] of sync.starts) {
+    const origin = orderedLog.add(id)
+    if (seq > origin.received) origin.skip(seq, origin.time, now.ms)
+    orderedLog.advanceTo(origin, seq)
+  }
   own.settleUpTo(mesh.origin.committed)
-  mesh.staging.finish()
-  catchUp.onInstalled(members)
+  staging.finish()
 
-  // Apply what the members have agreed on about the logs of dead and returned nodes.
+  // Apply what the members have now agreed on about the logs of dead and returned nodes.
   for (const [id, seq] of sync.returned) {
     const origin = tombstones.onReturned(id, seq)
     if (origin) store.channels.forget(origin, seq)
   }
   forget(mesh, sync)
-  tombstones.recordDeadEnds(members)
+  tombstones.recordDeadEnds(sync.members)
   tombstones.retire(sync.retired)
   store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
+  if (!sync.roster.hasLoss) checkCopiedIds(mesh)
 
   // Start the new view.
+  staging.clear()
+  receiver.resetProgress()
   clock.witness(Math.max(sync.time, sync.horizon))
   clock.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0
-  mesh.replication.begin(sync.target)
+  replication.begin()
   store.subscribers.wake(before)
 }
 
@@ -79,32 +66,12 @@ const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: reado
   }
 }
 
-/**
- * Drops the records that a partitioned node accepted after the majority had formed a view without it (rule R10). Their
- * sequence numbers stay unused. Returns a copy of `decision` whose end, `to`, lies before the dropped records.
- */
-const dropClosed = (orderedLog: LamportOrderedLog, { closed }: Sync, decision: Decision): Decision => {
-  const { id, decided: committedUpTo, to } = decision
-  // A closed log ends at the sequence number that the majority has fixed. Any other log keeps all its records.
-  const closedAt = closed.find(({ origin }) => origin === id)?.seq ?? to
-  // A record that some member has committed is never dropped.
-  const end = Math.min(to, Math.max(closedAt, committedUpTo))
-  const origin = orderedLog.get(id)
-  if (origin) {
-    for (const { seq } of origin.between(end, to)) origin.drop(seq)
-  }
-  return { ...decision, to: end }
-}
-
-/**
- * Checks invariant I2: this node holds all records that the new view requires (`sync.target`), and has committed none
- * beyond them.
- */
-const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void => {
-  const target = new Map([...sync.forget, ...sync.target])
+/** Checks invariant I2: this node holds all records that the new view requires, and has committed none beyond them. */
+const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync, target: readonly LogEnd[]): void => {
+  const ends = new Map([...sync.forget, ...target])
   const forgotten = new Set(sync.forget.map(([id]) => id))
   for (const { id, committed, received } of orderedLog.origins) {
-    const to = target.get(id) ?? 0
+    const to = ends.get(id) ?? 0
     const lacksRecords = received < to && !forgotten.has(id)
     if (committed > to || lacksRecords)
       results.stopBroken(`I2: ${id} committed ${committed}, target ${to}, held ${received}`)
@@ -112,74 +79,12 @@ const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void 
 }
 
 /**
- * Commits every record that any member held before the new view, in three passes, so that all nodes give it the same
- * id:
- * 1. records that a member of this node's previous view has committed, in Lamport order;
- * 2. records that another view has committed, with the positions and duplicates that were decided there;
- * 3. records that nobody has committed yet, in Lamport order.
+ * Checks invariant I13: no id that this node has copied covers a record that the view lacks. A client that resumed from
+ * such an id would silently skip that record.
  */
-const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
-  const { orderedLog, store } = mesh
-  const byId = new Map(decisions.map((decision) => [decision.id, decision]))
-  const entries = uncommitted(orderedLog.origins, byId)
-  const isCommittedByOwnView = ({ origin, seq, positionSource }: Entry): boolean => {
-    const decision = byId.get(origin.id)
-    return positionSource === undefined && decision?.ours === true && seq <= decision.decided
+const checkCopiedIds = ({ staging, orderedLog, results }: InstallContext): void => {
+  for (const [id, seq] of staging.covered) {
+    const committed = orderedLog.get(id)?.committed ?? seq
+    if (committed < seq) results.stopBroken(`I13: an id covers ${id} ${seq}, but the view ends at ${committed}`)
   }
-  const confirmIfOwn = (entry: Entry, first: Duplicate | undefined): void => {
-    if (entry.origin === mesh.origin) mesh.own.onCommitted([entry], first)
-  }
-  const commit = (entry: Entry, logs = decisions): void => {
-    const isInOrder = orderedLog.isInOrder(entry)
-    if (isInOrder) {
-      for (const { id, to } of logs) skipHoles(orderedLog, id, to, entry.time)
-    }
-    orderedLog.advance(entry)
-    entry.positionSource = isInOrder ? orderedLog.positionSourceOf(entry) : orderedLog.positionOfLate(entry)
-    confirmIfOwn(entry, store.commit([entry]))
-  }
-  const committedElsewhere = entries.filter(({ positionSource }) => positionSource !== undefined)
-
-  // Pass 1. While committing the records left over from the previous view, skip over missing (evicted) records only in
-  // the logs of that view's members. A message id contains the position in every log, so skipping in other logs would
-  // give a message a different id here than at the member that committed it first.
-  const ofMembers = decisions.filter(({ wasMember }) => wasMember)
-  for (const entry of entries.filter(isCommittedByOwnView)) commit(entry, ofMembers)
-
-  // Pass 2. These records came with their positions, and have already been checked for duplicates.
-  for (const run of toRuns(committedElsewhere)) {
-    orderedLog.advance(lastOf(run))
-    store.adopt(run)
-    for (const entry of run) confirmIfOwn(entry, undefined)
-  }
-
-  // Pass 3. First skip the sequence numbers of records that other nodes committed and evicted before this node could
-  // copy them. The ids of the records that are committed next must come after those numbers.
-  for (const { id, to, decided } of decisions)
-    skipHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
-  for (const entry of entries) {
-    if (entry.positionSource === undefined) commit(entry)
-  }
-  advanceToEnds(orderedLog, decisions)
-}
-
-/** Marks each log as committed up to the end that the view requires, including evicted and dropped records. */
-const advanceToEnds = (orderedLog: LamportOrderedLog, decisions: readonly Decision[]): void => {
-  for (const { id, to } of decisions) {
-    const origin = orderedLog.get(id)
-    if (origin) orderedLog.advanceTo(origin, Math.min(to, origin.received))
-  }
-}
-
-/**
- * Advances a log's committed position past missing records, which another node has evicted, provided that their Lamport
- * time is at most `time`.
- */
-const skipHoles = (orderedLog: LamportOrderedLog, id: NodeId, to: number, time: number): void => {
-  const origin = orderedLog.get(id)
-  if (origin === undefined) return
-  const end = Math.min(to, origin.received)
-  const next = origin.next(origin.committed, end)
-  const seq = next ? next.seq - 1 : end
-  if (seq > origin.committed && origin.timeAt(seq) <= time) orderedLog.advanceTo(origin, seq)
 }

@@ -16,6 +16,7 @@ import type { OriginLog } from '../log/record-store.js'
 import {
   compareViews,
   type Direct,
+  type Fetch,
   type Forward,
   isOfObserver,
   type KnownMember,
@@ -27,9 +28,9 @@ import {
   type Page,
   type PagePart,
   type RecordBatch,
-  type SourceClocks,
   type Sync,
   sameView,
+  type View,
   type ViewId,
   viewText,
 } from '../peer-messages.js'
@@ -38,14 +39,16 @@ import { ForwardedPublisher } from '../results.js'
 import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
 import type { Publish } from '../step.js'
 import { AbsentObservers } from './absent-observers.js'
-import { CatchUp, type Decision } from './catch-up.js'
+import { CatchUp } from './catch-up.js'
 import { DurableState } from './durable-state.js'
 import { Clocks, Gossip } from './gossip.js'
+import { History, hasMembers, type Standing } from './history.js'
 import { install } from './install-view.js'
 import { OwnLog } from './own-log.js'
 import { QuorumLease } from './quorum-lease.js'
 import { Readiness, tooFewMembers } from './readiness.js'
 import { Replication } from './replication.js'
+import { isChanging } from './role.js'
 import { Stalls } from './stalls.js'
 import { ViewChange } from './view-change.js'
 
@@ -73,11 +76,12 @@ const ignoreUnknown = (_value: never): void => {}
 export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, MemberContext {
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this node is joining its cluster' }
   readonly isObserver = false
-  readonly origin: OriginLog
+  origin: OriginLog
   readonly clock: HybridLogicalClock
   readonly detector: FailureDetector
   readonly clocks: Clocks
   readonly readiness: Readiness
+  readonly history: History
   readonly viewChange: ViewChange
   readonly own: OwnLog
   readonly admission: Admission
@@ -88,21 +92,20 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly stalls: Stalls = new Stalls(this)
   readonly lease: QuorumLease = new QuorumLease(this)
   readonly #absentObservers: AbsentObservers = new AbsentObservers(this, this.lease)
-  readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
 
   /** Creates this member's own log and all components of the mesh. Only a cluster of one serves immediately. */
   constructor(context: LogContext) {
-    super(context, context.options.suspectTimeoutMs)
+    super(context)
     const { self, options, now } = context
-    this.#startedMs = now.ms
-    this.isCaughtUp = options.founder
     this.origin = this.orderedLog.add(self)
     this.clock = new HybridLogicalClock(now)
     this.detector = new FailureDetector(self, options)
     this.clocks = new Clocks(this)
     this.readiness = new Readiness(this)
+    this.history = new History(this)
+    if (options.founder) this.history.found()
     this.viewChange = new ViewChange(this)
     this.own = new OwnLog(this)
     this.admission = new Admission({
@@ -127,41 +130,36 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.lease.behindMs
   }
 
-  get viewSinceMs(): number {
-    return this.clocks.viewSinceMs
+  get isCaughtUp(): boolean {
+    return this.history.isComplete
   }
 
-  override get expectsCluster(): boolean {
-    return this.readiness.expectsCluster
+  get standing(): Standing {
+    const { history, viewChange } = this
+    // A stopping node reports the last view that it has accepted, because other nodes may have installed that view.
+    const view = this.isLeaving ? history.accepted : viewChange.view.id
+    return { history: history.id, roster: history.roster, view, hasQuorum: viewChange.hasQuorum }
+  }
+
+  get isLeaving(): boolean {
+    return this.viewChange.role.name === 'leaving'
+  }
+
+  get pageHeader(): Pick<Page, 'history' | 'committedIn'> {
+    return { history: this.history.id, committedIn: this.history.committedIn }
   }
 
   override get refusal(): Refusal | undefined {
     return super.refusal ?? this.durable.refusal
   }
 
-  /**
-   * True if this node may append the values of its state file. A node without `--join` first waits for its cluster,
-   * which probably has them already.
-   */
+  /** True if this node may append the values of its state file, or of a history that it has discarded. */
   get #mayRestore(): boolean {
-    return this.durable.isRestoring && !super.refusal && !this.viewChange.busy && !this.expectsCluster
+    return this.durable.isRestoring && !super.refusal && !this.viewChange.busy
   }
 
   get checkedWallMs(): number {
     return this.clocks.checkedWallMs
-  }
-
-  get latestMs(): number {
-    return this.clocks.latestMs
-  }
-
-  /** The clock readings that this node sends to its observers, in whole milliseconds. */
-  get clockTimes(): SourceClocks {
-    return {
-      clusterMs: Math.floor(this.clock.clockMs(this.now.ms)),
-      viewSinceMs: Math.max(0, Math.floor(this.viewSinceMs)),
-      latestMs: Math.floor(this.latestMs),
-    }
   }
 
   /** The names and addresses of the view's members. A member whose heartbeat has not arrived yet is left out. */
@@ -176,17 +174,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.detector.listAlive(this.now.ms).flatMap(({ state }) => state.observers)
   }
 
-  /**
-   * The latest time at which this node certainly knew every member of the cluster. A node can join only through a view
-   * change, so this is shortly before the oldest of the members' latest heartbeats. During a view change, it is
-   * -Infinity.
-   */
-  get currentMs(): number {
+  protected get isCurrent(): boolean {
     const { viewChange, detector, options, now, self } = this
-    if (viewChange.busy) return Number.NEGATIVE_INFINITY
-    const others = viewChange.view.members.filter((id) => id !== self)
-    const lastSeenMs = others.map((id) => detector.get(id)?.aliveMs ?? 0)
-    return Math.min(now.ms, ...lastSeenMs) - 2 * options.heartbeatMs
+    const isHeard = (id: NodeId): boolean =>
+      id === self || now.ms - (detector.get(id)?.aliveMs ?? 0) < options.bootstrapMs
+    return !viewChange.frozen && viewChange.view.members.every(isHeard)
   }
 
   protected get acknowledgedEnds(): readonly LogEnd[] {
@@ -199,14 +191,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /**
    * The id of the current view if this node should publish the member lists of presence rooms, and otherwise undefined.
-   * That job belongs to `#presenceLeader`, except:
-   * - while commits are stalled, because a user's presence renewal may be among the uncommitted records;
-   * - just after the node has started, because it may have formed a view with other new nodes before its old cluster
-   *   finds it.
+   * That job belongs to `#presenceLeader`, except while commits are stalled, because a user's presence renewal may be
+   * among the uncommitted records.
    */
   get presenceTerm(): string | undefined {
     const { view, frozen } = this.viewChange
-    if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
       (origin.at(origin.committed + 1)?.acceptedAtMs ?? this.now.ms) < this.now.ms - stalledMs
     if (this.#presenceLeader !== this.self || frozen) return undefined
@@ -241,12 +230,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** The earliest time at which any component of the mesh needs a timer tick. */
   override get nextMs(): number {
-    const { gossip, admission, followers } = this
-    const { replicator } = this.replication
+    const { gossip, admission, followers, replication } = this
     return Math.min(
       this.#mayRestore ? this.now.ms + restoreMs : this.#nextCheckMs,
       gossip.nextMs,
-      replicator.nextMs,
+      replication.nextMs,
       admission.nextMs,
       followers.nextMs,
       super.nextMs,
@@ -259,15 +247,16 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    */
   override begin(now: Now): void {
     const lostMs = now.ms - this.now.ms
-    if (lostMs > this.options.retentionMs) this.viewChange.pausedTooLong = true
+    super.begin(now)
     if (lostMs > this.options.pauseMs) {
       this.detector.resetTimers(now.ms)
       this.replication.replicator.resetTimers(now.ms)
       this.stalls.clear()
-      const mayBeExcluded = lostMs > this.options.suspectTimeoutMs - this.options.heartbeatMs
-      if (mayBeExcluded) this.catchUp.onResumed(now.ms)
+      // The frames that have waited in the sockets may hold messages that have expired or were purged since.
+      const { frozen, view } = this.viewChange
+      if (lostMs > this.options.retentionMs && !frozen && view.members.length > 1 && !this.draining)
+        this.viewChange.wait()
     }
-    super.begin(now)
   }
 
   publish(publish: Publish): void {
@@ -276,9 +265,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.followers.flush(this.now.ms)
   }
 
-  onForward(from: NodeId, { observer, number, messages, ack, minReplicas }: Forward): void {
+  onForward(from: NodeId, { observer, number, messages, minReplicas }: Forward): void {
     const publisher = new ForwardedPublisher(from, { observer, number })
-    this.publish({ type: 'publish', publisher, messages, ack, minReplicas })
+    this.publish({ type: 'publish', publisher, messages, minReplicas })
   }
 
   /** A member has sent its messages to all other members itself. */
@@ -363,7 +352,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         this.onEphemeral(message.messages, from)
         break
       case 'propose':
-        viewChange.onPropose(from, message.id, message.members)
+        viewChange.onPropose(from, message)
         break
       case 'nack':
         viewChange.onNack(from, message.id, message.ballot)
@@ -381,13 +370,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         viewChange.onInstall(from, message.id)
         break
       case 'fetch':
-        this.onFetch(from, message)
+        this.#onFetch(from, message)
         break
       case 'page':
         this.#onPage(from, message)
         break
       case 'leave':
-        this.#onLeave(from, message.promised)
+        this.#onLeave(from, message.accepted)
         break
       default:
         ignoreUnknown(message)
@@ -400,8 +389,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     // If a member sends records that belong to the view which this node is waiting to install, then that view has
     // already begun. Install it here too, even if the `install` message was lost.
     if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
-    if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
+    if (!sameView(batch.view, viewChange.view.id) || viewChange.frozen) return
     replication.receive(from, batch)
+  }
+
+  /** Serves a transfer. Those of a view change are served only while this node's log is as it has reported it there. */
+  #onFetch(from: NodeId, fetch: Fetch): void {
+    const { role, promised } = this.viewChange
+    const isOutdated = fetch.view && !(isChanging(role) && sameView(fetch.view, promised))
+    if (!isOutdated) this.onFetch(from, fetch)
   }
 
   /**
@@ -409,23 +405,32 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    * or records of this node that this node never wrote.
    */
   #onPage(from: NodeId, page: Page): void {
-    const { clock, detector, origin, now } = this
+    const { clock, detector, own, self, now } = this
     const peerClockMs = detector.get(from)?.state.clocks.clusterMs
     const isPossible = ({ origin: id, to, time }: PagePart): boolean =>
-      clock.isPlausible(time, now.ms, peerClockMs) && (id !== origin.id || to <= origin.received)
+      clock.isPlausible(time, now.ms, peerClockMs) && (id !== self || to <= own.highestSeq)
     if (page.parts.every(isPossible)) this.catchUp.onPage(from, page)
     else this.results.disconnect(from, 'copies of records that cannot exist')
     this.viewChange.onFetched()
     this.gossip.checkProgress()
   }
 
-  /** Leaves the current view and stops serving clients, in order to catch up with the view of `leader`. */
-  leaveView(leader: PeerState): void {
-    this.viewChange.leaveView(leader)
-    this.readiness.checkService()
+  onLeftView(): void {
+    this.readiness.check()
     // This node will acknowledge no publishes for a while, so time out the waiting publishes now. Their clients can
     // then try another node.
     this.admission.expire(Number.POSITIVE_INFINITY)
+  }
+
+  /** Drops all records, in order to adopt another history. The last values are restored in that history (rule R14). */
+  discardHistory(): void {
+    const { history, viewChange, orderedLog, results, self } = this
+    if (hasMembers(history.roster)) results.report('history_discarded', { effect: 'every subscriber receives a gap' })
+    this.durable.keepValues()
+    this.clear()
+    this.origin = orderedLog.add(self)
+    history.discard()
+    viewChange.forgetView()
   }
 
   /**
@@ -476,7 +481,6 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     // Update what is known about the other nodes.
     detector.recordCheck(nowMs)
     for (const id of detector.drainRerouted(viewChange.view.members, nowMs)) replicator.onRerouted(id, nowMs)
-    detector.recordOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.#absentObservers.check()
     this.tombstones.findLaterRecords(nowMs)
@@ -495,12 +499,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     // Advance catch-up, the view change and readiness.
     this.catchUp.check()
     this.gossip.checkProgress()
-    if (this.catchUp.detectLoss()) viewChange.announceLoss()
-    if (this.catchUp.detectLossInPause()) viewChange.announceLoss()
+    if (viewChange.role.name === 'waiting' && !this.isCaughtUp && this.readiness.mayBootstrap) this.#bootstrap()
     viewChange.tick()
-    if (!viewChange.hasLeftView) replication.resend()
-    const hasFounded = this.readiness.check()
-    if (hasFounded) this.#bootstrap()
+    if (!viewChange.frozen) replication.resend()
+    this.readiness.check()
     this.clocks.check()
 
     if (!this.serves || viewChange.busy) return
@@ -508,15 +510,11 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     replication.commit()
   }
 
-  /**
-   * Founds a cluster. If this node still holds records that it has copied from an earlier cluster, every subscriber
-   * with an existing cursor gets a gap, because the copy may lack that cluster's last messages.
-   */
+  /** Founds a cluster. This node may hold a partial copy from a cluster that has since died, which it drops. */
   #bootstrap(): void {
+    this.discardHistory()
     this.clocks.start()
-    const { orderedLog, viewChange } = this
-    const isOrphan = ({ id, received }: OriginLog): boolean => received > 0 && !viewChange.view.members.includes(id)
-    if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()
+    this.history.found()
   }
 
   /** Applies `carillon remove`, logs the members that have failed, and stops dialling nodes that will not return. */
@@ -561,22 +559,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   protected leave(): void {
-    this.admission.expire(Number.POSITIVE_INFINITY)
-    this.#sendLeave()
+    const { viewChange, history, results, detector } = this
+    this.draining = true
+    viewChange.leave()
+    results.emit({ type: 'send', to: detector.links, message: { type: 'leave', accepted: history.accepted } })
   }
 
   get hasLeft(): boolean {
     return !this.detector.listAlive(this.now.ms).some(({ state }) => state.members.includes(this.self))
   }
 
-  #sendLeave(): void {
-    const { viewChange, results, detector } = this
-    viewChange.isOut = true
-    results.emit({ type: 'send', to: detector.links, message: { type: 'leave', promised: viewChange.promised } })
-  }
-
   /** Puts a new view into effect: commits the records that `sync` has agreed on, and resumes the queued publishes. */
-  install(sync: Sync, decisions: readonly Decision[]): void {
+  install(sync: Sync, promisedMs: number, previous: View): void {
     const { view } = this.viewChange
     // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
     // commits that are sent to them.
@@ -588,16 +582,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       if (isExcluded) this.results.emit({ type: 'reconnect', peer })
     }
 
-    install(this, sync, decisions)
-    this.clocks.onInstalled()
-    this.lease.onInstalled(this.viewChange.promisedMs)
-    this.isCaughtUp ||= sync.ready
+    install(this, sync, previous.id.ballot === 0)
+    this.lease.onInstalled(promisedMs)
 
     const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
     if (sync.roster.hasLoss) this.results.report('memory_lost', { effect: 'every subscriber receives a gap' })
 
-    this.readiness.checkService()
+    this.readiness.check()
     this.admission.resume()
     this.replication.commit()
     this.gossip.scheduleHeartbeat()
@@ -614,9 +606,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    */
   resolveDuplicateName(other: MemberState): void {
     const stays = this.isCaughtUp === other.ready ? this.self > other.id : this.isCaughtUp
-    if (stays || this.viewChange.isOut) return
-    this.draining = true
-    this.#sendLeave()
+    if (stays || this.isLeaving) return
+    this.leave()
     this.results.report('duplicate_node_name', { name: other.name, address: other.address })
     const reason = `another node of the cluster is named ${other.name}: give each node a unique --name`
     this.results.emit({ type: 'stop', reason, isBroken: false })
@@ -642,7 +633,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       state: this.#state,
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
       members: statuses,
-      quorum: viewChange.quorum,
+      quorum: this.history.quorum,
       ...(refusals.length > 0 && { refusals }),
       ...(aheadSeconds !== undefined && { clock_ahead_seconds: aheadSeconds }),
       ...(!this.serves && { catch_up: this.receiver.describe() }),
@@ -691,7 +682,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     // node started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
-    for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes]) {
+    for (const { id, name } of [...this.readiness.awaited, ...this.history.roster.nodes]) {
       const isListed = all.some((known) => known.name === name)
       if (!isListed && !detector.hasDeparted(id)) all.push({ id, name, address: '', url: '', ...absent })
     }
@@ -707,8 +698,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   /**
-   * Returns the invariants that are broken; only tests call this. Invariants I2 and I4 of the README are instead
-   * checked at run time, and reported as `invariant_broken`.
+   * Returns the invariants that are broken; only tests call this. Invariants I2, I4 and I13 of the README are
+   * instead checked at run time, and reported as `invariant_broken`.
    */
   override audit(): readonly string[] {
     const { promised, view, frozen } = this.viewChange

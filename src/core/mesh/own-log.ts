@@ -5,12 +5,11 @@ import { type PendingPublish, PendingPublishes, type PublishLog } from '../admis
 import { Channel } from '../channels/channel.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { countOf } from '../log/block.js'
-import { formatPosition } from '../log/cursor.js'
 import type { Block } from '../log/record.js'
 import { lastOf, type Run, sizeOfRun } from '../log/record-store.js'
 import { completeDedupKeys, type Duplicate } from '../retention/dedup-keys.js'
 import { copyOf } from '../retention/last-values.js'
-import type { Outcome, Publish } from '../step.js'
+import type { Outcome } from '../step.js'
 
 /**
  * Members take turns copying the last values of dead origins into their own logs. This is the length of one turn. If
@@ -36,6 +35,8 @@ export class OwnLog implements PublishLog {
    * limit, publishes are refused.
    */
   uncommittedBytes = 0
+  /** The highest sequence number that this node has used. Its log ends earlier while records of it are dropped. */
+  highestSeq = 0
   /** The sequence number of the newest record that `copyValuesForward` has appended to this log. */
   #copiedSeq = 0
 
@@ -46,9 +47,9 @@ export class OwnLog implements PublishLog {
 
   /**
    * Appends the new messages of a publish to this node's log as one atomic batch. The publisher gets its result when
-   * the batch is committed, or immediately for `ack: 'local'`.
+   * the batch is committed.
    */
-  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void {
+  append(publish: PendingPublish, blocks: readonly Block[]): void {
     const { origin, orderedLog, options } = this.mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
@@ -60,11 +61,7 @@ export class OwnLog implements PublishLog {
 
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
-
-    // Only a cluster of one acknowledges `ack: 'local'` immediately. A node that turns out to be partitioned from its
-    // majority drops the messages that only it holds, so the publish must wait for the other members.
-    if (ack === 'local' && this.mesh.minimum === 1) this.#confirmLocally(publish)
-    else this.pending.add(publish)
+    this.pending.add(publish)
   }
 
   /** Gives a block its Lamport times and sequence numbers, appends it to this node's log, and returns its records. */
@@ -73,6 +70,7 @@ export class OwnLog implements PublishLog {
     const { nowMs } = results
     const time = clock.stamp(nowMs, countOf(block))
     const run = origin.append(block, origin.received + 1, time, nowMs, store.channels)
+    this.highestSeq = origin.received
     for (const entry of run) {
       const { channelRef: channel } = entry
       if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
@@ -110,20 +108,6 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Acknowledges a publish with `ack: 'local'` before its commit. The ids are provisional: messages of other nodes may
-   * still be ordered before them.
-   */
-  #confirmLocally({ publisher, ids, duplicates, fresh, firstSeq }: PendingPublish): void {
-    const { orderedLog, origin, results } = this.mesh
-    const { origins, seqs, time } = orderedLog.position()
-    fresh.forEach((message, i) => {
-      const own = seqs.map((seq, slot) => (slot === origin.slot ? firstSeq + i : seq))
-      ids[message] = formatPosition({ time, origins, seqs: own })
-    })
-    results.settlePublish(publisher, { ok: true, ids: ids as string[], replicas: 1, duplicates })
-  }
-
-  /**
    * Called when consecutive records from one of this node's publishes are committed. If they are duplicates of an
    * earlier publish, `original` describes the original message.
    */
@@ -138,7 +122,7 @@ export class OwnLog implements PublishLog {
 
   /**
    * Responds to the pending publishes whose records all have sequence numbers up to `seq`. This node will never commit
-   * those records itself, because they were dropped, or another node has already committed and evicted them.
+   * those records, because a view change has dropped them.
    */
   settleUpTo(seq: number): void {
     const { pending } = this

@@ -1,8 +1,8 @@
 // The proposer's part of a view change: which members the next view should have, and which records they must all hold.
 //
 // `ViewChange` asks `TargetView` for the desired members, and creates a `Proposal` when they differ from the current
-// view. The proposal collects the state of every member and computes the target: the union of all their logs. So no
-// record that any surviving member holds is lost in a view change.
+// view. The proposal collects the state of every member and computes the target: all that any member has committed,
+// and all that the members of the latest view hold. So no acknowledged record is lost in a view change.
 
 import { missing } from '../../shared/missing.js'
 import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
@@ -10,21 +10,18 @@ import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, Retirement } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
 import {
-  type ClosedLog,
   compareViews,
   type DeadEnd,
-  type MemberState,
+  laterView,
+  type Propose,
   type Roster,
   type State,
   type Sync,
   sameView,
+  type TargetLog,
   type View,
   type ViewId,
-  viewText,
 } from '../peer-messages.js'
-
-/** True if a node with this current view has been through a view change. A node starts alone, with the ballot 0. */
-const hasBeenInView = (view: ViewId): boolean => view.ballot > 0
 
 /**
  * True if this peer is still an active member of `view`, together with the node `self`. That is no longer the case once
@@ -37,37 +34,20 @@ export const isFellowMember = ({ id, state }: PeerState, view: View, self: NodeI
 }
 
 /**
- * Chooses the members of the next view: the nodes that can all reach each other. Nodes from outside the view are chosen
- * only when they and the members have copied nearly all of each other's records, because all members are blocked while
- * the view change copies the rest.
+ * Chooses the members of the next view: the nodes that can all reach each other. A node from outside the view is chosen
+ * only when it has copied nearly all records, because all members are blocked while the view change copies the rest.
  */
 export class TargetView {
   constructor(readonly members: FailureDetector) {}
 
-  /**
-   * Returns the ids of the nodes that the next view should contain, in ascending order and including this node.
-   * `currentWith` lists the nodes outside the current view with which this node has nearly caught up. `isServing` is
-   * true if clients would have to wait for the view change.
-   */
-  chooseMembers(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
+  /** Returns the ids of the nodes that the next view should contain, in ascending order and including this node. */
+  chooseMembers(view: View, nowMs: number): NodeId[] {
     const { self } = this.members
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
     reachable.sort((a, b) => (a.id < b.id ? -1 : 1))
     const mates = reachable.filter((peer) => isFellowMember(peer, view, self))
-
-    // Find the groups of outside nodes that are nearly caught up with this view, and this view with them.
-    const ours = [{ id: self, currentWith }, ...mates.map(({ state }) => state)]
-    const outsiders = reachable.filter((peer) => !mates.includes(peer))
-    const caughtUpSides = groupSides(outsiders).filter((side) => {
-      const theirs = side.map(({ state }) => state)
-      return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)
-    })
-
-    // Admit only one outside group of nodes per view change, because two such groups have not copied each other's
-    // records. Nodes that have never been in a view are exempt, because they have no records of their own.
-    const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => hasBeenInView(state.view))
-    const admittedSide = caughtUpSides.find(hasRecords)
-    const guests = caughtUpSides.filter((side) => !isServing || side === admittedSide || !hasRecords(side)).flat()
+    const sources = [self, ...mates.map(({ id }) => id)]
+    const guests = reachable.filter(({ state }) => state.currentWith.some((id) => sources.includes(id)))
 
     // Go through the candidates from oldest to newest, and take each one that can reach all those taken before.
     const chosen: PeerState[] = []
@@ -99,18 +79,6 @@ export class TargetView {
 export const proposalLimitMs = ({ proposeMs, suspectTimeoutMs }: CoreOptions): number =>
   Math.max(10 * proposeMs, 2 * suspectTimeoutMs)
 
-/** The highest sequence number that any member reports for one log, and a member that reports it. */
-interface Furthest {
-  readonly seq: number
-  readonly by: NodeId
-}
-
-interface TargetLog {
-  readonly origin: NodeId
-  readonly held: Furthest
-  readonly committed: Furthest
-}
-
 /**
  * The proposer's side of one attempt at a view change. It collects a `State` from every member, announces which records
  * all members must hold, and waits until they have fetched them. Any failure ends the whole attempt, and the next
@@ -119,6 +87,8 @@ interface TargetLog {
 export class Proposal {
   readonly states = new Map<NodeId, State>()
   readonly synced = new Set<NodeId>()
+  readonly id: ViewId
+  readonly members: readonly NodeId[]
   sync: Sync | undefined
   sentMs: number
   /** When a member last responded to this proposal. The proposal's timeouts are measured from this time. */
@@ -127,12 +97,13 @@ export class Proposal {
   concludedMs = Number.POSITIVE_INFINITY
 
   constructor(
-    readonly id: ViewId,
-    readonly members: readonly NodeId[],
+    readonly request: Propose,
     /** The proposed members that come from outside the proposer's view. */
     readonly guests: readonly NodeId[],
     readonly startedMs: number,
   ) {
+    this.id = request.id
+    this.members = request.members
     this.sentMs = startedMs
     this.lastResponseMs = startedMs
   }
@@ -183,16 +154,17 @@ export class Proposal {
   conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
-    const logs = this.#collectLogs(self)
+    const committedIn = states.map((state) => state.committedIn).reduce(laterView)
+    const logs = this.#collectLogs(self, states.map((state) => state.accepted).reduce(laterView, committedIn))
     const forgotten = this.#collectForgotten()
 
     // Select the logs that all members must hold: each member's own log, and the log of each dead node. A dead node's
     // log is left out if some member has already discarded that whole log.
     const wanted = [...logs.values()]
-      .filter(({ origin, held }) => this.members.includes(origin) || held.seq > (forgotten.get(origin) ?? -1))
-      .sort((a, b) => (a.origin < b.origin ? -1 : 1))
-    const target = wanted.map(({ origin, held }): LogEnd => [origin, held.seq])
-    const isInTarget = ([id]: LogEnd): boolean => wanted.some(({ origin }) => origin === id)
+      .filter(({ id, to }) => this.members.includes(id) || to > (forgotten.get(id) ?? -1))
+      .sort((a, b) => (a.id < b.id ? -1 : 1))
+    const target = wanted.map(({ id, to }): LogEnd => [id, to])
+    const isInTarget = ([id]: LogEnd): boolean => wanted.some((log) => log.id === id)
     const toDiscard = this.#logsVotedForByAll(target, ({ expired }) => expired.map(([id]) => id))
     const isToDiscard = ([id]: LogEnd): boolean => toDiscard.some(([gone]) => gone === id)
 
@@ -200,13 +172,10 @@ export class Proposal {
       type: 'sync',
       id: this.id,
       members: this.members,
-      target,
-      holders: wanted.map(({ held }) => held.by),
-      decided: wanted.map(({ committed }) => committed.seq),
-      deciders: wanted.map(({ committed }) => committed.by),
-      views: this.members.map((id) => orderOf(id, this.states.get(id))),
+      logs: wanted,
+      committedIn,
+      starts: [...this.states].map(([id, { highestSeq }]) => [id, highestSeq]),
       time,
-      ready: states.some(({ ready }) => ready),
       forget: [...toDiscard, ...[...forgotten].filter((end) => !isInTarget(end))],
       // Rule R11: if acknowledged messages may have been lost, set the horizon later than every existing cursor. A
       // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
@@ -215,78 +184,35 @@ export class Proposal {
       returned: [...forgotten].filter((end) => isInTarget(end) && !isToDiscard(end)),
       ends,
       retired: this.#collectRetirements(target, time),
-      closed: roster.nodes.length > 0 ? this.#collectClosedLogs(wanted) : [],
       roster,
     }
     return this.sync
   }
 
-  /** Finds, for each log, the member that holds the most of it, and the member that has committed the most of it. */
-  #collectLogs(self: NodeId): Map<NodeId, TargetLog> {
-    // On a tie, this node is preferred.
-    const further = (furthest: Furthest | undefined, seq: number, by: NodeId): Furthest => {
-      if (!furthest || seq > furthest.seq) return { seq, by }
-      return seq === furthest.seq && by === self ? { seq, by } : furthest
-    }
+  /**
+   * Finds, for each log, the members that hold and have committed the most of it. As in Viewstamped Replication (Liskov
+   * and Cowling, 2012), uncommitted records count only at the members that have accepted the `latest` view. Any others
+   * were accepted by a node that this view has excluded, and would be delivered out of order (rule R10).
+   */
+  #collectLogs(self: NodeId, latest: ViewId): Map<NodeId, TargetLog> {
     const logs = new Map<NodeId, TargetLog>()
-    for (const [id, { have, committed }] of this.states) {
-      have.forEach(([origin, seq], i) => {
-        const log = logs.get(origin)
-        logs.set(origin, {
-          origin,
-          held: further(log?.held, seq, id),
-          committed: further(log?.committed, committed[i] ?? missing(), id),
-        })
+    const add = (by: NodeId, id: NodeId, held: number, committed: number): void => {
+      let log = logs.get(id) ?? { id, to: 0, holder: self, decided: 0, decider: self }
+      if (held > log.to) log = { ...log, to: held, holder: by }
+      if (committed > log.decided) log = { ...log, decided: committed, decider: by }
+      logs.set(id, log)
+    }
+    for (const [by, { have, committed, accepted, forgotten }] of this.states) {
+      have.forEach(([id, held], i) => {
+        const seq = committed[i] ?? missing()
+        add(by, id, sameView(accepted, latest) ? held : seq, seq)
       })
+      // The discarded log of a node that returns was committed, too.
+      for (const [id, seq] of forgotten) {
+        if (this.members.includes(id)) add(by, id, seq, seq)
+      }
     }
     return logs
-  }
-
-  /**
-   * True if a proposed member has copied records from a cluster of which no node is in the proposed view. Such a copy
-   * may lack that cluster's last messages, so subscribers must get a gap.
-   */
-  get hasOrphans(): boolean {
-    const states = [...this.states.values()]
-    // If no proposed member is ready, report no orphaned logs yet, because the members may still find the cluster from
-    // which they copied those logs. If they do not, one of them founds a new cluster and reports the possible message
-    // loss then.
-    if (!states.some(({ ready }) => ready)) return false
-    // A log belongs to this cluster if a proposed member wrote it, or if an established member holds or once held it.
-    const established = states.filter(({ ready, view }) => ready && hasBeenInView(view))
-    const establishedLogs = established.flatMap(({ have, forgotten }) => [...have, ...forgotten])
-    const clusterOrigins = new Set([...this.members, ...establishedLogs.map(([id]) => id)])
-    return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !clusterOrigins.has(id)))
-  }
-
-  /**
-   * Returns the logs that are "closed", which means cut off at a fixed sequence number (rule R10).
-   * A node that was disconnected may hold records that the majority never received, and these are
-   * dropped instead of being delivered late.
-   *
-   * As in Paxos (Lamport, 1998), the cut-off points come from the latest view that any member has accepted, because
-   * that view may have been installed somewhere. A cut-off is lifted if a member holds records beyond it and has been
-   * in a later view, since that view may have acknowledged those records.
-   */
-  #collectClosedLogs(logs: readonly TargetLog[]): ClosedLog[] {
-    const states = [...this.states.values()]
-    const latest = states.reduce((a, b) => {
-      const order = compareViews(b.accepted, a.accepted) || compareViews(b.view, a.view)
-      return order > 0 ? b : a
-    })
-    return logs.flatMap(({ origin, held, committed }) => {
-      const isMember = this.members.includes(origin)
-      const earlierClosing = latest.closed.find((each) => each.origin === origin)
-      // A log that was closed earlier stays closed, unless a member of a later view holds records beyond its end.
-      if (earlierClosing) {
-        const end = Math.max(earlierClosing.seq, committed.seq)
-        const holders = states.filter(({ have }) => have.some(([id, seq]) => id === origin && seq > end))
-        const staysClosed = holders.every(({ view }) => compareViews(view, earlierClosing.view) <= 0)
-        if (staysClosed) return isMember ? { ...earlierClosing, view: this.id } : earlierClosing
-      }
-      // Close the log of every other absent node at the last record that any member holds.
-      return isMember ? [] : { origin, seq: held.seq, view: latest.accepted }
-    })
   }
 
   /**
@@ -302,19 +228,19 @@ export class Proposal {
   }
 
   /**
-   * Returns the dead nodes' logs that every ready member lists in `votesOf`, if that member has the log. Joining nodes
-   * are asked only if no ready member has the log.
+   * Returns the dead nodes' logs that every member lists in `votesOf`, if that member has the log. New nodes are asked
+   * only if no other member has the log.
    */
   #logsVotedForByAll(target: readonly LogEnd[], votesOf: (state: State) => readonly NodeId[]): LogEnd[] {
     const states = [...this.states.values()].map((state) => ({
-      ready: state.ready,
+      isNew: state.view.ballot === 0,
       knows: new Set(state.have.map(([id]) => id)),
       votes: new Set(votesOf(state)),
     }))
     return target.filter(([origin]) => {
       const all = states.filter(({ knows }) => knows.has(origin))
-      const ready = all.filter((state) => state.ready)
-      const voters = ready.length > 0 ? ready : all
+      const established = all.filter(({ isNew }) => !isNew)
+      const voters = established.length > 0 ? established : all
       const isAgreed = voters.every(({ votes }) => votes.has(origin))
       return isAgreed && !this.members.includes(origin)
     })
@@ -340,28 +266,3 @@ export class Proposal {
     return Math.max(...states.map(({ horizon }) => horizon), ...times)
   }
 }
-
-/**
- * Returns the id of the view that ordered a member's committed records. A member that has left its view gets a
- * placeholder id that is unique to that member. See `Sync.views`.
- */
-const orderOf = (id: NodeId, state: State | undefined): ViewId =>
-  state && !state.hasLeftView ? state.view : { ballot: 0, proposer: id }
-
-/** Groups nodes by their view. A lagging node has left its view, and so forms a group of its own. */
-const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
-  const sides = new Map<string, PeerState[]>()
-  for (const peer of peers) {
-    const key = peer.state.isLagging ? peer.id : viewText(peer.state.view)
-    const side = sides.get(key) ?? []
-    side.push(peer)
-    sides.set(key, side)
-  }
-  return [...sides.values()]
-}
-
-type Currency = Pick<MemberState, 'id' | 'currentWith'>
-
-/** True if every node in the group `side` has copied nearly all records of at least one node in the group `other`. */
-const isCurrentWith = (side: readonly Currency[], other: readonly Currency[]): boolean =>
-  side.every(({ currentWith }) => other.some(({ id }) => currentWith.includes(id)))

@@ -31,7 +31,7 @@ export class QuorumLease {
    * may have waited in a socket.
    */
   renew(): void {
-    const { needsLease, viewChange, detector, clockMs, self, now } = this.mesh
+    const { needsLease, viewChange, history, detector, clockMs, self, now } = this.mesh
     if (!needsLease) return
     const sentMs = viewChange.view.members.flatMap((id) => {
       const peer = detector.get(id)
@@ -39,7 +39,7 @@ export class QuorumLease {
       return Math.min(peer.aliveMs, now.ms - (clockMs - peer.state.clocks.clusterMs))
     })
     // Together with this node, these members are a quorum. So every view without this node contains one of them.
-    const quorumMs = sentMs.sort((a, b) => b - a)[viewChange.quorum - 2]
+    const quorumMs = sentMs.sort((a, b) => b - a)[history.quorum - 2]
     if (quorumMs !== undefined) this.#confirmedMs = Math.max(this.#confirmedMs, quorumMs)
   }
 

@@ -16,7 +16,7 @@ import { MatrixClock } from './matrix-clock.js'
 import type { OwnLog } from './own-log.js'
 import { Replicator } from './replicator.js'
 
-type ReplicationContext = MemberContext & { readonly own: OwnLog }
+type ReplicationContext = MemberContext & { readonly own: OwnLog; readonly clocks: { readonly latestMs: number } }
 
 /**
  * Replicates records among the members of one view. Members send each other their new records and report how far they
@@ -37,18 +37,13 @@ export class Replication {
     this.replicator = new Replicator(viewChange.view, origin, 0, options, now.ms)
   }
 
-  /**
-   * Starts replication in a new view. `target` gives the last sequence number of each log, which is the same on all
-   * members at this point.
-   */
-  begin(target: readonly LogEnd[]): void {
+  /** Starts replication in a new view. At this point, each log ends at the same record on all members. */
+  begin(): void {
     const { orderedLog, origin, viewChange, options, now } = this.mesh
     const { view } = viewChange
-    const reach = new Map(target)
-    const start = view.members.map((id) => reach.get(id) ?? 0)
     this.#origins = view.members.map((id) => orderedLog.add(id))
-    this.#matrixClock = new MatrixClock(view.members, origin.id, start)
-    this.replicator = new Replicator(view, origin, reach.get(origin.id) ?? 0, options, now.ms)
+    this.#matrixClock = new MatrixClock(view.members, origin.id, this.#ackVector())
+    this.replicator = new Replicator(view, origin, origin.received, options, now.ms)
   }
 
   /**
@@ -113,7 +108,7 @@ export class Replication {
     const { clock } = this.mesh
     // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
     // The first messages of a new cluster can arrive before this node knows the cluster's clock.
-    const isAdmitted = clock.isPlausible(time, nowMs) || clock.isPlausible(time, nowMs, this.mesh.latestMs)
+    const isAdmitted = clock.isPlausible(time, nowMs) || clock.isPlausible(time, nowMs, this.mesh.clocks.latestMs)
     return isAdmitted ? undefined : 'a clock that is hours ahead'
   }
 
@@ -122,28 +117,37 @@ export class Replication {
    * subscribers.
    */
   commit(): void {
+    if (!this.mesh.viewChange.frozen) this.#commitWhile(this.#origins, this.#isHeldByAll)
+  }
+
+  /** Commits records in Lamport order up to these ends, on which a view change has decided. */
+  commitUpTo(ends: readonly LogEnd[]): void {
+    const endOf = new Map(ends)
+    this.#commitWhile(this.mesh.orderedLog.origins, ({ origin, seq }) => seq <= (endOf.get(origin.id) ?? 0))
+  }
+
+  #commitWhile(origins: readonly OriginLog[], mayCommit: (first: Entry) => boolean): void {
     const { orderedLog, store } = this.mesh
-    let next = this.#nextRun()
+    let next = this.#nextRun(origins, mayCommit)
     if (!next) return
     // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     while (next) {
       this.#commitRun(next)
-      next = this.#nextRun()
+      next = this.#nextRun(origins, mayCommit)
     }
     if (before) store.subscribers.wake(before, true)
   }
 
   /**
-   * Returns the next records to commit, provided that all members hold them. The records are consecutive and belong to
-   * one publish batch. Checking the first record is enough, because a batch is committed only when all members hold all
-   * of it.
+   * Returns the next records to commit, provided that the first of them may be committed. The records are consecutive
+   * and belong to one publish batch. Checking the first record is enough, because all members hold all of its batch.
    */
-  #nextRun(): Run | undefined {
-    const heads = this.#origins.map((origin) => origin.at(origin.committed + 1))
+  #nextRun(origins: readonly OriginLog[], mayCommit: (first: Entry) => boolean): Run | undefined {
+    const heads = origins.map((origin) => origin.at(origin.committed + 1))
     const first = earliestOf(heads)
-    if (!first || !this.#mayCommit(first)) return undefined
+    if (!first || !mayCommit(first)) return undefined
     if (first.seq === first.origin.received) return [first]
 
     // The run must end before the next record of any other log.
@@ -156,7 +160,7 @@ export class Replication {
    * True if every member holds this record. The first record of a batch is not committed until all members hold the
    * whole batch, which makes the batch atomic.
    */
-  #mayCommit({ origin, seq: first, batchRemaining }: Entry): boolean {
+  readonly #isHeldByAll = ({ origin, seq: first, batchRemaining }: Entry): boolean => {
     const seq = first + batchRemaining
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }
@@ -175,10 +179,15 @@ export class Replication {
     if (entry.origin === origin) own.onCommitted(run, original)
   }
 
+  /** When `flush` is next due. A frozen node sends nothing, because its logs may no longer be those of its view. */
+  get nextMs(): number {
+    return this.mesh.viewChange.frozen ? Number.POSITIVE_INFINITY : this.replicator.nextMs
+  }
+
   /** Sends this node's new records and acknowledgements to the other members, if a send is due. */
   flush(): void {
     const { now } = this.mesh
-    if (this.replicator.nextMs <= now.ms) this.replicator.flush(this.#ackVector(), now.ms, this.#send)
+    if (this.nextMs <= now.ms) this.replicator.flush(this.#ackVector(), now.ms, this.#send)
   }
 
   /** Retransmits the records that a member has not acknowledged for a while, in case they were lost. */

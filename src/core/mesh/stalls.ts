@@ -46,8 +46,7 @@ export class Stalls {
 
   /** The periodic check: records the current stalls, and decides whom to leave out. */
   check(): void {
-    const { detector, gossip, results, minimum } = this.mesh
-    if (minimum === 1) return
+    const { detector, gossip, results } = this.mesh
     const blamedBefore = this.blamed.join()
     if (detector.extensionMs > 0) this.clear()
     else this.#recordStalls()
@@ -88,8 +87,9 @@ export class Stalls {
    * remains, and a node is taken back as soon as the others need it.
    */
   #chooseLeftOut(): NodeId[] {
-    const { detector, viewChange, self, now } = this.mesh
-    const { view, quorum } = viewChange
+    const { detector, viewChange, history, self, now } = this.mesh
+    const { view } = viewChange
+    const { quorum } = history
     const others = detector.listAlive(now.ms).filter(({ id }) => view.members.includes(id))
     const members = [{ id: self, blamed: this.blamed }, ...others.map(({ state }) => state)]
     const findBlamed = (judges: typeof members): NodeId[] => {

@@ -7,30 +7,36 @@
 // `synced`; then the proposer sends `install`. `MeshLog` passes these messages in and calls `tick`. When a view is
 // installed, all of its members hold the same records.
 
-import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import {
-  type Admissions,
-  admit,
-  assessQuorum,
-  computeMajority,
-  isForeignTo,
-  type Quorum,
-  type Voters,
-} from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
   type Direct,
-  type Roster,
+  laterView,
+  type Propose,
   type State,
   type Sync,
   sameView,
   type View,
   type ViewId,
 } from '../peer-messages.js'
-import { type CatchUp, collectDecisions, type Decision } from './catch-up.js'
+import { belongsTo, hasMembers, type Standing, shareHistory } from './history.js'
 import { isFellowMember, Proposal, proposalLimitMs, TargetView } from './proposal.js'
+import {
+  baseOf,
+  type Changing,
+  isChanging,
+  type Role,
+  toCopying,
+  toLeaving,
+  toNormal,
+  toPromised,
+  toSynced,
+  toSyncing,
+  toWaiting,
+  withoutProposal,
+} from './role.js'
+import { beginSync, type SyncContext, trySync } from './view-sync.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const debounceMs = 100
@@ -64,83 +70,64 @@ const forgetMs = 10_000
 const minExcludeMs = 1000
 const maxExcludeMs = 30_000
 
-/**
- * What a node remembers about the last proposed view for which it held all required records, whether or not that view
- * was then installed.
- */
-type AcceptedView = Pick<State, 'accepted' | 'closed' | 'roster'>
-
-interface ViewChangeContext extends MemberContext {
-  readonly catchUp: CatchUp
-  readonly readiness: { readonly mayBootstrap: boolean }
-  install(sync: Sync, decisions: readonly Decision[]): void
+interface ViewChangeContext extends SyncContext {
+  readonly standing: Standing
+  readonly own: { readonly highestSeq: number }
+  /** Called when this node can no longer serve in its view. */
+  onLeftView(): void
+  /** `promisedMs` is when this node agreed to the view, and `previous` is its view until now. */
+  install(sync: Sync, promisedMs: number, previous: View): void
 }
 
 /**
  * Runs this node's side of view changes, both as proposer and as member. Every change of membership goes through this
- * protocol, whether a node starts, joins, crashes, pauses or returns. Once a node has accepted a proposal, it appends
- * no new records until a view is installed.
+ * protocol, whether a node starts, joins, crashes, pauses or returns.
  */
 export class ViewChange {
+  role: Role
+  /** The view that this node has installed last. */
   view: View
   promised: ViewId
-  /**
-   * True while this node appends no records: from when it promises to join a proposed view, or leaves its view to catch
-   * up, until it installs a view.
-   */
-  frozen = false
-  /** True from when this node leaves its view to catch up with another view, until it installs a new view. */
-  hasLeftView = false
-  /**
-   * True while this node has left its view to catch up and is not in a view change. It may then commit the copied
-   * records as they arrive.
-   */
-  isCopying = false
-  /** True if this node will join no further view, because it is stopping or another node has taken its name. */
-  isOut = false
-  /**
-   * True if this process was paused for longer than the retention time. The members may have evicted records that it
-   * has not received, so it needs a new view.
-   */
-  pausedTooLong = false
-  /**
-   * Set while this node cannot propose a view because it reaches too few members, or too few voting members. The value
-   * is the number of members that it reaches.
-   */
-  tooFew: number | undefined
-  #accepted: AcceptedView
+  installs = 0
   readonly #targetView: TargetView
-  promisedMs = 0
   #installedMs = Number.NEGATIVE_INFINITY
   /** The duration of the last view change at this node, in milliseconds. */
   #changeMs = 0
-  #proposal: Proposal | undefined
-  #sync: Sync | undefined
-  #decisions: readonly Decision[] = []
-  #synced = false
   #ballot = 0
   #retryMs = 0
   #differsSinceMs: number | undefined
   #attempts = 0
-  installs = 0
 
   constructor(private readonly mesh: ViewChangeContext) {
     this.#targetView = new TargetView(mesh.detector)
-    this.view = { id: { ballot: 0, proposer: mesh.self }, members: [mesh.self] }
+    this.role = { name: hasMembers(mesh.history.roster) ? 'normal' : 'waiting' }
+    this.view = this.#initialView
     this.promised = this.view.id
-    const roster = { founder: mesh.self, view: this.view.id, nodes: [], hasLoss: false }
-    this.#accepted = { accepted: this.view.id, closed: [], roster }
   }
 
-  get roster(): Roster {
-    return this.#accepted.roster
+  get #initialView(): View {
+    return { id: { ballot: 0, proposer: this.mesh.self }, members: [this.mesh.self] }
   }
 
-  /** How many nodes a view needs: a majority of the roster, and at least this node's minimum. */
-  get quorum(): number {
-    const { detector, minimum } = this.mesh
-    const remaining = this.roster.nodes.filter(({ id }) => !detector.hasDeparted(id))
-    return Math.max(minimum, computeMajority(remaining.length))
+  /** True while this node appends, acknowledges and commits no records of its view (rule R4). */
+  get frozen(): boolean {
+    const { role } = this
+    return role.name === 'leaving' ? !role.isReplicating : role.name !== 'normal'
+  }
+
+  /** True if this node is in a view in which it may serve clients, also while that view is being changed. */
+  get hasQuorum(): boolean {
+    return baseOf(this.role).name === 'normal' && this.view.members.length >= this.mesh.minimum
+  }
+
+  /** The node from which this node copies, also while it enters that node's view. */
+  get source(): PeerState | undefined {
+    const base = baseOf(this.role)
+    return base.name === 'copying' ? base.source : undefined
+  }
+
+  get #proposal(): Proposal | undefined {
+    return isChanging(this.role) ? this.role.proposal : undefined
   }
 
   get #nowMs(): number {
@@ -157,61 +144,62 @@ export class ViewChange {
     return this.frozen || this.#differsSinceMs !== undefined
   }
 
-  /** Leaves the current view and abandons any view change in progress, in order to catch up with `leader`. */
-  leaveView(leader: PeerState): void {
-    // This node is about to copy from a separately founded cluster, so subscribers must be told that they may have
-    // missed messages (rule R11). Record that now: if the node being copied crashes, the next view change cannot tell
-    // which cluster the copied records came from.
-    if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#recordLoss()
-    this.frozen = true
-    this.hasLeftView = true
-    this.isCopying = true
-    this.#proposal = undefined
-    this.#sync = undefined
-    this.#synced = false
+  /** Stops serving until this node is in a new view. */
+  wait(): void {
+    if (this.role.name !== 'waiting') this.#leaveView(toWaiting(this.role))
   }
 
-  /** Starts a view change after which every subscriber with an existing cursor receives a gap. */
-  announceLoss(): void {
-    this.#recordLoss()
-    if (!this.isOut) this.#propose(this.#wantedMembers)
+  /** Stops serving, in order to catch up with `source`. */
+  copyFrom(source: PeerState): void {
+    this.#leaveView(toCopying(this.role, source))
+    this.mesh.staging.drop()
   }
 
-  #recordLoss(): void {
-    this.#accepted = { ...this.#accepted, roster: { ...this.roster, hasLoss: true } }
+  /** Joins no further view, because this node is stopping. */
+  leave(): void {
+    if (this.role.name !== 'leaving') this.#leaveView(toLeaving(this.role))
+  }
+
+  /** Forgets the view, together with the history that it belongs to. */
+  forgetView(): void {
+    this.view = this.#initialView
+  }
+
+  #leaveView(role: Role): void {
+    this.role = role
+    this.mesh.receiver.transfers.clear()
+    this.mesh.sender.endSyncs()
+    this.mesh.onLeftView()
   }
 
   /**
-   * True if this node is in a view change that it must not abandon yet. `leader` is the node from which it would
-   * otherwise catch up. This node may abandon the view change once `leader` has moved on to a later view, or the
-   * view change has taken a long time.
+   * True if this node may now copy from `source`, or from no node. A view change is abandoned for that only once
+   * `source` has moved on, or the view change has taken a long time.
    */
-  isBusyWithout(leader: PeerState | undefined): boolean {
-    const { options, catchUp, detector, self } = this.mesh
-    if (!this.frozen || this.isCopying) return false
-    if (leader && compareViews(leader.state.view, this.promised) > 0) return false
-    // If this node is able to propose a view itself, it does not abandon the stalled view change, because
-    // `#replaceStalledProposal` will soon make that proposal.
-    const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
-    // Once a joining node has told the proposer that it holds all records (`synced`), it waits longer for the new view.
-    // If it gave up, the members would install the view anyway, and could commit nothing without its acknowledgements.
+  mayTurnTo(source: PeerState | undefined): boolean {
+    const { role } = this
+    if (!isChanging(role)) return role.name !== 'leaving'
+    if (source && !shareHistory(source.state, this.mesh.standing)) return true
+    if (source && compareViews(source.state.view, this.promised) > 0) return true
+    return !role.proposal && this.#nowMs - role.sinceMs >= this.#patienceMs(role)
+  }
+
+  /** Returns how long this node waits for the proposer of its view change. */
+  #patienceMs(role: Changing): number {
+    const { options, detector, self } = this.mesh
     const isAlive = (id: NodeId): boolean => id === self || detector.isAlive(detector.get(id), this.#nowMs)
-    const isCountedOn = this.hasLeftView && this.#synced && this.#sync?.members.every(isAlive)
-    const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
-    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.promisedMs < limitMs
+    if (!isAlive(this.promised.proposer)) return 0
+    // If a joining node gave up after `synced`, the members would install the view anyway, and could commit nothing.
+    const isCountedOn = role.name === 'synced' && role.from.name === 'copying' && role.sync.members.every(isAlive)
+    return isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
   }
 
   /** The members that the next view should have, in ascending order and including this node. */
   get #wantedMembers(): NodeId[] {
-    const { catchUp, serves, isCaughtUp, readiness, minimum, self } = this.mesh
-    // The first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form no view among
-    // themselves. Otherwise, when they reached their real cluster, it would treat them as a separate cluster and report
-    // a gap.
-    if (minimum > 1 && !isCaughtUp && !readiness.mayBootstrap) return [self]
-    const chosen = this.#targetView.chooseMembers(this.view, catchUp.currentWith, this.#nowMs, serves)
-    const hasNewcomers = chosen.some((id) => !this.view.members.includes(id))
-    if (minimum === 1 || !hasNewcomers) return chosen
-    const admitted = this.admissionsAmong(chosen).admitted.map(({ id }) => id)
+    const { history, self } = this.mesh
+    const chosen = this.#targetView.chooseMembers(this.view, this.#nowMs)
+    if (chosen.every((id) => this.view.members.includes(id))) return chosen
+    const admitted = history.admissionsAmong(chosen).admitted.map(({ id }) => id)
     return admitted.includes(self) ? admitted.sort() : [self]
   }
 
@@ -224,20 +212,19 @@ export class ViewChange {
     return ids.filter((id) => id < self && !detector.get(id)?.state.isLagging).length
   }
 
-  /**
-   * Runs the timers for this node's current role: proposer, lagging node, member in a view change, or member of a view.
-   */
+  /** Runs the timers of this node's current role. */
   tick(): void {
-    if (this.isOut) return
-    if (this.#proposal) this.#continueProposal(this.#proposal)
-    else if (this.mesh.catchUp.leader) this.onFetched()
-    else if (this.frozen) this.#replaceStalledProposal()
-    else this.#proposeIfNeeded()
+    const { role } = this
+    if (!isChanging(role)) this.check()
+    else if (role.proposal) this.#continueProposal(role.proposal)
+    else if (role.from.name !== 'copying') this.#replaceStalledProposal(role)
+    this.onFetched()
   }
 
-  /** Compares the view with the reachable nodes without waiting for the next tick, because a node has come or gone. */
+  /** Compares the view with the reachable nodes. A node with a partial copy proposes nothing, and only joins views. */
   check(): void {
-    if (!this.frozen && !this.#proposal && !this.isOut) this.#proposeIfNeeded()
+    const { name } = this.role
+    if (name === 'normal' || (name === 'waiting' && this.mesh.isCaughtUp)) this.#proposeIfNeeded()
   }
 
   /**
@@ -251,7 +238,7 @@ export class ViewChange {
     const divided = this.#targetView.isDivided(this.view, this.#nowMs)
     // A node that was partitioned or paused needs a new view even if the list of members is unchanged. It may have
     // missed messages, and only a view change makes it fetch them.
-    const wasAway = this.pausedTooLong || this.tooFew !== undefined
+    const wasAway = this.role.name === 'waiting'
     const isOldest = wanted[0] === mesh.self
     const needsNewView = differs || divided || wasAway || (isOldest && this.#mayForget())
     if (!needsNewView) {
@@ -279,11 +266,11 @@ export class ViewChange {
    * still need them.
    */
   #mayForget(): boolean {
-    const { options, tombstones, detector } = this.mesh
+    const { options, tombstones, detector, history } = this.mesh
     const members = this.view.members
     // Change the view without delay if a voting node has left or was removed. Only a view change takes it off the
     // roster of voters, and until then it counts as a node that may have voted elsewhere.
-    if (this.roster.nodes.some(({ id }) => detector.hasDeparted(id))) return true
+    if (history.roster.nodes.some(({ id }) => detector.hasDeparted(id))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     if (this.#nowMs - this.#installedMs <= restMs) return false
     if (tombstones.findExpired(detector, members, members, this.#nowMs).length > 0) return true
@@ -294,85 +281,39 @@ export class ViewChange {
    * Called while this node is blocked in a view change and has no proposal of its own running. If the proposer seems to
    * be gone, this node proposes a view itself.
    */
-  #replaceStalledProposal(): void {
-    const mesh = this.mesh
-    const isOwnProposal = this.promised.proposer === mesh.self
-    if (isOwnProposal && this.#nowMs < this.#retryMs) return
+  #replaceStalledProposal(role: Changing): void {
     const wanted = this.#wantedMembers
-    const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * this.#turnMs
-    if (this.#nowMs - this.promisedMs < timeoutMs) this.onFetched()
-    else this.#propose(wanted)
+    const turnMs = role.sinceMs + this.#patienceMs(role) + this.#rankAmong(wanted) * this.#turnMs
+    const dueMs = this.promised.proposer === this.mesh.self ? this.#retryMs : turnMs
+    if (this.#nowMs >= dueMs) this.#propose(wanted)
   }
 
-  /**
-   * Starts a view change to these members, with a higher ballot than any seen so far. If they are not a quorum, only
-   * records that in `tooFew`.
-   */
+  /** Starts a view change to these members, with a higher ballot than any seen so far. Waits if they are no quorum. */
   #propose(members: readonly NodeId[]): void {
-    const mesh = this.mesh
-    if (members.length < mesh.minimum || this.quorumWith(members).awaited.length > 0) {
-      this.tooFew = members.length
+    const { history, minimum, detector, results, self } = this.mesh
+    if (members.length < minimum || history.quorumWith(members).awaited.length > 0) {
+      this.wait()
       return
     }
 
     this.#attempts++
-    this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
-    const id = { ballot: this.#ballot, proposer: mesh.self }
-    const isGuest = (peer: PeerState): boolean =>
-      members.includes(peer.id) && !isFellowMember(peer, this.view, mesh.self)
-    const guests = [...mesh.detector.all()].filter(isGuest).map((peer) => peer.id)
-    const proposal = new Proposal(id, members, guests, this.#nowMs)
-    mesh.results.report('view_proposed', { view: id.ballot, members })
-    this.#promise(id, members)
-    this.#proposal = proposal
-    this.#broadcast({ type: 'propose', id, members }, proposal)
-    this.onState(mesh.self, this.#describeState(id, members))
-  }
-
-  /**
-   * Checks whether this node and the nodes in `ids` form a quorum. `states` are their responses to the proposal. If
-   * `states` is omitted, their states are taken from gossip, which may be one heartbeat old.
-   */
-  quorumWith(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Quorum {
-    const { self, detector } = this.mesh
-    const { view } = this
-    // True if a member is in `ids` or is leaving, and has not moved on to a later view.
-    const staysInView = (id: NodeId): boolean => {
-      const gossiped = detector.get(id)?.state
-      const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? gossiped?.view)
-      return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
-    }
-    return assessQuorum(this.#listVoters(ids, states), {
-      isHandedOver: view.id.ballot > 0 && view.members.every(staysInView),
-      hasDeparted: (id) => detector.hasDeparted(id),
-    })
-  }
-
-  /** Decides which of this node and these others may be members, given the size limit of a cluster (rule R12). */
-  admissionsAmong(candidates: readonly NodeId[]): Admissions {
-    return admit(this.#listVoters(candidates), (id) => this.mesh.detector.hasDeparted(id))
-  }
-
-  #listVoters(ids: readonly NodeId[], states?: ReadonlyMap<NodeId, State>): Voters {
-    const { self, options, minimum, detector } = this.mesh
-    const others = ids.flatMap((id) => {
-      const gossiped = detector.get(id)?.state
-      return gossiped ? { ...gossiped, ...states?.get(id), id } : []
-    })
-    return [{ id: self, name: options.name, view: this.view.id, roster: this.roster, minimum }, ...others]
+    const id = { ballot: Math.max(this.#ballot, history.committedIn.ballot) + 1, proposer: self }
+    const isGuest = (peer: PeerState): boolean => members.includes(peer.id) && !isFellowMember(peer, this.view, self)
+    const guests = [...detector.all()].filter(isGuest).map((peer) => peer.id)
+    const proposal = new Proposal({ type: 'propose', id, members, history: history.id }, guests, this.#nowMs)
+    results.report('view_proposed', { view: id.ballot, members })
+    this.#promise(id, proposal)
+    this.#broadcast(proposal.request, proposal)
+    this.onState(self, this.#describeState(id, members))
   }
 
   /** Promises to join the proposed view `id`: stops appending records, and abandons any earlier view change. */
-  #promise(id: ViewId, members: readonly NodeId[]): void {
-    this.mesh.catchUp.begin(members)
+  #promise(id: ViewId, proposal?: Proposal): void {
+    this.role = toPromised(this.role, this.#nowMs, proposal)
     this.promised = id
-    this.frozen = true
-    this.isCopying = false
-    this.promisedMs = this.#nowMs
-    this.#proposal = undefined
-    this.#sync = undefined
-    this.#synced = false
     this.#ballot = Math.max(this.#ballot, id.ballot)
+    this.mesh.receiver.endSyncs()
+    this.mesh.sender.endSyncs()
   }
 
   #broadcast(message: Direct, { members }: Proposal): void {
@@ -384,53 +325,56 @@ export class ViewChange {
    * Handles a proposal for the view `id`. Responds with `nack` if this node rejects it or has promised to join a later
    * view. Otherwise promises to join, and responds with this node's state.
    */
-  onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
+  onPropose(from: NodeId, request: Propose): void {
+    const { id, members } = request
+    const { detector, history, self } = this.mesh
     if (from !== id.proposer) return
-    if (!members.includes(this.mesh.self) || !members.includes(from)) return
-    if (this.mesh.detector.get(from)?.superseded) return
+    if (!members.includes(self) || !members.includes(from)) return
+    if (detector.get(from)?.superseded) return
 
-    const isOutsideViewChange = !this.frozen || this.isCopying
-    // Reject the proposed view if this node has announced that it is leaving, or if `#rejects` finds another reason.
-    // When other nodes compute a quorum, they assume that a leaving node never joins another view.
-    if (this.isOut || (isOutsideViewChange && this.#rejects(from, members))) {
+    if (this.#rejects(from, request)) {
       this.mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
     }
-
-    const order = compareViews(id, this.promised)
+    const latest = laterView(this.promised, history.committedIn)
+    const order = compareViews(id, latest)
     if (order < 0) {
-      this.mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
+      this.mesh.send([from], { type: 'nack', id, ballot: latest.ballot })
       return
     }
-    // Ignore a repeated proposal for a view change that this node has already finished or abandoned.
-    if (order === 0 && isOutsideViewChange) return
-    if (order > 0) this.#promise(id, members)
-    if (!this.#sync) this.mesh.send([from], this.#describeState(id, members))
+
+    if (order > 0) {
+      history.id = request.history
+      this.#promise(id)
+    }
+    if (this.role.name === 'promised') this.mesh.send([from], this.#describeState(id, members))
   }
 
   /**
    * True if this node rejects a proposal from the node `from`. It does so if:
-   * - this node is lagging, and either the proposal omits its leader (the node from which it copies), or this node is
-   *   no longer nearly caught up with that leader; or
-   * - the proposer is temporarily excluded from views; or
+   * - the view would continue another history; or
+   * - this node has announced that it is leaving, because other nodes' quorums rely on that; or
+   * - this node copies, and either the proposal omits its source, or this node is no longer nearly caught up; or
+   * - this node serves, and the proposer is outside its view or is temporarily excluded from views; or
    * - the proposal omits a reachable member that is older than the proposer. This rule does not protect a member that
    *   has just been late with its acknowledgements, unless the proposer has been late more recently; otherwise the
-   *   healthy proposer would end up alone; or
-   * - the proposer is still joining, and omits a reachable member that is ready.
+   *   healthy proposer would end up alone.
    */
-  #rejects(from: NodeId, members: readonly NodeId[]): boolean {
-    const { leader, currentWith } = this.mesh.catchUp
-    if (leader) return !members.includes(leader.id) || !currentWith.includes(leader.id)
+  #rejects(from: NodeId, { members, history }: Propose): boolean {
+    const { role } = this
+    if (role.name === 'leaving' || !belongsTo(this.mesh.standing, history)) return true
+    if (isChanging(role)) return false
+    if (role.name === 'copying') return !this.mesh.catchUp.currentWith.some((id) => members.includes(id))
     const peer = this.mesh.detector.get(from)
-    if (peer?.isExcluded(this.#nowMs) && this.tooFew === undefined) return true
+    const isUnwelcome = !this.view.members.includes(from) || peer?.isExcluded(this.#nowMs)
+    if (role.name === 'normal' && isUnwelcome) return true
 
-    const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     const recentMs = Math.max(this.#nowMs - this.mesh.options.suspectTimeoutMs, peer?.lateMs ?? this.#nowMs)
     return this.view.members.some((id) => {
       const member = this.mesh.detector.get(id)
       if (!member || members.includes(id)) return false
       const isLate = member.lateMs > recentMs
-      const outranksProposer = (id < from && !isLate) || (isJoining && member.state.ready)
+      const outranksProposer = id < from && !isLate
       if (!outranksProposer || !member.mayJoin(this.#nowMs)) return false
       // This node may be waiting longer for the member, because it is slow itself. The proposer need not do so, too.
       const isSilent = this.#nowMs - member.lastReceivedMs >= this.mesh.options.suspectTimeoutMs
@@ -463,20 +407,22 @@ export class ViewChange {
     proposal.lastResponseMs = this.#nowMs
     if (proposal.silent.length > 0) return
 
-    const { self, tombstones, isCaughtUp, minimum } = this.mesh
-    const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
+    const { self, tombstones, history } = this.mesh
+    const { nodes, awaited, hasLoss, isFork } = history.quorumWith(proposal.members, proposal.states)
     // Abandon the proposal if the members' responses show that there is no quorum after all. Unlike gossip, the
     // responses can reveal that absent nodes may have formed a later view.
     if (awaited.length > 0) {
-      this.tooFew = proposal.members.length
       this.#abandon(minViewAgeMs)
+      this.wait()
       return
     }
 
-    const hasLoss = roster.hasLoss || proposal.hasOrphans
-    const nodes = minimum === 1 ? [] : roster.nodes
-    const ends = isCaughtUp ? tombstones.deadEnds : []
-    const sync = proposal.conclude(self, ends, { founder: roster.founder, view: proposal.id, nodes, hasLoss })
+    // A member may have accepted the first view of a new history, which may then have been installed elsewhere.
+    const isContested = proposal.states
+      .values()
+      .some(({ roster }) => hasMembers(roster) && roster.history !== history.id)
+    const historyId = isFork || isContested ? history.createId() : history.id
+    const sync = proposal.conclude(self, tombstones.deadEnds, { history: historyId, view: proposal.id, nodes, hasLoss })
     proposal.sentMs = this.#nowMs
     proposal.concludedMs = this.#nowMs
     this.#broadcast(sync, proposal)
@@ -485,37 +431,35 @@ export class ViewChange {
 
   /** Handles the proposer's `sync`, which says what records the promised view requires, and starts to fetch them. */
   onSync(from: NodeId, sync: Sync): void {
-    if (!this.frozen || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
+    if (from !== sync.id.proposer || !sameView(sync.id, this.promised) || sameView(sync.id, this.view.id)) return
     if (!sync.members.includes(this.mesh.self) || !sync.members.includes(from)) return
+    const { role } = this
     // This node has abandoned the view change. Say so, or the members would stay frozen until the proposal times out.
-    if (this.isCopying) {
-      this.mesh.send([from], { type: 'nack', id: sync.id, ballot: 0 })
-      return
-    }
-    if (!this.#sync) {
-      this.#sync = sync
-      this.#decisions = collectDecisions(sync, this.view, this.mesh.self)
-    }
-    this.#fetchAndConfirm()
+    if (!isChanging(role)) this.mesh.send([from], { type: 'nack', id: sync.id, ballot: 0 })
+    if (role.name === 'synced') this.#confirm(sync)
+    if (role.name !== 'promised') return
+
+    const isBehind = beginSync(this.mesh, sync)
+    this.role = toSyncing(role, sync, isBehind)
+    if (isBehind) this.mesh.onLeftView()
+    this.onFetched()
   }
 
   /**
-   * Checks again whether this node has all records that the proposed view requires, and requests any that are missing.
-   * Called when fetched records arrive, and periodically in case a request was lost.
+   * Requests the records that the proposed view still requires. Once all are here, tells the proposer (`synced`). Called
+   * when fetched records arrive, and periodically in case a request was lost.
    */
   onFetched(): void {
-    if (!this.#synced) this.#fetchAndConfirm()
+    const { role } = this
+    if (role.name !== 'syncing' || !trySync(this.mesh, role.sync)) return
+    this.role = toSynced(role)
+    this.mesh.history.accept(role.sync)
+    this.#confirm(role.sync)
   }
 
-  /** Requests the records that the proposed view still requires. Once all are here, tells the proposer (`synced`). */
-  #fetchAndConfirm(): void {
-    const sync = this.#sync
-    if (!sync) return
-    if (!this.#synced) this.#synced = this.mesh.catchUp.tryReachTarget(sync, this.#decisions)
-    if (!this.#synced) return
-    this.#accepted = { accepted: sync.id, closed: sync.closed, roster: sync.roster }
-    if (sync.id.proposer === this.mesh.self) this.onSynced(this.mesh.self, sync.id)
-    else this.mesh.send([sync.id.proposer], { type: 'synced', id: sync.id })
+  #confirm({ id }: Sync): void {
+    if (id.proposer === this.mesh.self) this.onSynced(id.proposer, id)
+    else this.mesh.send([id.proposer], { type: 'synced', id })
   }
 
   /**
@@ -536,29 +480,22 @@ export class ViewChange {
    * `install`, or when a batch from another member shows that the view has begun.
    */
   onInstall(from: NodeId, id: ViewId): void {
-    const sync = this.#sync
-    if (!sync || !this.#synced) return
+    const { role, view: previous } = this
+    if (role.name !== 'synced') return
+    const { sync, sinceMs } = role
     if (!sameView(id, sync.id) || !sync.members.includes(from)) return
 
-    this.view = { id: sync.id, members: sync.members }
-    this.frozen = false
-    this.hasLeftView = false
-    this.pausedTooLong = false
-    this.tooFew = undefined
-    const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
-    const nodes = sync.roster.nodes.map((node) => ({ ...node, isNew: false }))
-    this.#accepted = { accepted: id, closed, roster: { ...sync.roster, nodes, hasLoss: false } }
-
-    this.#proposal = undefined
-    this.#sync = undefined
+    this.role = toNormal(role)
+    this.view = { id, members: sync.members }
+    this.mesh.history.onInstalled()
     this.#installedMs = this.#nowMs
-    this.#changeMs = this.#nowMs - this.promisedMs
+    this.#changeMs = this.#nowMs - sinceMs
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
 
     for (const id of sync.members) this.mesh.detector.get(id)?.readmit()
-    this.mesh.install(sync, this.#decisions)
+    this.mesh.install(sync, sinceMs, previous)
   }
 
   /** Abandons this node's proposal if members are overdue. Otherwise repeats its last message to the silent members. */
@@ -568,8 +505,7 @@ export class ViewChange {
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
     const { guests } = proposal
     // If clients are waiting and the view change takes too long to copy records, continue without the joining nodes
-    // (`guests`). Even if the node that is still copying is an existing member, it is copying records that the joining
-    // nodes brought, since the existing members already had nearly the same records.
+    // (`guests`).
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
     const overdue = isSlow ? guests : proposal.findOverdue(this.#nowMs, options, detector.suspectMs, isLivingMember)
     if (overdue.length > 0) {
@@ -582,17 +518,15 @@ export class ViewChange {
       return
     }
 
-    this.onFetched()
     if (this.#nowMs - proposal.sentMs < resendMs) return
     proposal.sentMs = this.#nowMs
     const silent = proposal.silent.filter((id) => id !== this.mesh.self)
-    const { id } = proposal
-    if (silent.length > 0) this.mesh.send(silent, proposal.sync ?? { type: 'propose', id, members: proposal.members })
+    if (silent.length > 0) this.mesh.send(silent, proposal.sync ?? proposal.request)
   }
 
   /** Drops this node's proposal. The next one waits for a random time between `minMs` and twice as long. */
   #abandon(minMs: number): void {
-    this.#proposal = undefined
+    this.role = withoutProposal(this.role)
     this.#retryMs = this.#nowMs + minMs * (1 + this.mesh.random())
   }
 
@@ -601,9 +535,7 @@ export class ViewChange {
    * block every publish (rule R9).
    */
   excludeStalled(ids: readonly NodeId[]): void {
-    // Do not exclude slow members during a view change, or if the remaining members would be too few to form a view.
-    // With too few members, the slow member would stay in the view anyway, and would be excluded again and again.
-    if (this.frozen || this.tooFew !== undefined) return
+    if (this.frozen) return
     for (const id of ids) {
       const peer = this.mesh.detector.get(id)
       if (!peer?.mayJoin(this.#nowMs) || !this.mesh.detector.isAlive(peer, this.#nowMs)) continue
@@ -617,18 +549,20 @@ export class ViewChange {
    * Returns this node's response to a proposal with these members: how far this node holds and has committed each log.
    */
   #describeState(id: ViewId, members: readonly NodeId[]): State {
-    const { orderedLog, clock, tombstones, isCaughtUp, now } = this.mesh
+    const { orderedLog, clock, tombstones, history, own, isCaughtUp, now } = this.mesh
     return {
       type: 'state',
       id,
       view: this.view.id,
-      hasLeftView: this.hasLeftView,
+      accepted: history.accepted,
+      committedIn: history.committedIn,
+      roster: history.roster,
+      highestSeq: own.highestSeq,
       have: orderedLog.logEnds(),
       committed: orderedLog.committed.slice(),
       // A joining node reports the time of its newest record instead of the current time, because its clock is not
       // synchronized with the cluster yet.
       time: isCaughtUp ? clock.at(now.ms) : clock.time,
-      ready: isCaughtUp,
       expired: tombstones.findExpired(this.mesh.detector, this.view.members, members, now.ms),
       retired: [
         ...tombstones.retired,
@@ -637,7 +571,6 @@ export class ViewChange {
       horizon: orderedLog.horizon,
       lossHorizon: orderedLog.lossHorizon,
       forgotten: tombstones.forgotten,
-      ...this.#accepted,
     }
   }
 }

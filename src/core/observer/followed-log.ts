@@ -22,18 +22,6 @@ export class FollowedLog {
   constructor(private readonly log: ClusterLog) {}
 
   /**
-   * True if this observer holds records that the followed node's cluster will never have, because all members have
-   * restarted or that node is on the other side of a network partition. The observer must then drop its data and start
-   * over, so that it treats cursors as the followed node does.
-   */
-  isForeignTo({ committed, forgotten, members }: Following): boolean {
-    const ends = new Map([...forgotten, ...committed])
-    const isBeyond = ({ id, received }: OriginLog): boolean =>
-      received > (ends.get(id) ?? -1) && !members.some((member) => member.id === id)
-    return this.log.orderedLog.origins.some(isBeyond)
-  }
-
-  /**
    * Commits all staged records together, after the followed node has sent everything that this observer lacked.
    * Returns false if records are still missing.
    */

@@ -67,8 +67,7 @@ const notSent: Outcome = {
 
 /**
  * The publishes that this observer has forwarded and that have no result yet. A publish is resent to another node only
- * if the first node has explicitly refused it. Otherwise both sides of a network partition could accept it, which an
- * idempotency key cannot prevent.
+ * if the first node has explicitly refused it. Otherwise a publish without a dedup key could be stored twice.
  */
 export class Forwards {
   /** The total size of the messages in all pending publishes. */
@@ -89,7 +88,7 @@ export class Forwards {
   }
 
   /** Forwards the publish of one of this observer's own clients. */
-  append({ publisher, messages, ack, minReplicas, principal }: Publish): void {
+  append({ publisher, messages, minReplicas, principal }: Publish): void {
     const { self, results } = this.observer
     this.#number++
     const forward: Forward = {
@@ -97,7 +96,6 @@ export class Forwards {
       observer: self,
       number: this.#number,
       ageMs: 0,
-      ack,
       minReplicas,
       messages: messages.map(detachBlock),
       more: false,
@@ -197,9 +195,9 @@ export class Forwards {
    * observer has committed the messages, so that the client can read its own writes at this observer.
    */
   #settle(name: string, pending: Pending): void {
-    const { outcome, publisher, forward } = pending
+    const { outcome, publisher } = pending
     if (!outcome) return
-    const mayWait = outcome.ok && forward.ack === 'all' && !(publisher instanceof ForwardedPublisher)
+    const mayWait = outcome.ok && !(publisher instanceof ForwardedPublisher)
     if (!mayWait || this.#hasCommitted(outcome.ids)) this.#end(name, pending, outcome)
   }
 

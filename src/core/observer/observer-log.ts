@@ -24,7 +24,6 @@ import {
   type Page,
   type PeerMessage,
   type Pong,
-  type SourceClocks,
 } from '../peer-messages.js'
 import type { LeaseSource, LogContext, LogState, ReplicatedLog } from '../replicated-log.js'
 import { byName, flattenInfo, ownStatus } from '../status.js'
@@ -78,6 +77,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   readonly hasLeft = true
   protected readonly acknowledgedEnds = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
+  isCaughtUp = false
+  /** The header of the source's latest page, which names the history of this observer's records. */
+  pageHeader: Pick<Page, 'history' | 'committedIn'>
   viewMembers: readonly KnownMember[] = []
   /** The addresses at which a node is running but rejects this node's connections, each with the reason. */
   refusals: readonly DialRefusal[] = []
@@ -96,9 +98,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * from this time.
    */
   #completeMs = Number.NEGATIVE_INFINITY
-  /** The clock readings that the followed node last reported. `#clocksMs` is when that report arrived. */
-  #clocks: SourceClocks
-  #clocksMs: number
+  /** The difference between the cluster's clock, as the followed node last reported it, and the monotonic clock. */
+  #clockOffsetMs: number
   /**
    * The commits that have arrived since the last tick. They are applied together, just as a member commits all records
    * of one round of acknowledgements together. So a busy observer writes to each subscriber once for many commits, and
@@ -107,31 +108,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   #collected = { commits: [] as Committed[], records: 0 }
 
   constructor(context: LogContext) {
-    super(context, 2 * context.options.suspectTimeoutMs)
-    const { ms, wall } = context.now
-    this.#clocks = { clusterMs: wall, viewSinceMs: wall, latestMs: wall }
-    this.#clocksMs = ms
+    super(context)
+    this.#clockOffsetMs = context.now.wall - context.now.ms
+    this.pageHeader = { history: this.self, committedIn: { ballot: 0, proposer: this.self } }
     this.log = new FollowedLog(this)
     this.source = new FollowedSource(context)
     this.forwards = new Forwards(this)
-  }
-
-  /**
-   * The time at which the members installed their current view. A tolerance is subtracted, so that a node that joins
-   * later has a start time after this value even if its clock runs behind.
-   */
-  get viewSinceMs(): number {
-    return this.#clocks.viewSinceMs - this.options.clockToleranceMs
-  }
-
-  get latestMs(): number {
-    return Math.max(this.now.wall, this.clockTimes.latestMs)
-  }
-
-  get clockTimes(): SourceClocks {
-    const ageMs = this.now.ms - this.#clocksMs
-    const { clusterMs, latestMs, viewSinceMs } = this.#clocks
-    return { clusterMs: clusterMs + ageMs, latestMs: latestMs + ageMs, viewSinceMs }
   }
 
   memberHeartbeat(): MemberHeartbeat {
@@ -139,7 +121,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   get clockMs(): number {
-    return this.clockTimes.clusterMs
+    return this.now.ms + this.#clockOffsetMs
   }
 
   override get nextMs(): number {
@@ -160,8 +142,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.maxObserverLagMs / 10)
   }
 
-  get currentMs(): number {
-    return this.#completeMs - this.options.heartbeatMs
+  protected get isCurrent(): boolean {
+    return this.source.isComplete && this.behindMs < this.options.bootstrapMs
   }
 
   get behindMs(): number {
@@ -320,6 +302,15 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * immediately.
    */
   #onPage(from: NodeId, page: Page): void {
+    if (page.transfer !== this.receiver.transfers.get(from)?.request.transfer) return
+    const { history, committedIn } = page
+    const isForeign = history !== this.pageHeader.history && this.pageHeader.history !== this.self
+    this.pageHeader = { history, committedIn }
+    if (isForeign) {
+      this.#startOver()
+      return
+    }
+
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
     // Stop serving clients when the buffer for copied records is full. Freeing the buffer means committing an
     // incomplete copy of the log, which clients must not see.
@@ -377,13 +368,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   /**
    * Handles the source's message that it has sent everything. Commits the copied records and starts to follow new
-   * commits. Requests another transfer instead if records are still missing, or the source is in a different cluster.
+   * commits. Requests another transfer instead if records are still missing.
    */
   #finishCatchUp(following: Following): void {
     const { ms } = this.now
-    const isForeign = this.log.isForeignTo(following)
-    if (isForeign) this.#startOver()
-    if (isForeign || !this.log.begin(following)) {
+    if (!this.log.begin(following)) {
       this.#requestMissing()
       return
     }
@@ -392,8 +381,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.receiver.resetProgress()
     const isNews = this.source.onHeartbeat(following.memberHeartbeat, ms)
     this.source.isComplete = true
-    this.#clocks = following.clocks
-    this.#clocksMs = ms
+    this.#clockOffsetMs = following.clockMs - ms
     this.viewMembers = following.members
     this.isCaughtUp = true
     this.#updateLag(this.#requestedMs, following.behindMs)
@@ -404,7 +392,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   /**
-   * Drops all records, because the followed node belongs to a different cluster. Waiting subscriptions are first ended
+   * Drops all records, because the followed node has another history. Waiting subscriptions are first ended
    * with their cursor. When the subscribers resume from that cursor, they get the same gap event as they would at the
    * followed node.
    */
@@ -416,6 +404,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.isCaughtUp = false
     this.#completeMs = Number.NEGATIVE_INFINITY
     this.clear()
+    this.#requestMissing()
   }
 
   /** Buffers a frame of commits from the source, and applies the buffer once it holds `maxCollected` records. */

@@ -101,7 +101,7 @@ export class OwnPublishes {
           writer.hasFailed = !isStored
         }
       })
-      return { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }
+      return { type: 'publish', publisher, messages, minReplicas: 1 }
     })
   }
 }

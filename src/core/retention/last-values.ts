@@ -135,7 +135,8 @@ export class LastValues {
   /** Releases the reservations of committed values, which `charge` has counted by now. */
   #releaseCommitted(): void {
     for (const reservation of this.#reservations) {
-      if (reservation.seq > reservation.origin.committed) break
+      const { origin, seq } = reservation
+      if (seq > origin.committed && !origin.isDiscarded) break
       this.#reservations.delete(reservation)
       this.#quota.add(reservation.tenant, -reservation.bytes, principalOf(reservation))
     }

@@ -67,7 +67,7 @@ export const publishChange = (
     const settle = (effect: Effect): void => {
       if (effect.type === 'published') resolve(effect.outcome)
     }
-    node.step({ type: 'publish', publisher: { settle }, messages, ack: 'all', minReplicas: 1, principal })
+    node.step({ type: 'publish', publisher: { settle }, messages, minReplicas: 1, principal })
   })
 
 /** Waits until `isDone` returns true, but at most for `arrivalMs`. Resolves with its last result. */

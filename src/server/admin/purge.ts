@@ -2,7 +2,7 @@
 // it has them. A process that has a marker serves none of its messages, even while it is still removing them.
 import { hash } from 'node:crypto'
 import { isPresenceName, patternName, plainName } from '../../core/channels/names.js'
-import { purgeLimits, toPublishes } from '../../core/channels/purges.js'
+import { purgeLimits, toMarkers } from '../../core/channels/purges.js'
 import { createErrorResponse } from '../http/errors.js'
 import { checkChannel, checkKey } from '../http/names.js'
 import type { HttpRequest, Route } from '../http/request.js'
@@ -93,20 +93,12 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const remove = async (request: HttpRequest, channels: readonly string[], key: string | undefined) => {
     const { tenant, identity } = request
     const keyOf = key === undefined ? undefined : (text: string) => hash('sha256', `${key}\0${text}`, 'base64url')
-    const rounds = toPublishes({ tenant, channels }, identity.publisher, keyOf)
-
-    for (const [round, messages] of rounds.entries()) {
-      const isFirstRound = round === 0
-      const outcome = await publishChange(node, messages, request.memoryPrincipal)
-      if (!outcome.ok) {
-        return isFirstRound
-          ? createErrorResponse(outcome.code, outcome.reason, outcome)
-          : createUnconfirmedError('purge')
-      }
-      if (isFirstRound && outcome.duplicates.includes(false)) {
-        const names = channels.map(plainName).join(' ')
-        node.report({ event: 'purged', detail: { tenant, names, by: identity.user } })
-      }
+    const markers = toMarkers({ tenant, channels }, identity.publisher, keyOf)
+    const outcome = await publishChange(node, markers, request.memoryPrincipal)
+    if (!outcome.ok) return createErrorResponse(outcome.code, outcome.reason, outcome)
+    if (outcome.duplicates.includes(false)) {
+      const names = channels.map(plainName).join(' ')
+      node.report({ event: 'purged', detail: { tenant, names, by: identity.user } })
     }
 
     await waitUntil(() => !node.purgesOf?.(tenant)?.isRemoving({ tenant, channels }))

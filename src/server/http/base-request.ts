@@ -336,7 +336,7 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
-  publish({ messages, ack, minReplicas, format, grant }: PublishCommand): void {
+  publish({ messages, minReplicas, format, grant }: PublishCommand): void {
     const { isEphemeral } = this
     const { authenticator, publishRate, node, options } = this.context
     if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
@@ -351,7 +351,6 @@ export abstract class BaseRequest implements ResultHandler {
       type: 'publish',
       publisher: this,
       messages,
-      ack,
       minReplicas,
       isEphemeral,
       principal: this.memoryPrincipal,

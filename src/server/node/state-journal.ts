@@ -112,12 +112,15 @@ export class StateJournal<Result> {
 
     const next = this.#next
     const isRewritten = yield* this.#continueRewrite(current ? limits.maxSlices : Number.POSITIVE_INFINITY)
+    const wasComplete = state.isComplete
     for (const slice of state.changes()) {
       const bytes = encode(slice)
       if (current) yield this.#append('current', current, bytes)
       if (next) yield this.#append('next', next.written, bytes)
     }
 
+    // The node has discarded its history during this save, so the rewritten file may lack the values that it restores.
+    if (!wasComplete || !state.isComplete) return false
     if (next && isRewritten) {
       yield* this.#commit('next', next.written)
       yield disk.rename()

@@ -181,5 +181,4 @@ export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMes
  * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
  * brace.
  */
-export const encodeMessageEnd = ({ late, attributes = '' }: DeliveredMessage): ByteString =>
-  late ? `,"late":true${attributes}}` : `${attributes}}`
+export const encodeMessageEnd = ({ attributes = '' }: DeliveredMessage): ByteString => `${attributes}}`

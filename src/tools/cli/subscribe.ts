@@ -36,10 +36,10 @@ const reportGap = ({ reason, oldest }: Gap): void => {
  * Formats a message as one line of JSON, with the payload as it was published. Parsing and re-serializing the payload
  * would change large numbers.
  */
-const formatLine = ({ channel, channels, text = '', late, traceparent, sender }: Message): string => {
+const formatLine = ({ channel, channels, text = '', traceparent, sender }: Message): string => {
   // Replace line breaks with spaces. This is safe, because a line break inside a JSON string is always escaped.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
-  const rest = JSON.stringify({ late: late || undefined, traceparent, sender }).slice(1)
+  const rest = JSON.stringify({ traceparent, sender }).slice(1)
   const head = JSON.stringify({ channel, channels }).slice(0, -1)
   const separator = rest === '}' ? '' : ','
   return `${head},"message":${oneLine}${separator}${rest}`

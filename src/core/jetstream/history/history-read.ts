@@ -216,7 +216,7 @@ export abstract class HistoryRead {
     const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
     // A last value may be older than the JetStream stream. Its id must still let the subscriber continue without a gap.
     const id = message.lastValue ? this.cursorAfter(offset) : this.tenant.log.idAt(offset)
-    return onChannels({ channel, head, tail, id, late: false, attributes, provenance }, channels)
+    return onChannels({ channel, head, tail, id, attributes, provenance }, channels)
   }
 
   /** Returns the last values that the subscriber has not read, up to the scanner's position, oldest first. */

@@ -28,10 +28,7 @@ export interface Message<Body = Content, Channel extends string = string> {
   readonly id: string
   /** Present if the message was published as ephemeral. No node has stored it. */
   readonly ephemeral?: true
-  /**
-   * True if the message arrives out of order, because it was published on the other side of a network partition that
-   * has since healed.
-   */
+  /** Always false: messages never arrive out of order. */
   readonly late: boolean
   /** The publisher's `traceparent` header (W3C Trace Context), if the publisher sent one. */
   readonly traceparent?: string
@@ -69,7 +66,7 @@ export type BusEvent<Body = Content> = Message<Body> | Gap
 /** A JSON frame that a node sends on any transport. The frame's `type` determines which fields are present. */
 export interface Frame
   extends Partial<
-    Pick<Message, 'channel' | 'channels' | 'message' | 'late' | 'traceparent' | 'sender' | 'ephemeral'> &
+    Pick<Message, 'channel' | 'channels' | 'message' | 'traceparent' | 'sender' | 'ephemeral'> &
       Pick<Gap, 'reason' | 'oldest'>
   > {
   readonly type?: string
@@ -152,23 +149,12 @@ const findPartEnd = (text: string, from: number): number => {
  * given, the event also gets the message's original JSON text. `cursor` is the id for an ephemeral message.
  */
 export const createEvent = (frame: Frame, text: string | undefined, cursor = ''): BusEvent | undefined => {
-  const {
-    type,
-    channel = '',
-    channels,
-    message,
-    late = false,
-    traceparent,
-    sender,
-    ephemeral,
-    reason = '',
-    oldest,
-  } = frame
+  const { type, channel = '', channels, message, traceparent, sender, ephemeral, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
 
   const messageText = text === undefined ? undefined : extractProperty(text, 'message')
-  const event = { type, channel, message, id: ephemeral ? cursor : message.message_id, late } as const
+  const event = { type, channel, message, id: ephemeral ? cursor : message.message_id, late: false } as const
   const hasOptionalFields = (channels ?? traceparent ?? sender ?? ephemeral ?? messageText) !== undefined
   if (!hasOptionalFields) return event
   return {

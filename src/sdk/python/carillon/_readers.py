@@ -312,7 +312,7 @@ def _read_message(frame: JsonObject, cursor: str) -> Message:
         channel=frame['channel'],
         message=frame['message'],
         id=cursor,
-        late=frame.get('late', False),
+        late=False,
         channels=tuple(frame.get('channels', ())),
         traceparent=frame.get('traceparent'),
         sender=frame.get('sender'),

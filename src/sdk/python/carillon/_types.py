@@ -24,8 +24,8 @@ class Published:
 class Message:
     """A received message. `id` is also the cursor from which to resume after this message.
 
-    `late` is true if the message arrives out of order, because it was published on the other side of a network
-    partition. If the subscription includes several of the message's channels, `channels` lists them and `channel` is
+    `late` is always false, because messages never arrive out of order.
+    If the subscription includes several of the message's channels, `channels` lists them and `channel` is
     the first; otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has
     the claim `sender`. An `ephemeral` message has no `message_id`, and its `id` repeats the subscription's cursor.
     """

@@ -38,7 +38,7 @@ const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
   const text = escapeInvisible(truncate(`${names}${formatContent(event.text ?? '', event.id)}`))
   const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
-  return el('li', {}, time, el('bdi', { dir: 'ltr' }, event.late ? `${text} (late)` : text))
+  return el('li', {}, time, el('bdi', { dir: 'ltr' }, text))
 }
 
 /** Follows a channel or a pattern, and shows its messages, newest first. The client library does the failover. */

@@ -315,7 +315,7 @@ export class Dialer {
     const hasNoMember = !this.#hasFoundSelf && seeds.every(leadsToNoMember)
     const refusals = targets.flatMap(({ address, seed, peer, outcome }): DialRefusal[] => {
       const error = peer && this.#incompatible.get(peer)
-      if (error) return [{ address, reason: error.reason, incompatible: peer }]
+      if (error) return [{ address, reason: error.reason }]
       const isObserverOnly = seed && peer && hasNoMember
       if (isObserverOnly) return [{ address, reason: observerOnly }]
       return outcome?.type === 'refused' ? [{ address, reason: outcome.reason }] : []

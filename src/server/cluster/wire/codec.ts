@@ -10,14 +10,12 @@ import { lastSeqOf, lastTimeOf } from '../../../core/log/block.js'
 import type { Retirement } from '../../../core/log/record.js'
 import {
   type ClockTimes,
-  type ClosedLog,
   type CommittedRun,
   type DeadEnd,
   type Direct,
   type EphemeralMessage,
   type Fetch,
   type Floor,
-  type Forward,
   isOfObserver,
   type KnownMember,
   type LinkMessage,
@@ -29,7 +27,7 @@ import {
   type RecordBatch,
   type Roster,
   type RosterNode,
-  type SourceClocks,
+  type TargetLog,
   type ViewId,
 } from '../../../core/peer-messages.js'
 import type { Outcome } from '../../../core/step.js'
@@ -49,6 +47,7 @@ import {
   maxOrigins,
   nodeId,
   oneOf,
+  optional,
   record,
   struct,
   text,
@@ -81,7 +80,6 @@ const maxPrincipalBytes = 2 ** 20
 type PackedMessage = Exclude<LinkMessage, RecordBatch>
 
 const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
-const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
 const deadEnd = { id: nodeId, seq: count, after: logEnds }
 const deadEnds = list(struct<DeadEnd>(deadEnd), maxOrigins)
 const retired = list(struct<Retirement>({ ...deadEnd, lastTime: count, time: count }), maxOrigins)
@@ -110,7 +108,7 @@ const observers = list(
 
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), isNew: flag }), maxNodes)
-const roster = struct<Roster>({ founder: nodeId, view: viewId, nodes: rosterNodes, hasLoss: flag })
+const roster = struct<Roster>({ history: nodeId, view: viewId, nodes: rosterNodes, hasLoss: flag })
 
 /** A run of committed records. It is encoded as its origin, its first sequence number, and the records. */
 const run: Field<CommittedRun> = {
@@ -137,8 +135,6 @@ export const ephemeralMessages = list(
   }),
   maxMessages,
 )
-
-const ack: Field<Forward['ack']> = oneOf('all', 'local')
 
 type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
@@ -179,7 +175,7 @@ const outcome: Field<Outcome> = {
 
 const ids = list(nodeId, maxNodes)
 const ascending = where(ids, 'members in order', ascends)
-const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), maxOrigins)
+const targetLog = struct<TargetLog>({ id: nodeId, to: count, holder: nodeId, decided: count, decider: nodeId })
 
 const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(maxIdBytes) })
 /**
@@ -210,10 +206,11 @@ const memberState = struct<MemberState>({
   counter: count,
   ready: flag,
   leaving: flag,
+  history: nodeId,
+  hasQuorum: flag,
   view: viewId,
   members: ids,
   receivesFrom: ids,
-  have: logEnds,
   isLagging: flag,
   isRestoring: flag,
   lacksRooms: flag,
@@ -320,7 +317,7 @@ const shape = <Type extends PackedMessage['type']>(fields: FieldCodecs<Of<Type>>
 /** For each type of message, its tag on the wire and the codec of its fields. */
 const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
   heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, maxNodes) })],
-  propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
+  propose: [3, shape<'propose'>({ id: viewId, members: ascending, history: nodeId })],
   nack: [4, shape<'nack'>({ id: viewId, ballot: count })],
   state: [
     5,
@@ -328,19 +325,18 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       shape<'state'>({
         id: viewId,
         view: viewId,
-        hasLeftView: flag,
+        accepted: viewId,
+        roster,
+        committedIn: viewId,
+        highestSeq: count,
         have: logEnds,
         committed: list(count, maxOrigins),
         time: count,
-        ready: flag,
         expired: logEnds,
         retired,
         horizon: count,
         lossHorizon: count,
         forgotten: logEnds,
-        accepted: viewId,
-        closed,
-        roster,
       }),
       'a committed number for each origin',
       ({ have, committed }) => have.length === committed.length,
@@ -348,37 +344,33 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
   ],
   sync: [
     6,
-    where(
-      shape<'sync'>({
-        id: viewId,
-        members: ids,
-        target: logEnds,
-        holders: list(nodeId, maxOrigins),
-        decided: list(count, maxOrigins),
-        deciders: list(nodeId, maxOrigins),
-        views: list(viewId, maxNodes),
-        time: count,
-        ready: flag,
-        forget: logEnds,
-        horizon: count,
-        lossHorizon: count,
-        returned: logEnds,
-        ends: deadEnds,
-        retired,
-        closed,
-        roster,
-      }),
-      'as many items in each list',
-      ({ members, target, holders, decided, deciders, views }) =>
-        views.length === members.length && [holders, decided, deciders].every(({ length }) => length === target.length),
-    ),
+    shape<'sync'>({
+      id: viewId,
+      members: ids,
+      logs: list(targetLog, maxOrigins),
+      committedIn: viewId,
+      starts: logEnds,
+      time: count,
+      forget: logEnds,
+      horizon: count,
+      lossHorizon: count,
+      returned: logEnds,
+      ends: deadEnds,
+      retired,
+      roster,
+    }),
   ],
   synced: [7, shape<'synced'>({ id: viewId })],
   install: [8, shape<'install'>({ id: viewId })],
-  fetch: [9, shape<'fetch'>({ transfer: count, acked: count, purpose, have: logEnds, until: logEnds })],
+  fetch: [
+    9,
+    shape<'fetch'>({ transfer: count, acked: count, purpose, view: optional(viewId), have: logEnds, until: logEnds }),
+  ],
   page: [
     10,
     shape<'page'>({
+      history: nodeId,
+      committedIn: viewId,
       transfer: count,
       number: count,
       previous: count,
@@ -388,7 +380,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       retired,
     }),
   ],
-  leave: [11, shape<'leave'>({ promised: viewId })],
+  leave: [11, shape<'leave'>({ accepted: viewId })],
   relay: [12, shape<'relay'>({ from: nodeId, to: nodeId, message: direct })],
   unfollow: [14, shape<'unfollow'>({})],
   following: [
@@ -405,7 +397,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         lossHorizon: count,
         deadEnds,
         retired,
-        clocks,
+        clockMs: clock,
         members: list(member, maxNodes),
         behindMs: wholeMs,
       }),
@@ -421,7 +413,6 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       observer: nodeId,
       number: count,
       ageMs: wholeMs,
-      ack,
       minReplicas: count,
       messages: messageList(maxMessages),
       more: flag,

@@ -32,6 +32,12 @@ export const oneOf = <const T extends readonly (string | undefined)[]>(...values
   },
 })
 
+/** Returns a field that may be undefined, which is encoded as nil. */
+export const optional = <T>(field: Field<T>): Field<T | undefined> => ({
+  pack: (value) => (value === undefined ? null : field.pack(value)),
+  parse: (raw) => (raw === null ? undefined : field.parse(raw)),
+})
+
 export const flag = asIs('a boolean', (raw) => typeof raw === 'boolean')
 
 /** A field for a sequence number, a logical time or another counter: an integer from 0 to 2^53 - 1. */

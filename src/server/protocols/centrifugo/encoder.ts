@@ -36,13 +36,12 @@ const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer => {
 
 /** Converts a message to the protocol's `Publication`. An ephemeral one has no offset, so no SDK moves its position. */
 export const toPublication = (message: DeliveredMessage) => {
-  const { id, late, attributes } = message
+  const { id, attributes } = message
   // `attributes` is a fragment of a JSON object that begins with a comma.
   const { sender, traceparent, ephemeral } = attributes
     ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
     : noAttributes
   const tags = {
-    ...(late && { late: 'true' }),
     ...(ephemeral && { ephemeral: 'true' }),
     ...(traceparent && { traceparent }),
   }
@@ -50,7 +49,7 @@ export const toPublication = (message: DeliveredMessage) => {
     data: toPayload(message),
     offset: ephemeral ? undefined : computeOffset(id),
     info: sender === undefined ? undefined : { user: sender },
-    tags: late || ephemeral || traceparent ? tags : undefined,
+    tags: ephemeral || traceparent ? tags : undefined,
   }
 }
 

@@ -2,7 +2,7 @@
 // This file does no I/O: `recover` yields the reads that it needs, so the simulator runs the same code as a node.
 
 import { hash } from 'node:crypto'
-import { identifyMessage, originMarks, parseCursor } from '../../../core/log/cursor.js'
+import { identifyMessage } from '../../../core/log/cursor.js'
 import type { DeliveredMessage, Delivery, From } from '../../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { parseFrom } from '../../http/start-position.js'
@@ -110,11 +110,6 @@ export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backl
       collectedBytes += id.length + head.length + tail.length + attributes.length
     if (messages.length > limits.maxRecoveryMessages || collectedBytes > limits.maxRecoveryBytes) break
     if (more) continue
-
-    // If the cursor comes from another cluster, a node that has just started does not report a gap yet, but marks the
-    // cursor. Messages may be missing in that case too, so the recovery fails.
-    const isGapPending = parseCursor(cursor, Number.POSITIVE_INFINITY)?.marks.includes(originMarks.gapPending)
-    if (isGapPending) break
     return { epoch: messages.length > 0 ? start : cursor, messages, cursor }
   }
   return undefined

@@ -520,7 +520,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   ): void {
     const send = (request: BaseRequest): void => {
       const messages = [toMessage(createPublishContext(request))]
-      request.publish({ messages, ack: 'all', minReplicas: 1, format: () => '' })
+      request.publish({ messages, minReplicas: 1, format: () => '' })
     }
     this.publish(bytes, send, done, grant)
   }

@@ -119,6 +119,7 @@ const readProducer = (reader: JsonReader): string => {
   return /^[\w-]{16,64}$/.test(id) ? id : refuse('producer must be a random id of 16 to 64 letters, digits, - or _')
 }
 
+/** Both values mean that all members hold the message. */
 const readAck = (reader: JsonReader): 'all' | 'local' => {
   const ack = readString(reader, 'ack')
   return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
@@ -160,8 +161,6 @@ export const publish = (
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publishContext) }
   const key = readHeaderKey(headers)
-  if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
-    refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
   if (item.ephemeral && (item.ack !== undefined || (item.min_replicas ?? 1) > 1))
     refuse('no node stores an ephemeral message: leave out ack and min_replicas')
 
@@ -237,12 +236,11 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
 
 /** Passes the messages to the core, with the request's options for acknowledgement. */
 const send = ({ request, grant, item }: ParsedPublish, parsed: NewMessage[], format: PublishFormat): void => {
-  const { ack = 'all', min_replicas: minReplicas = 1 } = item
+  const { min_replicas: minReplicas = 1 } = item
   const messages = request.isEphemeral ? parsed.map((message) => toEphemeral(message, request)) : parsed
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
   request.publish({
     messages,
-    ack,
     minReplicas,
     grant,
     format: isPresence ? withVersions(format) : format,

@@ -125,7 +125,7 @@ export class PublishQueue implements ResultHandler {
     const messages = this.#waiting.slice(0, this.#batch).map(({ message }) => message)
     if (messages.length === 0) return
     this.#inProgress = messages.length
-    this.dependencies.node.step({ type: 'publish', publisher: this, messages, ack: 'all', minReplicas: 1 })
+    this.dependencies.node.step({ type: 'publish', publisher: this, messages, minReplicas: 1 })
   }
 
   /** Drops the messages at the front of the queue that have waited longer than `staleMs`. */

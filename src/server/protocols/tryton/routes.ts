@@ -75,7 +75,7 @@ export const notify: Route['handle'] = (request, body) => {
   const key = readHeaderKey(request.headers)
   const traceparent = parseTraceparent(request.headers.traceparent)
   const newMessage = toNewMessage({ channel, message, key }, context, { traceparent })
-  request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: formatPublishResponse })
+  request.publish({ messages: [newMessage], minReplicas, format: formatPublishResponse })
 }
 
 export const busPath = '/{tenant}/bus'
