@@ -1,7 +1,7 @@
 // One scenario for each rule of purges in src/core/jetstream/README.md.
 
 import { joinNames } from '../../src/core/channels/names.js'
-import { toPublishes } from '../../src/core/channels/purges.js'
+import { toMarkers } from '../../src/core/channels/purges.js'
 import { eraseLimits } from '../../src/core/jetstream/eraser.js'
 import { historyLimits } from '../../src/core/jetstream/history/limits.js'
 import type { NewMessage } from '../../src/core/log/record.js'
@@ -30,7 +30,7 @@ const begin = (options: Partial<CoreOptions> = {}) => {
     for (const channel of channels) send([message(channel, channel)])
   }
   const purge = (...names: string[]): void => {
-    for (const markers of toPublishes({ tenant: 'main', channels: toNames(names) })) send(markers)
+    send(toMarkers({ tenant: 'main', channels: toNames(names) }))
   }
   const now = (): From => ({ cursor: node.readPage('now', ['a'])?.cursor ?? '' })
   const isStored = (text: string): boolean => JSON.stringify([stream.messages, cluster.log.saved]).includes(text)
@@ -129,7 +129,7 @@ export const purgeDuringHistoryRead = scenario(
     node.receiveEvents()
     const subscriber = node.poll('earliest', ['u'])
     node.receiveEvents(1)
-    for (const markers of toPublishes({ tenant: 'main', channels: ['u'] })) send(markers, other)
+    send(toMarkers({ tenant: 'main', channels: ['u'] }), other)
     // The markers overtake the next page.
     const page = node.link.events.splice(0)
     node.receiveEvents()
@@ -192,7 +192,7 @@ export const retriedPurgeErasesNoMore = scenario(
     const { cluster, start, send, publish, isStored } = begin()
     publish('first')
     const lagging = start()
-    const [markers = []] = toPublishes({ tenant: 'main', channels: ['u'] }, '', (text) => text)
+    const markers = toMarkers({ tenant: 'main', channels: ['u'] }, '', (text) => text)
     send(markers)
     send([message('u', 'later')])
     send(markers, lagging)
@@ -223,7 +223,7 @@ export const purgedValuesDuringHistoryRead = scenario(
     const subscriber = node.poll('earliest', ['other', 'v:399'])
     // The markers overtake the page.
     const page = node.link.events.splice(0)
-    for (const markers of toPublishes({ tenant: 'main', channels: toNames(['v:*']) })) send(markers, other)
+    send(toMarkers({ tenant: 'main', channels: toNames(['v:*']) }), other)
     node.receiveEvents()
     node.link.events.push(...page)
     node.receiveEvents()
@@ -265,7 +265,7 @@ export const eraseCoversUnloadedValues = scenario(
     stream.purge(Number.POSITIVE_INFINITY)
     cluster.log.maxAgeMs = 30_000
     const next = cluster.start('node', { retentionMs })
-    for (const markers of toPublishes({ tenant: 'main', channels: ['v:1'] })) send(markers, next)
+    send(toMarkers({ tenant: 'main', channels: ['v:1'] }), next)
     cluster.pass(40_000, 1000)
     return expectAll([isStored('secret'), false], [isStored('kept'), true])
   },

@@ -1,7 +1,7 @@
 // One scenario for each rule of purges in src/core/retention/README.md.
 
 import { joinNames, markerName } from '../../src/core/channels/names.js'
-import { purgeLimits, toPublishes } from '../../src/core/channels/purges.js'
+import { purgeLimits, toMarkers } from '../../src/core/channels/purges.js'
 import { sliceValues } from '../../src/core/mesh/durable-state.js'
 import type { CoreOptions } from '../../src/core/options.js'
 import { purgeRewriteMs } from '../../src/server/node/state-journal.js'
@@ -273,7 +273,7 @@ export const markersHaveQuota = scenario(
   () => {
     const { net, a } = begin('a', { maxMemory: 100 / purgeLimits.perByte, retentionMs: 1000 })
     const tryPurge = (caller: string, name: string) => {
-      const outcome = send(a, toPublishes({ tenant: 'main', channels: [name] }, caller)[0] ?? [])
+      const outcome = send(a, toMarkers({ tenant: 'main', channels: [name] }, caller))
       return outcome.ok || outcome.limit
     }
     const results = Array.from({ length: 101 }, (_, n) => tryPurge('eve', `u:${n}`))

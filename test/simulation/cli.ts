@@ -42,9 +42,9 @@ const print = (line: string): void => {
 const { simulate, minimize } = await loadSubject(values.mutant)
 
 const summarize = (verdict: Verdict): string => {
-  const { seed, profile, atMs, acknowledged, deliveries, gaps, installs, wasPartitioned, hash } = verdict
-  const partitioned = wasPartitioned ? ', partitioned' : ''
-  const what = `${acknowledged} acknowledged, ${deliveries} deliveries, ${gaps} gaps, ${installs} views${partitioned}`
+  const { seed, profile, atMs, acknowledged, deliveries, gaps, installs, hasLostMajority, hash } = verdict
+  const lost = hasLostMajority ? ', lost its majority' : ''
+  const what = `${acknowledged} acknowledged, ${deliveries} deliveries, ${gaps} gaps, ${installs} views${lost}`
   return `${profile} ${seed}: ${(atMs / 1000).toFixed(1)} s, ${what}, ${hash.toString(16)}`
 }
 

@@ -13,7 +13,7 @@ const resumeMs = 600
 /** One of three nodes has no network for a while. Returns what went wrong. */
 const outage = (seed: number, away: number, forMs: number): string | undefined => {
   const conditions = { baseMs: 0.5, jitterMs: 0.5, pingTimeoutMs: 6000, drop: 0, duplicate: 0, reorder: 0 }
-  const settings = { ...drawSettings(seed, 'calm'), hosts: 3, founder: true, core: {}, conditions }
+  const settings = { ...drawSettings(seed, 'calm'), hosts: 3, core: { quorum: 2 }, conditions }
   const world = new World(settings, new Trace(false))
   const { schedule, hosts, network } = world
   const waiting = new Set<object>()
@@ -36,7 +36,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
         const publisher = {}
         waiting.add(publisher)
         const messages = [message('a', schedule.nowMs)]
-        world.input(incarnation, { type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
+        world.input(incarnation, { type: 'publish', publisher, messages, minReplicas: 1 })
       }
   }
   const views = (): string =>

@@ -2,7 +2,6 @@
 
 import { patternName } from '../../src/core/channels/names.js'
 import { splitAll } from '../../src/core/log/block.js'
-import type { NodeId } from '../../src/core/log/node-id.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Delivery, Effect, From } from '../../src/core/step.js'
@@ -81,8 +80,6 @@ export class Run {
   /** The number of publishes that wait for a response. */
   pendingPublishes = 0
   acknowledged = 0
-  /** For each observer, the member whose log it last began to follow, directly or through other observers. */
-  readonly #followed = new Map<NodeId, NodeId>()
   readonly #retentionMs: number
   readonly #weakHostChecker: WeakHostChecker | undefined
 
@@ -103,35 +100,18 @@ export class Run {
     this.model = new Model(1.1 * retentionMs * settings.longerRetention + publishTimeoutMs + keySlackMs)
     this.facts = {
       model: this.model,
-      wasPartitionedSince: (ms) => this.views.wasPartitionedSince(ms),
-      mayHaveLostSince: (ms) => this.views.wasPartitionedSince(ms) || this.views.totalLossMs >= ms,
-      isOnOtherSide: (observer, origin) => {
-        const [followed, node] = [this.#followed.get(observer), this.world.members.find(({ id }) => id === origin)]
-        return followed !== undefined && node !== undefined && !this.views.of(node).members.includes(followed)
-      },
-      followsLoneMember: (observer) => {
-        const source = this.world.members.find(({ id }) => id === this.#followed.get(observer))
-        return source !== undefined && this.views.of(source).text === source.id
-      },
-      totalLossMs: () => this.views.totalLossMs,
-      isUnknownToSurvivor: ({ origin, replicaSets }) =>
-        origin !== undefined && this.views.hasSurvivorOutside(origin, replicaSets),
+      mayHaveLostSince: (ms) => this.views.mayHaveLostSince(ms),
       lossTime: () => this.views.lossTime,
       formerMembers: this.views.formerMembers,
       hasOtherTenants: settings.load.hasFeatures === true || settings.load.hasLastValues === true,
       mustDeduplicate: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,
       retentionMs,
-      quorum: settings.core.quorum ?? 1,
-      isCrowdedOut: ({ origin, time, sentMs }) => {
-        // The other side of a partition knows only the records of this origin from before the partition.
-        const last = this.views.wasPartitionedSince(sentMs)
-          ? time
-          : ((origin && this.model.lastOf(origin)?.time) ?? time)
+      isCrowdedOut: ({ origin, time }) => {
+        const last = (origin && this.model.lastOf(origin)?.time) ?? time
         return this.model.countOriginsAfter(last) >= Math.floor(maxCursorOrigins / 4)
       },
       removalsBefore: (node, dead) => this.views.removalsBefore(node, dead),
-      isCrowded: () => this.model.countOriginsAfter(0) > maxCursorOrigins,
       mayEvict: () => evicts(settings) || this.model.payloads.length >= 1000,
     }
     this.world.listener = {
@@ -150,8 +130,6 @@ export class Run {
       onStep: (incarnation, effects, input) => {
         this.longLived?.onStep(incarnation, input)
         if (input.type === 'received') this.#recordForwarded(incarnation, input.message)
-        if (input.type === 'received' && input.message.type === 'following')
-          this.#followed.set(incarnation.id, input.message.memberHeartbeat.member)
         this.model.recordSentFrames(incarnation.id, effects)
         this.views.onStep(incarnation, effects)
         this.stateFiles?.onStep(incarnation)

@@ -1,6 +1,7 @@
 // The profiles, and the random settings of a run. A profile, such as `crashes`, says from which ranges a seed draws the
 // size of the cluster, the options of the core, the load and the faults.
 
+import { computeMajority } from '../../src/core/cluster/quorum.js'
 import type { CoreOptions } from '../../src/core/options.js'
 import { Prng } from '../../src/tools/verify/prng.js'
 import { logUniform } from '../support/log-uniform.js'
@@ -12,6 +13,7 @@ import {
   planCrashLoop,
   planFaults,
   planRepeatedPauses,
+  planResizes,
   planWeakHost,
 } from './world/faults.js'
 
@@ -41,8 +43,6 @@ export interface Load {
   readonly keys: number
   /** True if publishers reuse keys for other content, and race for each new key. */
   readonly hasConflicts?: boolean
-  /** True if some publishes use `ack: 'local'`. */
-  readonly localAck: boolean
   /** True if some publishes require two replicas. */
   readonly twoReplicas: boolean
   /** True if some publishes have several messages. */
@@ -77,8 +77,8 @@ export interface Settings {
   readonly hosts: number
   /** The number of observers. */
   readonly observers: number
-  /** True if the first host starts without `--join`. */
-  readonly founder: boolean
+  /** The number of further members, which run only while a `resize` fault lasts. They are counted in `hosts`. */
+  readonly spareHosts: number
   /**
    * True if all nodes join by one DNS name, which resolves to some of the hosts at a time. Only then do nodes learn
    * that they are refused.
@@ -121,8 +121,7 @@ interface Profile {
   readonly faults?: (hosts: number, prng: Prng) => readonly Fault[]
   readonly longerRetention?: (prng: Prng) => number
   readonly maxJumpMs?: number
-  /** A view needs more than half of the hosts. */
-  readonly hasMajority?: true
+  readonly spareHosts?: (prng: Prng) => number
   /** How far wall clocks are off at the start. By default, that is up to a minute. */
   readonly skewMs?: (prng: Prng) => number
   readonly aheadMs?: (prng: Prng) => number
@@ -407,23 +406,16 @@ export const profiles: { readonly [name: string]: Profile } = {
   },
   observers: withObservers,
   manyobservers: { ...withObservers, hosts: () => 3, observers: (prng) => prng.integer(5, 20) },
-  /** No member crashes, so there is one order, and no message is late. */
-  majority: {
+  /** No member crashes, so the cluster never changes its history. */
+  partitions: {
     ...withObservers,
     kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'],
     hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
     observers: (prng) => prng.pick([0, 0, 1, 2]),
     faultyMs: (prng) => prng.between(5000, 20_000),
-    hasMajority: true,
-  },
-  majorityswarm: {
-    ...withObservers,
-    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
-    observers: (prng) => prng.pick([0, 0, 1, 2]),
-    hasMajority: true,
   },
   /** Members restart while others are partitioned. A restarted member must not complete a majority. */
-  majorityrestarts: {
+  restarts: {
     ...withObservers,
     kinds: () => ['amnesia', 'crash', 'leave', 'amnesia', 'partition', 'cut', 'swizzle', 'pause'],
     hosts: (prng) => prng.pick([2, 3, 3, 3, 3, 4, 5]),
@@ -432,7 +424,36 @@ export const profiles: { readonly [name: string]: Profile } = {
     longestMs: () => 12_000,
     faultyMs: (prng) => prng.between(10_000, 25_000),
     load: lightLoad,
-    hasMajority: true,
+  },
+  /** A majority restarts and founds a second cluster, while the other members and the observers keep the first. */
+  histories: {
+    ...withObservers,
+    kinds: () => ['refound', 'refound', 'crash', 'partition', 'pause'],
+    hosts: (prng) => prng.pick([3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 1, 2]),
+    everyMs: (prng) => logUniform(prng, 2000, 8000),
+    longestMs: () => 12_000,
+    faultyMs: (prng) => prng.between(10_000, 25_000),
+    load: (prng) => ({ ...lightLoad(prng), subscribers: 4 }),
+  },
+  /** Machines fail for good, and others with new names take their places. A majority may be gone. */
+  replacements: {
+    ...withObservers,
+    kinds: () => ['replace', 'replace', 'replace', 'crash', 'partition', 'leave'],
+    hosts: (prng) => prng.pick([2, 3, 3, 3, 4, 5]),
+    observers: (prng) => prng.pick([0, 0, 1]),
+    everyMs: (prng) => logUniform(prng, 1000, 6000),
+    faultyMs: (prng) => prng.between(10_000, 25_000),
+    load: lightLoad,
+  },
+  /** The cluster grows and shrinks, and its nodes reload their minimum one after the other. */
+  resizes: {
+    kinds: swarm,
+    hosts: (prng) => prng.pick([2, 3, 3]),
+    spareHosts: (prng) => prng.pick([1, 2, 2, 4]),
+    everyMs: (prng) => logUniform(prng, 1000, 8000),
+    faultyMs: (prng) => prng.between(15_000, 30_000),
+    load: lightLoad,
   },
   producers: {
     ...withObservers,
@@ -442,14 +463,9 @@ export const profiles: { readonly [name: string]: Profile } = {
     load: (prng) => ({ ...lightLoad(prng), publishers: 3, batches: true, hasProducers: true }),
   },
   features: withFeatures,
-  featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
   ephemeral: withEphemeral,
-  ephemeralmajority: { ...withEphemeral, hosts: () => 3, hasMajority: true },
   lasting: withLastValues,
-  /**
-   * Partitions outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that
-   * are still running.
-   */
+  /** Partitions outlast `--dead-node-timeout`, so the majority carries the values of origins that are still running. */
   lastingsplits: {
     ...withLastValues,
     kinds: () => ['partition', 'partition', 'pause', 'crash', 'leave'],
@@ -462,13 +478,11 @@ export const profiles: { readonly [name: string]: Profile } = {
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLastValues: true }),
   },
-  lastingmajority: { ...withLastValues, hosts: () => 3, hasMajority: true },
+  lastinghistories: { ...withLastValues, kinds: () => ['refound', 'crash', 'partition'], hosts: () => 3 },
   statefiles: withStateFiles,
-  statefilesmajority: { ...withStateFiles, hosts: () => 3, hasMajority: true },
   ages: withAge(3600),
   agesshort: withAge(15),
   agesrestarts: { ...withAge(3600), kinds: () => ['leave'], hosts: () => 3 },
-  agesmajority: { ...withAge(3600), hosts: () => 3, hasMajority: true },
   crowded: {
     ...withObservers,
     observers: (prng) => prng.pick([0, 1]),
@@ -480,16 +494,16 @@ export const profiles: { readonly [name: string]: Profile } = {
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, maxPadding: 0, hasCrowding: true }),
   },
-  /** The sides of a partition are full when they merge, so nodes evict messages that they are still copying. */
-  merges: {
+  /** Nodes are full when a partition ends, so they evict messages that they are still copying. */
+  staging: {
     ...withObservers,
     kinds: (prng) => ['partition', 'partition', ...swarm(prng)],
     hosts: (prng) => prng.integer(2, 4),
-    observers: (prng) => prng.pick([0, 0, 1]),
+    observers: (prng) => prng.pick([0, 1, 2]),
     longestMs: () => 9000,
     core: (prng) => ({ maxObserverLagMs: 4000, ...smallStaging(prng) }),
   },
-  mergeslasting: { ...withLastValues, core: (prng) => ({ ...withLastValues.core?.(prng), ...smallStaging(prng) }) },
+  staginglasting: { ...withLastValues, core: (prng) => ({ ...withLastValues.core?.(prng), ...smallStaging(prng) }) },
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
@@ -498,9 +512,7 @@ export const profiles: { readonly [name: string]: Profile } = {
     core: (prng) => ({ retentionMs: logUniform(prng, 100, 400), ...(prng.chance(0.3) ? smallLimits(prng) : {}) }),
     load: (prng) => ({ ...withCentrifugo.load?.(prng), channels: 12, publishEveryMs: logUniform(prng, 200, 1000) }),
   },
-  centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
-  occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
   /** Repeated short pauses, together with partitions and long pauses. Leases are short, so that a run is quick. */
@@ -517,7 +529,6 @@ export const profiles: { readonly [name: string]: Profile } = {
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 3000, maxPadding: 0, hasPresence: true }),
   },
   weak: withWeakHost,
-  weakmajority: { ...withWeakHost, hasMajority: true },
   /** Transfers take long, so that all other faults happen during them. */
   weakswarm: {
     ...withObservers,
@@ -540,9 +551,9 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
   const profile = profiles[profileName]
   if (!profile) throw new RangeError(`no profile ${profileName}; there are: ${Object.keys(profiles).join(', ')}`)
   const prng = new Prng(`${profileName}:${seed}`)
-  const hosts = profile.hosts(prng.fork('hosts'))
-  const majority = profile.hasMajority && { quorum: Math.floor(hosts / 2) + 1 }
-  const core = { ...coreOf(profile, prng.fork('core')), ...majority }
+  const spareHosts = profile.spareHosts?.(prng.fork('spare hosts')) ?? 0
+  const hosts = profile.hosts(prng.fork('hosts')) + spareHosts
+  const core = { ...coreOf(profile, prng.fork('core')), quorum: computeMajority(hosts - spareHosts) }
   const settleMs = 3000
   const healMs = settleMs + (profile.faultyMs?.(prng.fork('length')) ?? logUniform(prng.fork('length'), 4000, 15_000))
   const faults = prng.fork('faults')
@@ -552,6 +563,7 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
   const observers = profile.observers?.(prng.fork('observers')) ?? 0
   const plan = {
     hosts: hosts + observers,
+    members: hosts,
     everyMs,
     longestMs,
     maxJumpMs,
@@ -568,7 +580,7 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
     core,
     longerRetention: profile.longerRetention?.(prng.fork('longer')) ?? 1,
     healMs,
-    founder: prng.fork('founder').chance(0.5),
+    spareHosts,
     isNamed: profile.isNamed === true,
     skewMs: (profile.skewMs ?? usualSkew)(prng.fork('skew')),
     aheadMs: profile.aheadMs?.(prng.fork('ahead')) ?? 0,
@@ -578,6 +590,7 @@ export const drawSettings = (seed: number, profileName: string): Settings => {
     load: { ...loadOf(prng.fork('load')), ...profile.load?.(prng.fork('load')) },
     faults: [
       ...(profile.faults?.(hosts, prng.fork('plan')) ?? []),
+      ...(spareHosts === 0 ? [] : planResizes(healMs, prng.fork('resizes'))),
       ...(weakHost === undefined ? [] : planWeakHost(weakHost, healMs, prng.fork('weak life'))),
       ...planFaults({ kinds: profile.kinds(prng.fork('kinds')), ...plan }, prng.fork('plan')),
     ],
@@ -613,7 +626,6 @@ const loadOf = (prng: Prng): Load => ({
   publishEveryMs: logUniform(prng, 15, 200),
   responseLossRate: prng.chance(0.4) ? logUniform(prng, 0.005, 0.1) : 0,
   keys: 0,
-  localAck: prng.chance(0.1),
   twoReplicas: prng.chance(0.15),
   batches: prng.chance(0.4),
   maxPadding: prng.pick([0, 0, 60, 3000]),

@@ -29,7 +29,7 @@ export interface Verdict {
   readonly deliveries: number
   readonly gaps: number
   readonly installs: number
-  readonly wasPartitioned: boolean
+  readonly hasLostMajority: boolean
   readonly lines: readonly string[]
 }
 
@@ -152,7 +152,7 @@ const createVerdict = (run: Run, failure: Violation | undefined): Verdict => {
     deliveries: sum(({ chain }) => chain.deliveries),
     gaps: sum(({ chain }) => chain.gaps),
     installs: views.installs,
-    wasPartitioned: views.wasPartitioned,
+    hasLostMajority: views.mayHaveLostSince(0),
     lines: trace.lines,
   }
   return failure ? { ...plain, rule: failure.rule, message: failure.message } : plain

@@ -1,5 +1,6 @@
 // `ScriptedNetwork` is a mesh of real engines in virtual time, in which a test causes each fault by hand. Nothing in it
 // is random, unlike in the simulator's `World`. See test/README.md.
+import { computeMajority } from '../../src/core/cluster/quorum.js'
 import { Engine } from '../../src/core/engine.js'
 import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
@@ -102,7 +103,7 @@ export class ScriptedNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.net.step(this, { type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
+    this.net.step(this, { type: 'publish', publisher, messages: list, minReplicas: 1, ...more })
     return publisher
   }
 
@@ -149,8 +150,10 @@ export class ScriptedNetwork {
     return { ms: this.ms, wall: this.wallMs + this.ms }
   }
 
+  /** Starts a member. It is a cluster of one, unless it is no founder or has a `quorum`. */
   add(name: string, options: Partial<CoreOptions> = {}, aheadMs = 0): ScriptedNode {
-    const node = new ScriptedNode(this, name, options, aheadMs)
+    const quorum = options.founder === false ? 2 : 1
+    const node = new ScriptedNode(this, name, { quorum, ...options }, aheadMs)
     this.nodes.push(node)
     return node
   }
@@ -169,9 +172,10 @@ export class ScriptedNetwork {
     this.#send(observer, { type: 'linked', peer: id })
   }
 
-  /** Starts nodes in one view. The first one is the founder. */
+  /** Starts nodes in one view. The first one is the founder, and their minimum is a majority of them. */
   start(names: readonly string[], options: Partial<CoreOptions> = {}): ScriptedNode[] {
-    const nodes = names.map((name, i) => this.add(name, { founder: i === 0, ...options }))
+    const quorum = computeMajority(names.length)
+    const nodes = names.map((name, i) => this.add(name, { founder: i === 0, quorum, ...options }))
     const [first] = nodes
     if (first) for (const node of nodes.slice(1)) this.link(first, node)
     this.until(() => nodes.every((node) => node.engine.ready && node.view === [...names].sort().join('')))

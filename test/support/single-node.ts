@@ -110,7 +110,7 @@ export class SingleNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): Outcome | undefined {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
+    this.step({ type: 'publish', publisher, messages: list, minReplicas: 1, ...more })
     return this.outcomeOf(publisher)
   }
 

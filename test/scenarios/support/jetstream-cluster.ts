@@ -111,7 +111,7 @@ export class JetStreamNode {
   publish(messages: NewMessage | readonly NewMessage[], more: Partial<Publish> = {}): object {
     const publisher = {}
     const list = Array.isArray(messages) ? messages : [messages]
-    this.step({ type: 'publish', publisher, messages: list, ack: 'all', minReplicas: 1, ...more })
+    this.step({ type: 'publish', publisher, messages: list, minReplicas: 1, ...more })
     return publisher
   }
 

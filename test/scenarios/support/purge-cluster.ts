@@ -1,6 +1,6 @@
 // Purges and reads on a cluster in virtual time, as the route and a client would do them.
 import { patternName } from '../../../src/core/channels/names.js'
-import { toPublishes } from '../../../src/core/channels/purges.js'
+import { toMarkers } from '../../../src/core/channels/purges.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { Delivery, From, Outcome, Publish } from '../../../src/core/step.js'
 import type { ScriptedNode } from '../../support/scripted-network.js'
@@ -18,7 +18,7 @@ export const send = (node: ScriptedNode, messages: readonly NewMessage[], more: 
 /** Returns true if the purge is confirmed. */
 export const purge = (node: ScriptedNode, names: readonly string[], key?: string): boolean => {
   const keyOf = key === undefined ? key : (text: string) => key + text
-  return toPublishes({ tenant: 'main', channels: toNames(names) }, '', keyOf).every((each) => send(node, each).ok)
+  return send(node, toMarkers({ tenant: 'main', channels: toNames(names) }, '', keyOf)).ok
 }
 
 /** Returns all pages up to the present. A deferred poll is repeated. */

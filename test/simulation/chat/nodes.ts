@@ -2,7 +2,7 @@
 // client that has only what streams and chats use. Like the real client, it keeps publishes in order, and retries them.
 
 import { patternName } from '../../../src/core/channels/names.js'
-import { toPublishes } from '../../../src/core/channels/purges.js'
+import { toMarkers } from '../../../src/core/channels/purges.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { From } from '../../../src/core/step.js'
 import type { CarillonError } from '../../../src/sdk/client/core/errors.js'
@@ -65,8 +65,7 @@ export class Nodes {
   }
 
   purge(pattern: string): void {
-    for (const markers of toPublishes({ tenant: 'main', channels: [patternName(pattern)] }))
-      this.#current.publish(markers)
+    this.#current.publish(toMarkers({ tenant: 'main', channels: [patternName(pattern)] }))
     for (const subscription of this.subscriptions) subscription.read()
   }
 

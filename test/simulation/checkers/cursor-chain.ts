@@ -1,5 +1,5 @@
 // Checks everything that one subscriber receives: each message once or a gap, in order, and with cursors that only
-// advance. Most of the file decides whether a partition, a restart or an eviction permits an exception.
+// advance. Most of the file decides whether a lost majority or an eviction permits an exception.
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { Delivery } from '../../../src/core/step.js'
 import { type Attempt, type Model, parsePosition, precedes, type Vector } from './model.js'
@@ -30,20 +30,10 @@ interface ProcessedDelivery extends NodeSnapshot {
 /** What the checkers need to know about the run. */
 export interface RunFacts {
   readonly model: Model
-  /** True if the cluster was partitioned at this time, or at any time after it. */
-  readonly wasPartitionedSince: (ms: number) => boolean
-  /** True if messages may have been lost since this time, in a partition or because all ready nodes have crashed. */
+  /** See `Views.mayHaveLostSince`. */
   readonly mayHaveLostSince: (ms: number) => boolean
-  /** True if the member that this observer last began to follow is not in a view with this running origin. */
-  readonly isOnOtherSide: (observer: NodeId, origin: NodeId) => boolean
-  /** True if the member that this observer last began to follow has served alone since its start. */
-  readonly followsLoneMember: (observer: NodeId) => boolean
   /** True if these attempts have the same dedup key, and the later one must be recognized as a duplicate. */
   readonly mustDeduplicate: (one: Attempt, other: Attempt) => boolean
-  /** See `Views.totalLossMs`. */
-  readonly totalLossMs: () => number
-  /** See `Views.hasSurvivorOutside`. */
-  readonly isUnknownToSurvivor: (attempt: Attempt) => boolean
   /** See `Views.lossTime`. */
   readonly lossTime: () => number
   /** See `Views.formerMembers`. */
@@ -52,15 +42,12 @@ export interface RunFacts {
   readonly hasOtherTenants: boolean
   readonly nowMs: () => number
   readonly retentionMs: number
-  readonly quorum: number
   /** True if the retention settings allow any message of this run to be evicted. */
   readonly mayEvict: () => boolean
   /** True if this attempt's origin may be forgotten early, because many other origins have later records. */
   readonly isCrowdedOut: (attempt: Attempt) => boolean
   /** See `Views.removalsBefore`. */
   readonly removalsBefore: (node: NodeId, dead: NodeId) => ReadonlyMap<NodeId, number>
-  /** True if there have been more origins than a cursor can name. */
-  readonly isCrowded: () => boolean
 }
 
 /**
@@ -72,7 +59,6 @@ export class CursorChain {
   gaps = 0
   deliveries = 0
   readonly seen = new Set<Attempt>()
-  #unknownGaps = 0
   readonly #facts: RunFacts
   readonly #channels: ReadonlySet<string>
   /** The highest sequence number of each origin that the subscriber's cursors have named. */
@@ -85,9 +71,8 @@ export class CursorChain {
   #last: Attempt | undefined
   /** When the current cursor was issued. */
   #issuedMs = 0
-  /** The Lamport time of the cursor, and when any node first issued a cursor with that time. */
+  /** The Lamport time of the cursor. */
   #time = 0
-  #timeMs = Number.POSITIVE_INFINITY
   /** The subscriber must receive all messages that are sent from this time on. */
   #startMs = Number.POSITIVE_INFINITY
   /** When the last gap was reported. */
@@ -97,14 +82,9 @@ export class CursorChain {
   #horizon = 0
   /** What the node had already evicted when this chain began without a cursor. Any later eviction needs a gap. */
   #evictedAtStart: ReadonlySet<Attempt> = new Set()
-  /** Origins that were dropped from the cursor for lack of space. */
-  readonly #omittedOrigins = new Set<NodeId>()
   /** Messages that were skipped as duplicates. Another attempt with the same dedup key must be delivered instead. */
   readonly #skippedDuplicates: Attempt[] = []
-  /**
-   * Messages that were reported as a gap, because the node had evicted them. The other side of a partition may still
-   * retain them.
-   */
+  /** Messages that were reported as a gap, because the node had evicted them or belonged to another history. */
   readonly #evicted = new Set<Attempt>()
 
   constructor(
@@ -122,7 +102,7 @@ export class CursorChain {
     const { vector, time, reported, horizon } = parsePosition(cursor)
     this.#reported = reported
     this.#horizon = horizon
-    this.#advanceTime(time, atMs)
+    this.#time = time
     this.#vector.clear()
     for (const [origin, seq] of vector) this.#vector.set(origin, seq)
     this.#start = vector
@@ -143,25 +123,23 @@ export class CursorChain {
       .slice(0, processedCount)
       .map((delivered) => ({ delivered, attempt: this.#facts.model.getAttempt(delivered) }))
     if (delivery.gap) this.#checkGap(delivery.gap.reason, by, atMs, retained)
+    if (delivery.gap && delivery.gap.reason !== 'evicted') this.#changeHistory(vector)
     if (delivery.gap && retained) this.#recordEvicted(vector, retained)
     const fresh = new Set(processed.map(({ attempt }) => attempt))
     for (const { delivered, attempt } of processed) {
       if (!this.#channels.has(delivered.channel) || attempt.payload.channel !== delivered.channel)
         this.#fail('bad response', `receives ${attempt} on the wrong channel ${delivered.channel}`)
-      // After all nodes have restarted with clocks that were set back, `~~` in the cursor says that a gap is pending.
-      const hasGap = this.gaps > 0 || cursor.includes('~~')
-      if (this.#facts.quorum > 1 && !hasGap && this.#last && precedes(attempt, this.#last))
-        this.#fail('quorum', `receives ${attempt} after ${this.#last}, without a gap`)
-      this.#checkMessage(attempt, delivered.late, delivery.gap !== undefined)
+      this.#checkMessage(attempt, delivery.gap !== undefined)
+      this.#checkId(attempt, delivered.id)
     }
     this.#advanceVector(vector, fresh, delivery.gap !== undefined)
     if (this.#hasStart && !delivery.gap && delivery.messages.length === 0 && !delivery.more)
-      this.#checkNoneForgotten(vector, by, atMs, cursor.includes('~~'))
+      this.#checkNoneForgotten(vector, by, atMs)
     this.#reported = reported
     this.#horizon = horizon
     this.cursor = cursor
     this.#issuedMs = atMs
-    this.#advanceTime(time, atMs)
+    this.#time = time
     if (this.#hasStart) return
     const isEvicted = (attempt: Attempt): boolean =>
       attempt.seq <= (tip?.get(attempt.origin as NodeId) ?? 0) && !retained?.has(attempt)
@@ -170,18 +148,25 @@ export class CursorChain {
     this.#startAtCurrentCursor()
   }
 
+  /** After this kind of gap, the cursor leaves out what it has read in another history, whose order no longer counts. */
+  #changeHistory(vector: Vector): void {
+    this.#last = undefined
+    for (const [origin, seq] of this.#vector) this.#vector.set(origin, Math.min(seq, vector.get(origin) ?? 0))
+  }
+
+  /** Checks that a message has one id for all subscribers. The part after `..` belongs to the subscriber's cursor. */
+  #checkId(attempt: Attempt, id: string): void {
+    const [messageId] = id.split('..')
+    attempt.id ??= messageId
+    if (attempt.id !== messageId) this.#fail('id mismatch', `receives ${attempt} as ${id}, and another as ${attempt.id}`)
+  }
+
   #recordEvicted(vector: Vector, retained: ReadonlySet<Attempt>): void {
     for (const [origin, to] of vector)
       for (let seq = (this.#vector.get(origin) ?? 0) + 1; seq <= to; seq++) {
         const attempt = this.#facts.model.at(origin, seq)
         if (attempt && !retained.has(attempt)) this.#evicted.add(attempt)
       }
-  }
-
-  #advanceTime(time: number, atMs: number): void {
-    if (time <= this.#time) return
-    this.#time = time
-    this.#timeMs = this.#facts.model.recordCursorTime(time, atMs)
   }
 
   #fail(rule: Rule, detail: string): never {
@@ -195,26 +180,22 @@ export class CursorChain {
    */
   #checkGap(reason: string, by: NodeId, atMs: number, retained: ReadonlySet<Attempt> = new Set()): void {
     this.gaps++
-    if (reason === 'unknown_cursor') this.#unknownGaps++
     this.#gapMs = atMs
-    const { model, mayHaveLostSince, wasPartitionedSince, isCrowdedOut } = this.#facts
+    const { model, mayHaveLostSince } = this.#facts
     if (!this.#hasStart) return
-    // A cursor that was copied from another subscriber may have a pending gap for an earlier loss.
-    const sinceMs = this.cursor?.includes('~~') ? 0 : this.#startMs
-    if (reason === 'unknown_cursor' && mayHaveLostSince(sinceMs)) return
+    if (reason !== 'evicted' && mayHaveLostSince(this.#issuedMs)) return
     // An observer briefly served this subscriber the messages of the former cluster. The new cluster cannot know
     // whether those were all. If the former cluster had no messages yet, only the cursor's text names one of its nodes.
     const named = [...this.#vector.keys(), ...(this.cursor ? parsePosition(this.cursor).vector.keys() : [])]
-    if (reason === 'unknown_cursor' && named.some((id) => this.#facts.formerMembers.has(id)) && this.#unknownGaps === 1)
-      return
+    if (reason !== 'evicted' && named.some((id) => this.#facts.formerMembers.has(id))) return
     // After a majority has lost its state, no node can know what is missing, so every subscriber receives a gap.
     if (this.#time < this.#facts.lossTime()) return
-    if (wasPartitionedSince(this.#startMs) && model.positionedAttempts().some(isCrowdedOut)) return
+    if (reason !== 'evicted') this.#fail('false gap', `receives a gap (${reason}), although no majority was lost`)
     if (this.#facts.hasOtherTenants && this.#facts.nowMs() > this.#facts.retentionMs) return
     for (const origin of model.origins)
       for (const attempt of model.after(origin, this.#vector.get(origin) ?? 0))
         if (attempt ? !retained.has(attempt) : model.mayHaveUnknownMessage(origin)) return
-    if (reason === 'evicted' && this.#isBelowCopiedFloor(by, retained)) return
+    if (this.#isBelowCopiedFloor(by, retained)) return
     this.#fail('false gap', `receives a gap (${reason}), although nothing is missing`)
   }
 
@@ -235,40 +216,18 @@ export class CursorChain {
     })
   }
 
-  #checkMessage(attempt: Attempt, late: boolean, gap: boolean): void {
+  #checkMessage(attempt: Attempt, gap: boolean): void {
     const { origin, seq } = attempt
     attempt.seen = true
     if (attempt.refused) this.#fail('phantom', `receives ${attempt}, which was refused`)
     if (origin === undefined) this.#fail('phantom', `receives ${attempt}, which no node has accepted`)
-    if (!this.#mayBeRedelivered(attempt, origin)) {
-      if (this.seen.has(attempt)) this.#fail('duplicated', `receives ${attempt} twice`)
-      if (seq <= (this.#vector.get(origin) ?? 0))
-        this.#fail('behind cursor', `receives ${attempt}, which its cursor covers`)
-    }
-    this.#checkOrder(attempt, late)
+    if (this.seen.has(attempt)) this.#fail('duplicated', `receives ${attempt} twice`)
+    if (seq <= (this.#vector.get(origin) ?? 0)) this.#fail('behind cursor', `receives ${attempt}, which its cursor covers`)
+    if (this.#last && precedes(attempt, this.#last)) this.#fail('out of order', `receives ${attempt} after ${this.#last}`)
+    this.#last = attempt
     if (this.#hasStart && !gap) this.#checkCauses(attempt)
     this.#checkStoredOnce(attempt)
     this.seen.add(attempt)
-  }
-
-  #checkOrder(attempt: Attempt, late: boolean): void {
-    const last = this.#last
-    const behind = last !== undefined && precedes(attempt, last)
-    if (!behind) this.#last = attempt
-    if (this.#facts.wasPartitionedSince(Math.min(attempt.sentMs, last?.sentMs ?? attempt.sentMs))) {
-      if (behind && !late && attempt.time < last.time)
-        this.#fail('out of order', `receives ${attempt} late, without the late flag`)
-    } else if (behind) this.#fail('out of order', `receives ${attempt} after ${last}`)
-    else if (late && !this.#facts.wasPartitionedSince(this.#timeMs) && !this.#beginsInOldOrder)
-      this.#fail('out of order', `receives ${attempt} with the late flag, although there was no partition`)
-  }
-
-  /**
-   * True if this subscriber may have started at an observer of a former cluster. It then waits at that observer's
-   * Lamport time, and the clock of the new members may be earlier.
-   */
-  get #beginsInOldOrder(): boolean {
-    return this.cursor === undefined && this.#facts.totalLossMs() > 0
   }
 
   /** Checks that the subscriber already has every message that the accepting node had committed before this one. */
@@ -277,8 +236,7 @@ export class CursorChain {
       for (let i = (this.#vector.get(origin) ?? 0) + 1; i <= seq; i++) {
         const cause = this.#facts.model.at(origin, i)
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
-        // The attempt may have been sent to an observer that then changed sides in a partition, or outlived all
-        // members.
+        // The attempt may have been sent to an observer that then followed another history.
         if (attempt.isForwarded && this.#facts.mayHaveLostSince(cause.sentMs)) continue
         if (i <= (this.#reported.get(origin) ?? 0) || this.#evictedAtStart.has(cause)) continue
         if (!this.#mayBeDuplicate(cause) && !this.#mayForget(origin, i) && !this.#assumeDiscarded(cause))
@@ -298,12 +256,12 @@ export class CursorChain {
   }
 
   /**
-   * With a quorum, the majority discards what a node has accepted while it was partitioned. Returns true if that may
+   * The majority discards what a node has accepted while it was partitioned. Returns true if that may
    * have happened to this attempt, and then marks it as refused, so that it must never be delivered or acknowledged.
    */
   #assumeDiscarded(attempt: Attempt): boolean {
     const isKnown = attempt.seen || attempt.deliveredBy.size > 0 || attempt.replicaSets.length > 0
-    attempt.refused ||= this.#facts.quorum > 1 && !isKnown
+    attempt.refused ||= !isKnown
     return attempt.refused
   }
 
@@ -311,8 +269,7 @@ export class CursorChain {
   #advanceVector(vector: Vector, fresh: ReadonlySet<Attempt>, gap: boolean): void {
     for (const [origin, seq] of this.#vector) {
       const now = vector.get(origin)
-      if (now === undefined && this.#mayOmitOrigins()) this.#omittedOrigins.add(origin)
-      else if ((now ?? 0) < seq && !this.#mayForget(origin, seq))
+      if ((now ?? 0) < seq && !this.#mayForget(origin, seq))
         this.#fail('bad cursor', `goes back from ${seq} to ${now} in ${origin}`)
     }
     for (const [origin, seq] of vector) {
@@ -332,29 +289,11 @@ export class CursorChain {
     return !last || nowMs() - last.sentMs > 4 * retentionMs * 0.999 || isCrowdedOut(last)
   }
 
-  /** After a gap, a cursor that has no space for all origins may omit those whose losses were reported. */
-  #mayOmitOrigins(): boolean {
-    return this.gaps > 0 && this.#facts.isCrowded() && this.#facts.wasPartitionedSince(this.#startMs)
-  }
-
-  /**
-   * True if this message may be delivered again. One side of a partition had to forget its origin early, because
-   * cursors have no space for so many restarts, but the other side has retained it.
-   */
-  #mayBeRedelivered(attempt: Attempt, origin: NodeId): boolean {
-    return (
-      this.#omittedOrigins.has(origin) ||
-      (this.#facts.wasPartitionedSince(attempt.sentMs) && this.#facts.isCrowdedOut(attempt))
-    )
-  }
-
   /** Checks that each record that the cursor has just passed is among the `fresh` ones, or may be skipped. */
   #checkNoneSkipped(origin: NodeId, from: number, to: number, fresh: ReadonlySet<Attempt>): void {
     for (let seq = from + 1; seq <= to; seq++) {
       const attempt = this.#facts.model.at(origin, seq)
       if (!attempt || !this.#channels.has(attempt.payload.channel) || fresh.has(attempt)) continue
-      // The id of a later message may name a forgotten origin, after the subscriber has received that gap.
-      if (this.#gapMs > attempt.sentMs && this.#mayBeRedelivered(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#startMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
       const isForgotten = attempt.time <= this.#horizon && this.#mayForget(origin, seq)
@@ -369,18 +308,12 @@ export class CursorChain {
    * Checks an empty delivery. The subscriber must have every message that this node has delivered to anyone since the
    * previous cursor, even if the node has forgotten that message's origin.
    */
-  #checkNoneForgotten(vector: Vector, by: NodeId, atMs: number, hasPendingGap: boolean): void {
+  #checkNoneForgotten(vector: Vector, by: NodeId, atMs: number): void {
     for (const attempt of this.#facts.model.deliveredBetween(by, this.#issuedMs, atMs)) {
       const { origin, seq, payload } = attempt
       if (!origin || !this.#channels.has(payload.channel) || this.seen.has(attempt) || this.#mayBeDuplicate(attempt))
         continue
       if (seq <= (vector.get(origin) ?? 0) || seq <= (this.#vector.get(origin) ?? 0)) continue
-      // An observer that changes sides in a partition drops its copy. The cursor is still before this message, so
-      // `#checkNoneSkipped` and `checkNoneMissed` demand the message or a gap once the partition has healed.
-      const wasPartitioned = this.#facts.wasPartitionedSince(attempt.sentMs)
-      if (wasPartitioned && this.#facts.isOnOtherSide(by, origin)) continue
-      // So does an observer that follows a new founder. Its cursor must then carry a pending gap.
-      if (wasPartitioned && hasPendingGap && this.#facts.followsLoneMember(by)) continue
       this.#fail('unreported gap', `has missed ${attempt}, which ${by} has forgotten`)
     }
   }
@@ -394,8 +327,7 @@ export class CursorChain {
   /** True if the cursor has reached this position. */
   hasReached(vector: Vector): boolean {
     for (const [origin, seq] of vector) if ((this.#vector.get(origin) ?? 0) < seq) return false
-    // A cursor with `~~` has a pending gap.
-    return !this.cursor?.includes('~~')
+    return true
   }
 
   /**
@@ -421,7 +353,7 @@ export class CursorChain {
       if (!this.#channels.has(attempt.payload.channel) || this.seen.has(attempt)) continue
       if (
         this.#hasSeenRival(attempt) ||
-        (this.#evicted.has(attempt) && this.#facts.wasPartitionedSince(attempt.sentMs))
+        (this.#evicted.has(attempt) && this.#facts.mayHaveLostSince(attempt.sentMs))
       )
         continue
       if (earliest || (this.#hasStart && !this.#isBeforeStart(attempt)))
@@ -446,18 +378,16 @@ export class CursorChain {
       if (!isOwed || this.seen.has(attempt) || this.#mayBeDuplicate(attempt)) continue
       if (attempt.replicaSets.some((members) => members.some((id) => alive.has(id))))
         this.#fail('never delivered', `received neither ${attempt} nor a gap`)
-      if (this.#facts.quorum > 1 && Number.isFinite(attempt.acknowledgedMs))
-        this.#fail('quorum', `received neither ${attempt}, which was acknowledged, nor a gap`)
-      if (attempt.acknowledgedMs <= this.#facts.totalLossMs() && !this.#facts.isUnknownToSurvivor(attempt))
-        this.#fail('unreported restart', `received neither ${attempt}, which was lost with all members, nor a gap`)
+      if (Number.isFinite(attempt.acknowledgedMs))
+        this.#fail('unreported restart', `received neither ${attempt}, which was acknowledged, nor a gap`)
     }
   }
 
   /**
-   * Both sides of a partition may accept the same key. A subscriber that has received one message may skip the other.
+   * Two histories may each accept the same key. A subscriber that has received one message may skip the other.
    */
   #hasSeenRival(attempt: Attempt): boolean {
-    return this.#facts.wasPartitionedSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
+    return this.#facts.mayHaveLostSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
   }
 
   #isBeforeStart({ origin, seq }: Attempt): boolean {

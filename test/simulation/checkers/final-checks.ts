@@ -104,12 +104,8 @@ const checkSameMessages = (run: Run): void => {
           throw new Violation('diverged', `${one.name} retains ${attempt}, ${other.name} does not`)
 }
 
-/**
- * Checks that a message has the same id at all nodes. That does not hold after a partition, when an id also covers what
- * its subscriber has read before.
- */
+/** Checks that a message has the same id at all nodes. */
 const checkSameIds = (run: Run): void => {
-  if (run.views.wasPartitionedSince(0)) return
   const ids = new Map<Attempt, string>()
   for (const { attempt, id } of run.world.incarnations.flatMap((incarnation) => run.readRetained(incarnation))) {
     const other = ids.get(attempt) ?? id
@@ -126,11 +122,11 @@ const checkOrder = (name: string, retained: readonly Attempt[]): void => {
 }
 
 /**
- * True if this attempt may be missing as a duplicate. Both sides of a partition may accept the same key, and each side
- * then retains its own attempt.
+ * True if this attempt may be missing as a duplicate. Two histories may each accept the same key, and only one of them
+ * stays.
  */
 const mayBeDuplicate = ({ views }: Run, attempt: Attempt, wasRetained: (other: Attempt) => boolean): boolean =>
-  views.wasPartitionedSince(attempt.sentMs) &&
+  views.mayHaveLostSince(attempt.sentMs) &&
   attempt.rivals.some((other) => other.origin !== undefined && wasRetained(other))
 
 /** Returns the messages that no node has evicted yet. */
@@ -153,7 +149,7 @@ const checkNothingLost = (run: Run): void => {
       if (nodes.every(({ retained }) => any.some((each) => retained.has(each)))) continue
       const holders = attempt.replicaSets.find((members) => members.some((id) => alive.has(id)))
       if (mayBeDuplicate(run, attempt, (each) => eviction.allowsEviction(each))) continue
-      if (holders && !eviction.allowsEviction(attempt))
+      if (holders && !eviction.allowsEviction(attempt) && !run.views.mayBeDiscarded(attempt.replicaSets))
         throw new Violation('lost', `${attempt} is lost, although ${holders} had it`)
     }
 }

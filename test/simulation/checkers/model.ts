@@ -75,6 +75,8 @@ export class Attempt {
   time = 0
   /** True if a node has responded that the message is not stored. It must then never be delivered. */
   refused = false
+  /** The id with which a subscriber has received it. */
+  id: string | undefined
   /** True if any subscriber has received it. */
   seen = false
   /** True if it was sent to an observer. */
@@ -174,22 +176,10 @@ export class Model {
   readonly batches: (readonly Attempt[])[] = []
   readonly #byTail = new Map<string, Attempt>()
   readonly #logs = new Map<NodeId, Attempt[]>()
-  /** For each Lamport time, when a cursor with that time was first issued. */
-  readonly #firstIssuedMs = new Map<number, number>()
   /** For each node, the attempts that it has delivered, oldest first. */
   readonly #delivered = new Map<NodeId, { readonly attempt: Attempt; readonly atMs: number }[]>()
 
   constructor(readonly dedupWindowMs: number) {}
-
-  /**
-   * Records that a cursor with this Lamport time was issued. Returns when that first happened, because subscribers may
-   * have copied the cursor from each other since then.
-   */
-  recordCursorTime(time: number, atMs: number): number {
-    const firstMs = Math.min(atMs, this.#firstIssuedMs.get(time) ?? atMs)
-    this.#firstIssuedMs.set(time, firstMs)
-    return firstMs
-  }
 
   createPayload(channel: string, key?: Key, digest?: number): Payload {
     const payload = new Payload(this.payloads.length, channel, key, digest)

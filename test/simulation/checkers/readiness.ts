@@ -11,8 +11,8 @@ const noticeMs = 1500
 
 /**
  * Checks once a second that every ready node has committed the old acknowledged messages. A message is old after
- * `maxObserverLagMs` plus the time in which a member notices a fault. The check is skipped during a partition, when
- * both sides may commit without each other.
+ * `maxObserverLagMs` plus the time in which a member notices a fault. The check is skipped after a majority has
+ * lost its memory, when two histories may exist.
  */
 export const watchReadiness = (run: Run): void => {
   const { world, model, facts, settings } = run

@@ -1,14 +1,11 @@
-// Tracks the view of each incarnation, and checks the views that nodes install. It also records when the cluster was
-// partitioned or lost its state, because the other checkers allow late and lost messages only then.
+// Tracks the view of each incarnation, and checks the views that nodes install. It also records when a majority has lost
+// its memory, because the other checkers allow lost messages only then.
 
 import { ticksPerMs } from '../../../src/core/log/hybrid-logical-clock.js'
-import type { LamportOrderedLog } from '../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import { coreDefaults } from '../../../src/core/options.js'
 import { type PeerMessage, viewText } from '../../../src/core/peer-messages.js'
 import type { Effect } from '../../../src/core/step.js'
-import { missing } from '../../../src/shared/missing.js'
-import type { Incarnation } from '../world/incarnation.js'
+import type { Host, Incarnation } from '../world/incarnation.js'
 import { maxDrift, type World } from '../world/world.js'
 import { ConnectivityChecker } from './connectivity.js'
 import { Violation } from './violation.js'
@@ -22,42 +19,32 @@ interface View {
 }
 
 /**
- * The cluster counts as partitioned while a view excludes a running node, or while two ready nodes serve in different
- * views. Only a message that was sent before the end of a partition may be delivered late.
+ * The cluster is *recovering* from the moment when too many members have lost their memory, until all members serve in
+ * one view again. Only then may it have a second history, or lose an acknowledged message.
  */
 export class Views {
-  /** True if the cluster has been partitioned at any time in this run. */
-  wasPartitioned = false
-  /** When the last partition ended. Infinity while the cluster is partitioned. */
-  #partitionEndMs = Number.NEGATIVE_INFINITY
-  /** When the cluster last lost all its state, because the only remaining node that had been ready stopped. */
+  /** When the last recovery ended. Infinity while the cluster is recovering. */
+  #recoveredMs = Number.NEGATIVE_INFINITY
+  /** When the cluster last lost all its state, because the only remaining node that had been in a view stopped. */
   totalLossMs = Number.NEGATIVE_INFINITY
-  /** The members that had stopped by `totalLossMs`. */
+  /** The members that had stopped when the last recovery began. */
   readonly formerMembers = new Set<NodeId>()
   readonly #dead: NodeId[] = []
-  /** For each former member, the nodes that had shared a view with it, and survived without having been ready. */
-  readonly #survivors = new Map<NodeId, Set<NodeId>>()
   installs = 0
-  /** The Lamport time before which every cursor receives a gap, because a majority or the whole cluster has crashed. */
+  /** The Lamport time before which every cursor receives a gap, because a majority has lost its memory. */
   lossTime = 0
   /** The greatest difference so far between a member's wall clock and the simulator's time. */
   #wallOffsetMs = 0
-  /**
-   * True if a majority has lost its state since all members were last in one view. With a quorum, nothing else
-   * justifies a second order of messages.
-   */
-  #hasLostMajority = false
   readonly #world: World
   readonly #views = new Map<Incarnation, View>()
-  /** The proposed members of each view. Nothing is sent for a view of one. */
+  /** The proposed members of each view. */
   readonly #proposed = new Map<string, readonly NodeId[]>()
   readonly #ready = new Set<Incarnation>()
-  /** The running nodes that have been ready, and so have the cluster's messages. */
+  /** The running nodes that have been in a view, and so have the cluster's messages. */
   readonly #holders = new Set<Incarnation>()
-  /** The nodes that have installed a view with another node that had been ready, and so hold a complete copy. */
-  readonly #admitted = new Set<Incarnation>()
-  /** For each node that has been ready, the nodes that continued without it, and have shared no view with it since. */
-  readonly #apart = new Map<Incarnation, Set<Incarnation>>()
+  readonly #discarders = new Set<NodeId>()
+  /** The hosts that have been members, and have not been retired since. */
+  readonly #memberHosts = new Set<Host>()
   /** Every view that a node has installed, oldest first. */
   readonly #history: {
     readonly atMs: number
@@ -78,71 +65,41 @@ export class Views {
     this.onStep(incarnation, [])
   }
 
-  /**
-   * If the last node that has been ready stops, all messages and dedup keys are lost. The order continues by the wall
-   * clock (rule R1 of src/core/mesh/README.md). If clocks differ, or a new node or an observer has copied a part of the
-   * log, clients cannot distinguish this from a partition.
-   */
   onExit(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
     this.#dead.push(incarnation.id)
-    const hadVote = this.#hasVote(incarnation)
     this.#views.delete(incarnation)
     this.#ready.delete(incarnation)
     const wasHolder = this.#holders.delete(incarnation)
-    if (hadVote) this.#checkMajority(incarnation)
-    if (!wasHolder || this.#holders.size > 0) return
-    this.totalLossMs = this.#world.nowMs
-    for (const id of this.#dead) this.formerMembers.add(id)
-    this.#recordSurvivors()
-    const { skewMs, faults, observers } = this.#world.settings
-    const isKnown = this.#world.members.some((other) => other !== incarnation)
-    const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
-    if (!this.#isPartitioned && (isKnown || observers > 0 || clocksDiffer))
-      this.#beginPartition(`${incarnation.host.name}, the last ready node, has stopped`)
+    if (wasHolder && this.#holders.size === 0) this.totalLossMs = this.#world.nowMs
+    this.#checkMajority(incarnation)
   }
 
-  #recordSurvivors(): void {
-    for (const { incarnation, members } of this.#history) {
-      if (!this.#views.has(incarnation)) continue
-      for (const id of members) {
-        if (!this.formerMembers.has(id)) continue
-        const survivors = this.#survivors.get(id) ?? new Set()
-        survivors.add(incarnation.id)
-        this.#survivors.set(id, survivors)
-      }
-    }
-  }
-
-  /**
-   * True if a member that knew `origin` has outlived all ready nodes, and was in none of these views. To that member,
-   * `origin` crashed on the other side of a partition. Without a quorum, no gap is guaranteed for that.
-   */
-  hasSurvivorOutside(origin: NodeId, views: readonly (readonly NodeId[])[]): boolean {
-    const survivors = [...(this.#survivors.get(origin) ?? [])]
-    return survivors.some((id) => views.every((members) => !members.includes(id)))
-  }
-
-  /** A node votes from its first view with other nodes on, which may come before it is ready. */
-  #hasVote(incarnation: Incarnation): boolean {
-    return this.#holders.has(incarnation) || this.of(incarnation).members.length > 1
-  }
-
-  /**
-   * Called when a node has crashed or has announced that it is leaving. Records whether a majority has lost its state.
-   */
+  /** Called when a node has crashed or has announced that it is leaving. Begins a recovery if too many have. */
   #checkMajority({ host }: Incarnation): void {
-    const voters = [...this.#views.keys()].filter(
-      (incarnation) => this.#hasVote(incarnation) && !incarnation.leaving,
-    ).length
-    if (this.#quorum === 1 || this.#world.settings.hosts - voters < this.#quorum) return
-    this.#hasLostMajority = true
-    this.#beginPartition(`with ${host.name}, a majority has lost its state`)
+    const hasMemory = ({ incarnation }: Host): boolean =>
+      incarnation !== undefined && this.#holders.has(incarnation) && !incarnation.leaving
+    const hosts = this.#world.hosts.filter((each) => this.#memberHosts.has(each) || (!each.isObserver && !each.abandoned))
+    const empty = hosts.filter((each) => !hasMemory(each))
+    const minimum = Math.min(...hosts.map((each) => each.minimum))
+    // A replaced machine proves nothing about its old state, so half of the members suffice for a loss.
+    const isHalfReplaced = 2 * empty.length >= hosts.length && empty.some((each) => each.isReplacement)
+    if (this.#memberHosts.size === 0 || (empty.length < minimum && !isHalfReplaced)) return
+
+    for (const id of this.#dead) this.formerMembers.add(id)
+    if (!this.#isRecovering) this.#world.trace.log(this.#world.nowMs, () => `with ${host.name}, a majority is lost`)
+    this.#recoveredMs = Number.POSITIVE_INFINITY
   }
 
-  /** True if the cluster was partitioned at this time, or at any time after it. */
-  wasPartitionedSince(ms: number): boolean {
-    return this.#partitionEndMs > ms
+  /** True if the cluster was recovering at this time, or at any time after it. */
+  mayHaveLostSince(ms: number): boolean {
+    return this.#recoveredMs > ms
+  }
+
+  /** True if each running member of these views has discarded its records, in order to adopt another history. */
+  mayBeDiscarded(views: readonly (readonly NodeId[])[]): boolean {
+    const running = this.#world.members.filter(({ id }) => views.some((members) => members.includes(id)))
+    return running.every(({ id }) => this.#discarders.has(id))
   }
 
   /**
@@ -170,12 +127,8 @@ export class Views {
     return together.has(node) || removals.has(node) ? new Map() : removals
   }
 
-  get #quorum(): number {
-    return this.#world.settings.core.quorum ?? 1
-  }
-
-  get #isPartitioned(): boolean {
-    return this.#partitionEndMs === Number.POSITIVE_INFINITY
+  get #isRecovering(): boolean {
+    return this.#recoveredMs === Number.POSITIVE_INFINITY
   }
 
   of(incarnation: Incarnation): View {
@@ -187,18 +140,17 @@ export class Views {
     const { nowMs } = this.#world
     this.#wallOffsetMs = Math.max(this.#wallOffsetMs, incarnation.host.wall(nowMs) - nowMs)
     for (const effect of effects) if (effect.type === 'send') this.#onFrame(effect.message)
-    if (incarnation.leaving && !this.#isPartitioned) this.#checkMajority(incarnation)
+    if (incarnation.leaving && !this.#isRecovering) this.#checkMajority(incarnation)
+    const hasReported = (event: string): boolean =>
+      effects.some((effect) => effect.type === 'report' && effect.report.event === event)
+    if (hasReported('history_discarded')) this.#onDiscarded(incarnation)
     const ready = incarnation.engine.ready
-    const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
+    const installed = hasReported('view_installed')
     if (!installed && ready === this.#ready.has(incarnation)) return
-    if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
-      this.#onLossReported(incarnation)
     if (installed) this.#onViewInstalled(incarnation)
     if (ready) this.#onReady(incarnation)
     else this.#ready.delete(incarnation)
-    if (!this.#isPartitioned) this.#detectPartition()
-    else if (this.#isConverged) this.#endPartition()
-    if (this.#isConverged && this.#world.members.length === this.#world.settings.hosts) this.#hasLostMajority = false
+    if (this.#isConverged) this.#onConverged()
   }
 
   /** True if all running members are ready and in the same view. */
@@ -206,52 +158,27 @@ export class Views {
     return this.connectivity.isOneView && this.#world.members.every((each) => this.#ready.has(each))
   }
 
-  #endPartition(): void {
-    this.#partitionEndMs = this.#world.nowMs
-    this.#world.trace.log(this.#world.nowMs, () => 'the partition has healed')
+  #onDiscarded({ id, host }: Incarnation): void {
+    if (!this.#isRecovering) throw new Violation('quorum', `${host.name} discards the history of a majority`)
+    this.#discarders.add(id)
+  }
+
+  #onConverged(): void {
+    for (const host of this.#memberHosts) if (host.abandoned && !host.incarnation) this.#memberHosts.delete(host)
+    const isWhole = [...this.#memberHosts].every(({ incarnation }) => incarnation && !incarnation.leaving)
+    if (!this.#isRecovering || !isWhole) return
+    this.#recoveredMs = this.#world.nowMs
+    this.#world.trace.log(this.#world.nowMs, () => 'the cluster has recovered')
   }
 
   #onFrame(message: PeerMessage): void {
     if (message.type === 'relay') this.#onFrame(message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
     else if (message.type === 'sync' && message.roster.hasLoss) {
-      if (!this.wasPartitioned)
+      if (!this.#isRecovering)
         throw new Violation('quorum', 'a view reports a loss, although a majority still has its state')
       this.#allowGapsBefore(message.horizon)
     }
-  }
-
-  /**
-   * Called when a node reports a loss. A view of one node sends no `sync` that would reveal that loss. The node's own
-   * report justifies no gap, so the simulator must have seen one of three causes. Either the node was never admitted to a
-   * view, and no ready node that knows its logs is running, so that no node can know what its copy lacks. Or a node
-   * that continued without it has more records. Or it was paused, and cannot know whether that has happened.
-   */
-  #onLossReported(incarnation: Incarnation): void {
-    const logOf = ({ engine }: Incarnation): LamportOrderedLog => engine.channels[0]?.orderedLog ?? missing()
-    const knowsLogs = (other: Incarnation): boolean =>
-      logOf(incarnation).ids.some((id) => logOf(other).received(id) > 0)
-    const holdsMore = (other: Incarnation): boolean =>
-      logOf(other).origins.some(({ id, received }) => received > logOf(incarnation).received(id))
-    const isOrphan =
-      !this.#admitted.has(incarnation) && ![...this.#holders].some((other) => other !== incarnation && knowsLogs(other))
-    const isBehind = [...(this.#apart.get(incarnation) ?? [])].some(holdsMore)
-    if (isOrphan || isBehind || this.#hasOutlivedInPause(incarnation)) this.#allowGapsBefore(logOf(incarnation).horizon)
-  }
-
-  /**
-   * True if the node was paused for long enough to be excluded, and has since shared no view with the other members of
-   * its view. A node measures a pause from its last step, which is up to one heartbeat earlier.
-   */
-  #hasOutlivedInPause(incarnation: Incarnation): boolean {
-    const { suspectTimeoutMs, heartbeatMs } = { ...coreDefaults, ...this.#world.settings.core }
-    const own = this.#history.filter((each) => each.incarnation === incarnation)
-    return incarnation.pauses.some(({ fromMs, toMs }) => {
-      const others = own.findLast(({ atMs }) => atMs <= fromMs)?.members.filter((id) => id !== incarnation.id) ?? []
-      const hasMetThem = own.some(({ atMs, members }) => atMs >= toMs && members.some((id) => others.includes(id)))
-      const isLong = (toMs - fromMs) * (1 + maxDrift) >= suspectTimeoutMs - 2 * heartbeatMs
-      return this.#quorum === 1 && isLong && others.length > 0 && !hasMetThem
-    })
   }
 
   /**
@@ -266,37 +193,22 @@ export class Views {
     this.lossTime = Math.max(this.lossTime, time)
   }
 
-  /** Records which of the nodes that have been ready are in this node's new view, and which are not. */
-  #recordSeparation(incarnation: Incarnation): void {
-    const { members } = this.of(incarnation)
-    const apart = this.#apart.get(incarnation) ?? new Set()
-    this.#apart.set(incarnation, apart)
-    for (const other of apart) if (members.includes(other.id)) apart.delete(other)
-    for (const other of this.#holders) {
-      if (other === incarnation) continue
-      if (members.includes(other.id)) this.#admitted.add(incarnation)
-      else this.#apart.get(other)?.add(incarnation)
-      if (!this.of(other).members.includes(incarnation.id) && !members.includes(other.id)) apart.add(other)
-    }
-  }
-
   #onViewInstalled(incarnation: Incarnation): void {
     this.installs++
     const { view } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
     const ids = this.#proposed.get(view.id) ?? [incarnation.id]
     if (ids.length !== view.members.length)
       throw new Violation('wrong view', `${view.id} was proposed with ${ids}, but has ${view.members}`)
-    if (ids.length < this.#quorum) throw new Violation('quorum', `${incarnation.host.name} installs a view of ${ids}`)
+    if (ids.length < (this.#world.settings.core.quorum ?? 1)) throw new Violation('quorum', `${incarnation.host.name} installs a view of ${ids}`)
     this.connectivity.checkNewView(incarnation, ids)
     this.#views.set(incarnation, { text: view.id, members: ids })
     this.#history.push({ atMs: this.#world.nowMs, incarnation, members: ids })
-    this.#recordSeparation(incarnation)
-    for (const other of this.#world.members) {
-      if (ids.includes(other.id) || other.leaving || this.#isPartitioned) continue
-      const joined = this.#ready.has(other) || this.of(other).members.length > 1
-      if (joined)
-        this.#beginPartition(`${incarnation.host.name} installs ${view.id} without ${other.host.name}, which is alive`)
-    }
+    this.#onAdmitted(incarnation)
+  }
+
+  #onAdmitted(incarnation: Incarnation): void {
+    this.#holders.add(incarnation)
+    this.#memberHosts.add(incarnation.host)
   }
 
   #onReady(incarnation: Incarnation): void {
@@ -308,33 +220,6 @@ export class Views {
         `${incarnation.host.name} founds a cluster although ${refuser.name} has refused its connection`,
       )
     this.#ready.add(incarnation)
-    this.#holders.add(incarnation)
-    this.#recordSeparation(incarnation)
-    if (this.#isPartitioned || this.#holders.size === 1) return
-    const { members } = this.of(incarnation)
-    // A restarted founder does not look for an existing cluster.
-    if (members.length === 1)
-      this.#beginPartition(`${incarnation.host.name} is ready alone, although other members are running`)
-    else if (
-      [...this.#holders].every((other) => other === incarnation || (!other.engine.ready && !members.includes(other.id)))
-    )
-      this.#beginPartition(`${incarnation.host.name} founds a cluster while the last nodes of the old one stop`)
-  }
-
-  #detectPartition(): void {
-    const serving = [...this.#ready].filter((incarnation) => {
-      const { state } = incarnation.engine.status(incarnation.now(this.#world.nowMs))
-      return state === 'ready' && !incarnation.leaving
-    })
-    const [first, ...others] = serving
-    const apart = others.find((incarnation) => first && this.of(incarnation).text !== this.of(first).text)
-    if (first && apart) this.#beginPartition(`${first.host.name} and ${apart.host.name} serve in different views`)
-  }
-
-  #beginPartition(why: string): void {
-    if (this.#quorum > 1 && !this.#hasLostMajority) return
-    this.wasPartitioned = true
-    this.#partitionEndMs = Number.POSITIVE_INFINITY
-    this.#world.trace.log(this.#world.nowMs, () => `partition: ${why}`)
+    this.#onAdmitted(incarnation)
   }
 }

@@ -17,18 +17,18 @@ export const meanings = {
   'behind cursor': 'a subscriber received a message that its cursor had already passed',
   'unreported gap': 'a subscriber missed a message, and no gap was reported',
   'unreported eviction': 'a node that is short of memory evicted a message, and no gap was reported',
-  'unreported restart': 'an acknowledged message was lost with all members, and no gap was reported',
+  'unreported restart': 'an acknowledged message was lost with a majority, and no gap was reported',
   'never delivered': 'by the end of the run, a subscriber got neither a surviving message nor a gap for it',
   'false gap': 'a gap was reported although no message was missing',
   'horizon ahead': 'a node reported a loss up to a time that no clock has reached',
   'bad cursor': 'a cursor or a message id is malformed, has moved back, or does not cover its message',
-  'id mismatch': 'one message has different ids at different nodes',
+  'id mismatch': 'one message has different ids at different nodes, or for different subscribers',
 
   // "All subscribers see the same order".
-  'out of order': 'a subscriber received messages out of the total order, or with a wrong `late` flag',
+  'out of order': 'a subscriber received messages out of the total order',
   causality: 'a subscriber received a message, but not an earlier one on which it may depend',
   'publisher order': 'the messages of one publisher are not in the order in which it published them',
-  quorum: 'with `--quorum`, a minority installed a view, or a message was late or lost without a gap',
+  quorum: 'a minority installed a view, or the history changed although a majority had its memory',
 
   // "A retried publish is stored once".
   'stored twice': 'a subscriber received two messages with the same dedup key',
@@ -77,6 +77,7 @@ export const meanings = {
   'stale promise': 'a node is in a later view than the one that it has promised',
   'dedup accounting': 'the dedup records do not match their accounts and quotas',
   'usage accounting': 'a principal is charged for more or less than it uses',
+  'id beyond view': 'a node has copied an id that covers a record which its view lacks',
   'other invariant': 'the core reported a broken invariant that has no name here',
 
   // Ephemeral messages.
@@ -122,6 +123,7 @@ const invariantRules: Readonly<Record<string, Rule>> = {
   I10: 'stale promise',
   I11: 'dedup accounting',
   I12: 'usage accounting',
+  I13: 'id beyond view',
 }
 
 /** Returns the violation for a broken invariant, which the core reports as `I4: what is wrong`. */

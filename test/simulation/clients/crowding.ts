@@ -67,7 +67,7 @@ export class Crowding {
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lossRate: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, minReplicas: 1 }),
       onEmitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok)
           this.#sent.push({ ...sent, sentMs, id: settled.outcome.ids[0] as string })

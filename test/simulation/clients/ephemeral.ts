@@ -69,7 +69,7 @@ export class Ephemeral {
       const tail = JSON.stringify({ sender, n, to: channel, padding }).slice(1)
       return { tenant: 'd', channel, head: '', tail, dedupKey: { user: '', key: sender }, number: n }
     })
-    const input = { type: 'publish', publisher: {}, messages, ack: 'all', minReplicas: 1, isEphemeral: true } as const
+    const input = { type: 'publish', publisher: {}, messages, minReplicas: 1, isEphemeral: true } as const
     for (const { incarnation } of prng.chance(0.1) ? [host, prng.pick(world.hosts)] : [host]) {
       if (incarnation) world.whenRunning(incarnation, () => world.input(incarnation, { ...input, principal: sender }))
     }

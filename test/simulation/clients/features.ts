@@ -79,7 +79,7 @@ export class Features {
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lossRate: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, minReplicas: 1 }),
       onEmitted: (_, settled) => {
         if (settled.type === 'published' && settled.outcome.ok) sent.acknowledgedMs = run.world.nowMs
       },

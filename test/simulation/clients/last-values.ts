@@ -65,7 +65,7 @@ export class LastValue {
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lossRate: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, minReplicas: 1 }),
       onEmitted: (incarnation, settled) => {
         if (settled.type !== 'published') return
         if (settled.outcome.ok) this.#onAcknowledged(incarnation, write, settled.outcome.ids[0] ?? '')

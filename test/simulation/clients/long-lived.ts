@@ -87,7 +87,7 @@ export class LongLived {
       waitLimitMs: 12_000,
       deadlineMs: 12_000,
       lossRate: 0,
-      input: (publisher) => ({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 }),
+      input: (publisher) => ({ type: 'publish', publisher, messages, minReplicas: 1 }),
       onEmitted: (_, settled) => {
         sent.isAcknowledged ||= settled.type === 'published' && settled.outcome.ok
       },
@@ -116,8 +116,7 @@ export class LongLived {
       reader.seen.add(tail)
     }
     reader.from = { cursor: last?.id ?? cursor }
-    // A cursor with `~~` is still owed the gap for an earlier loss.
-    if (!more && !last && !cursor.includes('~~')) reader.currentMs = nowMs
+    if (!more && !last) reader.currentMs = nowMs
     return more === true || last !== undefined
   }
 

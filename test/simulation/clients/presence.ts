@@ -195,7 +195,6 @@ class Tab {
         type: 'publish',
         publisher,
         messages: [{ ...message, dedupKey, number }],
-        ack: 'all',
         minReplicas: 1,
       }),
       onEmitted: (incarnation) => {
@@ -336,8 +335,7 @@ class Watcher {
   }
 
   #onDelivery({ messages }: Delivery): void {
-    for (const { tail, late } of messages) {
-      if (late) throw new Violation('wrong member list', `a late list is delivered: ${tail}`)
+    for (const { tail } of messages) {
       const members: readonly Listed[] = JSON.parse(`{${tail}`).members
       for (const { id } of this.members) if (!members.some((member) => member.id === id)) this.presence.onLeave(id)
       this.members = members
@@ -432,7 +430,7 @@ export class Presence {
   /** Lists may differ while the network is partitioned, and just after all nodes have lost their state. */
   #mayListsDiffer(sinceMs: number): boolean {
     const isCut = this.world.settings.faults.some(({ kind }) => kind === 'partition')
-    return (isCut && this.views.wasPartitionedSince(sinceMs)) || this.views.totalLossMs > sinceMs
+    return (isCut && this.views.mayHaveLostSince(sinceMs)) || this.views.totalLossMs > sinceMs
   }
 
   /** Returns a tab through which this member has been present for so long that even a lagging watcher must list it. */

@@ -19,7 +19,6 @@ export interface Job {
   readonly host?: Host
   readonly payloads: readonly Payload[]
   readonly keyed: boolean
-  readonly ack: 'all' | 'local'
   readonly minReplicas: number
   /**
    * For messages with sequence numbers: the producer, and the number below which it has all outcomes. Without
@@ -74,7 +73,6 @@ export class Publisher {
   publishAt(host: Host, payloads: readonly Payload[]): Job {
     const plain = {
       keyed: false,
-      ack: 'all',
       minReplicas: 1,
       attemptCount: maxAttempts,
       after: undefined,
@@ -110,7 +108,7 @@ export class Publisher {
   }
 
   #createNumberedJob(): Job {
-    const { model, channels, settings } = this.#run
+    const { model, channels } = this.#run
     const prng = this.#prng
     const producer = this.#producer
     producer.id ||= `producer ${this.index}.${this.#retired}`
@@ -119,11 +117,9 @@ export class Publisher {
       const channel = prng.pick(channels)
       return model.createPayload(channel, new Key(id, channel, producer.next++))
     })
-    const ack = settings.load.localAck && prng.chance(0.2) ? 'local' : 'all'
     return {
       payloads,
       keyed: true,
-      ack,
       minReplicas: 1,
       attemptCount: 0,
       after: this.#last,
@@ -147,13 +143,11 @@ export class Publisher {
     const keyed = prng.chance(0.6)
     const count = load.batches && prng.chance(0.3) ? prng.integer(2, 6) : 1
     const payloads = Array.from({ length: count }, () => this.#createPayload(keyed && prng.chance(0.9)))
-    const local = load.localAck && prng.chance(0.5)
-    const minReplicas = load.twoReplicas && !local && prng.chance(0.5) ? 2 : 1
+    const minReplicas = load.twoReplicas && prng.chance(0.5) ? 2 : 1
     const whole = payloads.every(({ key }) => key !== undefined)
     return {
       payloads,
       keyed: whole,
-      ack: local ? 'local' : 'all',
       minReplicas,
       attemptCount: 0,
       after: this.#last,
@@ -202,7 +196,7 @@ export class Publisher {
         })
         if (attempts.length > 1) model.batches.push(attempts)
         const messages = asRead(attempts.map(({ message }) => message))
-        return { type: 'publish', publisher, messages, ack: job.ack, minReplicas: job.minReplicas }
+        return { type: 'publish', publisher, messages, minReplicas: job.minReplicas }
       },
       onEmitted: (incarnation, settled) => {
         if (settled.type === 'published') this.#checkOutcome(job, attempts, incarnation, settled.outcome)
@@ -227,19 +221,18 @@ export class Publisher {
     this.#respondedMs.set(outcome, this.#run.world.nowMs)
     const { isObserver } = incarnation.host
     const { members } = this.#run.views.of(incarnation)
-    if (!isObserver && job.ack === 'all' && outcome.replicas !== members.length)
+    if (!isObserver && outcome.replicas !== members.length)
       throw new Violation('wrong replicas', `${outcome.replicas} replicas in a view of ${members.length}`)
     if (outcome.replicas < job.minReplicas)
       throw new Violation('wrong replicas', `${outcome.replicas} replicas, although ${job.minReplicas} were required`)
-    const holders = job.ack === 'all' ? members : [incarnation.id]
     job.storedAs = attempts.map((attempt, i) => this.#identifyStored(job, attempt, incarnation, outcome, i))
     for (const each of job.storedAs) {
       if (each?.refused) throw new Violation('phantom', `${each} is acknowledged, although subscribers have skipped it`)
-      if (!isObserver) each?.recordReplicas(holders)
-      if (job.ack === 'all' && each) this.#run.model.recordDelivery(each, incarnation.id, this.#run.world.nowMs)
+      if (!isObserver) each?.recordReplicas(members)
+      if (each) this.#run.model.recordDelivery(each, incarnation.id, this.#run.world.nowMs)
     }
-    if (job.ack === 'all') this.#checkOrder(job)
-    if (job.ack === 'all' && job.overlaps) this.#checkPipelinedOrder(job, job.overlaps)
+    this.#checkOrder(job)
+    if (job.overlaps) this.#checkPipelinedOrder(job, job.overlaps)
   }
 
   /** Checks that a pipelined job is stored after the previous one, and never without it. */
@@ -258,7 +251,6 @@ export class Publisher {
     outcome: Outcome & { readonly ok: true },
     i: number,
   ): Attempt | undefined {
-    const local = job.ack === 'local'
     const { vector, time } = parsePosition(outcome.ids[i] ?? '')
     const { payload } = attempt
     // The id may also name records of other origins that have the same Lamport time, and come before this one.
@@ -290,16 +282,15 @@ export class Publisher {
         )
       return holder
     }
-    const known = local ? undefined : attempt.rivals.find((other) => this.#run.mustKnow(other, attempt))
+    const known = attempt.rivals.find((other) => this.#run.mustKnow(other, attempt))
     if (known)
       throw new Violation('wrong deduplication', `${attempt} is stored as a new message, although ${known} has its key`)
     if (incarnation.host.isObserver)
-      return local ? undefined : this.#checkReadableAt(incarnation, attempt, named(payload.attempts))
+      return this.#checkReadableAt(incarnation, attempt, named(payload.attempts))
     const seq = vector.get(incarnation.id)
     if (seq === undefined) throw new Violation('bad cursor', `the id of ${attempt} does not name its origin`)
-    if (!local) this.#run.model.recordPosition(attempt, incarnation.id, seq, time)
-    else if (attempt.origin === undefined) this.#run.locate(incarnation, attempt)
-    if (!local) attempt.acknowledgedMs = Math.min(attempt.acknowledgedMs, this.#run.world.nowMs)
+    this.#run.model.recordPosition(attempt, incarnation.id, seq, time)
+    attempt.acknowledgedMs = Math.min(attempt.acknowledgedMs, this.#run.world.nowMs)
     return attempt
   }
 
@@ -332,10 +323,10 @@ export class Publisher {
   }
 
   /**
-   * Checks that this job is ordered after the publisher's previous acknowledged message, unless there was a partition.
+   * Checks that this job is ordered after the publisher's previous acknowledged message, unless the history has changed.
    */
   #checkOrder({ after, storedAs, payloads }: Job): void {
-    if (!after || this.#run.views.wasPartitionedSince(after.sentMs)) return
+    if (!after || this.#run.views.mayHaveLostSince(after.sentMs)) return
     // The id of a duplicate stands for an older message, perhaps of another publisher.
     for (const attempt of storedAs)
       if (attempt && payloads.includes(attempt.payload) && precedes(attempt, after))
@@ -362,11 +353,10 @@ export class Publisher {
     this.#scheduleNext()
   }
 
-  #onAcknowledged({ ack, storedAs }: Job, settled: Settled & { readonly type: 'published' }): void {
+  #onAcknowledged({ storedAs }: Job, settled: Settled & { readonly type: 'published' }): void {
     const atMs = this.#respondedMs.get(settled.outcome) ?? this.#run.world.nowMs
     if (settled.outcome.ok && this.ids.length < 100)
       this.ids.push(...settled.outcome.ids.map((text) => ({ text, atMs })))
-    if (ack === 'local') return
     for (const attempt of storedAs) if (attempt && (!this.#last || precedes(this.#last, attempt))) this.#last = attempt
   }
 

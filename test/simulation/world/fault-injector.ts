@@ -1,4 +1,5 @@
 // Executes the faults that `faults.ts` has planned, and ends all of them when the run begins to heal.
+import { computeMajority } from '../../../src/core/cluster/quorum.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Fault } from './faults.js'
 import { formatFault } from './faults.js'
@@ -15,9 +16,12 @@ export class FaultInjector {
   readonly #world: World
   #undo = new Set<() => void>()
   #healed = false
+  /** The names of the machines that have failed for good. */
+  readonly #replacedNames = new Set<string>()
 
   constructor(world: World, faults: readonly Fault[]) {
     this.#world = world
+    this.#removeDeadNodes()
     for (const fault of faults)
       world.schedule.at(fault.atMs, () => {
         if (this.#healed) return
@@ -66,6 +70,12 @@ export class FaultInjector {
       case 'leave':
         this.#leave(this.#host(fault.host), fault)
         break
+      case 'replace':
+        this.#replace(this.#host(fault.host), fault.forMs)
+        break
+      case 'resize':
+        this.#resize(fault)
+        break
       default:
         throw new Error(`unknown fault ${fault satisfies never}`)
     }
@@ -99,6 +109,51 @@ export class FaultInjector {
     if (fault.effects > 0) host.incarnation.effectsLeft = fault.effects
     else world.crash(host, fault)
     this.#undoAfter(fault.forMs, () => world.start(host))
+  }
+
+  #replace(host: Host, forMs: number): void {
+    const world = this.#world
+    world.crash(host, { silent: true, lost: true })
+    this.#replacedNames.add(host.name)
+    host.name += "'"
+    this.#undoAfter(forMs, () => world.start(host))
+  }
+
+  /** Starts the spare hosts and raises the minimum. At the end, stops those hosts and lowers it again. */
+  #resize({ spreadMs, forMs }: Fault & { readonly kind: 'resize' }): void {
+    const world = this.#world
+    const { hosts, spareHosts } = world.settings
+    const prng = world.prng.fork(`resize:${world.nowMs}`)
+    const members = world.hosts.slice(0, hosts)
+    const spare = members.slice(hosts - spareHosts)
+    const soon = (run: () => void): void => world.schedule.after(prng.between(0, spreadMs), run)
+    for (const host of members) soon(() => this.#setMinimum(host, computeMajority(hosts)))
+    for (const host of spare) {
+      host.minimum = computeMajority(hosts)
+      host.abandoned = false
+      soon(() => world.start(host))
+    }
+
+    // The cluster stays large if the faults end first.
+    if (world.nowMs + forMs + 2 * spreadMs + releaseMs > world.settings.healMs) return
+    world.schedule.after(forMs, () => {
+      for (const host of spare) soon(() => this.#retire(host))
+    })
+    world.schedule.after(forMs + spreadMs + releaseMs, () => {
+      for (const host of members) soon(() => this.#setMinimum(host, computeMajority(hosts - spareHosts)))
+    })
+  }
+
+  #setMinimum(host: Host, minimum: number): void {
+    const world = this.#world
+    const { incarnation } = host
+    host.minimum = minimum
+    if (incarnation) world.whenRunning(incarnation, () => world.input(incarnation, { type: 'minimum', minimum }))
+  }
+
+  #retire(host: Host): void {
+    host.abandoned = true
+    this.#leave(host, { drainMs: 1, forMs: 0 })
   }
 
   #cut(routes: readonly (readonly [number, number])[], forMs: number): void {
@@ -154,7 +209,7 @@ export class FaultInjector {
     })
   }
 
-  #leave(host: Host, fault: Fault & { readonly kind: 'leave' }): void {
+  #leave(host: Host, fault: { readonly drainMs: number; readonly forMs: number }): void {
     const world = this.#world
     const { incarnation } = host
     if (!incarnation) return
@@ -186,9 +241,10 @@ export class FaultInjector {
   heal(abandon: number): void {
     const world = this.#world
     this.#healed = true
-    const members = world.hosts.filter(({ isObserver }) => !isObserver)
+    const members = world.hosts.filter(({ isObserver, abandoned }) => !isObserver && !abandoned)
+    const minimum = Math.max(...members.map((host) => host.minimum), computeMajority(members.length))
     const down = members.filter(({ incarnation }) => !incarnation)
-    for (const host of down.slice(0, Math.min(abandon, members.length - (world.settings.core.quorum ?? 1))))
+    for (const host of down.slice(0, Math.min(abandon, members.length - minimum)))
       host.abandoned = true
     for (const undo of [...this.#undo]) undo()
     for (const host of world.hosts) {
@@ -198,20 +254,23 @@ export class FaultInjector {
     }
     world.network.heal()
     world.trace.log(world.nowMs, () => 'all faults end')
-    if (world.settings.core.quorum && members.some(({ abandoned }) => abandoned)) this.#removeAbandoned()
   }
 
   /** Follows the advice of `carillon status`: removes the nodes that will not return, if the others wait for them. */
-  #removeAbandoned(): void {
+  #removeDeadNodes(): void {
     const world = this.#world
+    const isGone = (name: string): boolean =>
+      this.#replacedNames.has(name) ||
+      world.hosts.some((host) => host.name === name && host.abandoned && !host.incarnation && this.#healed)
     world.schedule.after(operatorMs, () => {
-      for (const incarnation of world.members) {
-        const { members, unready = '' } = incarnation.engine.status(incarnation.now(world.nowMs))
-        const abandoned = members.filter(({ name }) => world.hosts.some((host) => host.abandoned && host.name === name))
-        if (!unready.includes('carillon remove')) continue
-        world.input(incarnation, { type: 'info', info: { ...noInfo, removed: abandoned.map(({ id }) => id) } })
-      }
-      this.#removeAbandoned()
+      this.#removeDeadNodes()
+      const running = world.members.filter(({ host }) => host.pausedUntilMs <= world.nowMs)
+      const statuses = running.map((incarnation) => incarnation.engine.status(incarnation.now(world.nowMs)))
+      if (!statuses.some(({ unready }) => unready?.includes('carillon remove'))) return
+      const gone = statuses.flatMap(({ members }) => members).filter(({ name }) => isGone(name))
+      const removed = [...new Set(gone.map(({ id }) => id))]
+      if (removed.length === 0) return
+      for (const incarnation of running) world.input(incarnation, { type: 'info', info: { ...noInfo, removed } })
     })
   }
 }

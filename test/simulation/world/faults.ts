@@ -1,5 +1,6 @@
 // The kinds of faults, and the random plan of faults for a run. `fault-injector.ts` executes that plan.
 
+import { computeMajority } from '../../../src/core/cluster/quorum.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { logUniform } from '../../support/log-uniform.js'
 import type { Weakness } from './incarnation.js'
@@ -50,15 +51,20 @@ type FaultDetail =
   | { readonly kind: 'ntp'; readonly host: number }
   /** A graceful restart: the node drains, leaves the cluster and exits. Then a new incarnation starts. */
   | { readonly kind: 'leave'; readonly host: number; readonly drainMs: number }
+  /** The machine fails for good. At the end of the span, a node with a new name starts at its address. */
+  | { readonly kind: 'replace'; readonly host: number }
+  /** The spare hosts are members. Each node is reconfigured within `spreadMs` of the span's start, and of its end. */
+  | { readonly kind: 'resize'; readonly spreadMs: number }
 
 /**
- * What a profile can select. The last four stand for several faults:
+ * What a profile can select. The last five stand for several faults:
  * - `swizzle` isolates hosts one after the other, and reconnects them in another order.
  * - `twice` crashes two hosts in quick succession.
  * - `blackout` crashes all hosts.
  * - `amnesia` lets a restarted node meet only a stale minority.
+ * - `refound` restarts a majority while the other hosts are out of its reach.
  */
-export type FaultKind = Fault['kind'] | 'swizzle' | 'twice' | 'blackout' | 'amnesia'
+export type FaultKind = Exclude<Fault['kind'], 'resize'> | 'swizzle' | 'twice' | 'blackout' | 'amnesia' | 'refound'
 
 /**
  * The kinds from which the profile `swarm` draws a subset. It needs no `blackout`, because crashes can add up to one.
@@ -80,6 +86,8 @@ export const faultKinds: readonly FaultKind[] = [
 export interface FaultPlan {
   readonly kinds: readonly FaultKind[]
   readonly hosts: number
+  /** How many of the hosts are members. They come first. */
+  readonly members: number
   /** The period in which faults begin. */
   readonly fromMs: number
   readonly untilMs: number
@@ -118,11 +126,14 @@ const createFaults = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng):
     }
     case 'amnesia':
       return amnesia(span, plan, prng)
+    case 'refound':
+      return refound(span, plan, prng)
     case 'blackout':
       return Array.from({ length: plan.hosts }, (_, i) =>
         crash(i, { atMs: span.atMs + logUniform(prng, 0.1, 50), forMs: span.forMs + logUniform(prng, 1, 500) }, prng),
       )
     case 'pause':
+    case 'replace':
       return [{ kind, host, ...span }]
     case 'suspend':
       return [{ kind, host, lagMs: prng.chance(0.5) ? 0 : logUniform(prng, 10, 10_000), ...span }]
@@ -191,6 +202,19 @@ export const planCrashLoop = (hosts: number, incarnations: number, prng: Prng): 
   return [...faults, ...others.map(leave)]
 }
 
+/** Plans that the cluster grows by its spare hosts and shrinks again, once or more. */
+export const planResizes = (untilMs: number, prng: Prng): Fault[] => {
+  const faults: Fault[] = []
+  let atMs = prng.between(3000, 6000)
+  while (atMs < untilMs) {
+    const spreadMs = logUniform(prng, 10, 2000)
+    const forMs = prng.between(5000, 12_000)
+    faults.push({ kind: 'resize', spreadMs, atMs, forMs })
+    atMs += forMs + prng.between(7000, 12_000)
+  }
+  return faults
+}
+
 /** Plans repeated pauses of one node, as by a blocked event loop. Each is too short for the node to be excluded. */
 export const planRepeatedPauses = (hosts: number, untilMs: number, prng: Prng): Fault[] => {
   const [host, forMs, everyMs] = [prng.below(hosts), prng.pick([700, 1700, 1700]), prng.between(5500, 9000)]
@@ -244,6 +268,14 @@ const amnesia = ({ atMs, forMs }: Span, { hosts }: FaultPlan, prng: Prng): Fault
     crash(restarted, { atMs: atMs + awayMs, forMs: logUniform(prng, 1, 500) }, prng),
     { kind: 'partition', side: [...side, restarted], atMs: atMs + awayMs, forMs: 2000 + forMs },
   ]
+}
+
+/** A majority of the members restarts, and reaches the other hosts only after it has founded a cluster. */
+const refound = ({ atMs, forMs }: Span, { members }: FaultPlan, prng: Prng): Fault[] => {
+  const first = prng.below(members)
+  const side = Array.from({ length: computeMajority(members) }, (_, i) => (first + i) % members)
+  const crashes = side.map((host) => crash(host, { atMs, forMs: logUniform(prng, 50, 1000) }, prng))
+  return [{ kind: 'partition', side, atMs, forMs: 1500 + forMs }, ...crashes]
 }
 
 const someHosts = (hosts: number, prng: Prng): number[] =>

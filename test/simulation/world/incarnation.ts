@@ -39,6 +39,8 @@ export class Host {
   refusals = 0
   /** True if the host stays down. */
   abandoned = false
+  /** The `--quorum` in its configuration. */
+  minimum = 1
   incarnations = 0
   /** Its wall time at the start of its latest incarnation. */
   startedWall = 0
@@ -46,7 +48,7 @@ export class Host {
   #totalSuspendedMs = 0
   /** When the current suspension began, in true time. */
   #suspendedSinceMs = Number.POSITIVE_INFINITY
-  readonly name: string
+  name: string
   readonly address: string
 
   constructor(
@@ -60,6 +62,11 @@ export class Host {
     this.skewMs = skewMs
     this.name = `n${index}`
     this.address = `n${index}:7500`
+  }
+
+  /** True if the machine has taken the place of one that has failed for good. */
+  get isReplacement(): boolean {
+    return this.name !== `n${this.index}`
   }
 
   wall(trueMs: number): number {

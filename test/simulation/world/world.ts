@@ -55,7 +55,10 @@ export class World {
     const clocks = this.prng.fork('clocks')
     this.hosts = Array.from({ length: settings.hosts + settings.observers }, (_, i) => {
       const skewMs = settings.aheadMs + clocks.between(-1, 1) * settings.skewMs
-      return new Host(i, Math.round(skewMs), 1 + clocks.between(-maxDrift, maxDrift), i >= settings.hosts)
+      const host = new Host(i, Math.round(skewMs), 1 + clocks.between(-maxDrift, maxDrift), i >= settings.hosts)
+      host.minimum = settings.core.quorum ?? 1
+      host.abandoned = !host.isObserver && i >= settings.hosts - settings.spareHosts
+      return host
     })
     this.network = new Network({
       schedule: this.schedule,
@@ -87,13 +90,14 @@ export class World {
   start(host: Host): void {
     if (host.incarnation || host.abandoned) return
     const { settings } = this
-    const founder = !host.isObserver && (settings.hosts === 1 || (settings.founder && host.index === 0))
+    const founder = !host.isObserver && settings.hosts === 1
     const { name, address } = host
     host.endSuspension(this.nowMs)
     this.#setClock(host)
     const { retentionMs = coreDefaults.retentionMs } = settings.core
     const own = host.index % 2 === 1 ? { retentionMs: retentionMs * settings.longerRetention } : {}
-    const options = { ...coreDefaults, ...settings.core, ...own, name, address, url: `http://${name}:7400`, founder }
+    const identity = { name, address, url: `http://${name}:7400`, founder, quorum: host.minimum }
+    const options = { ...coreDefaults, ...settings.core, ...own, ...identity }
     // The name of a fork selects its random numbers, so another name would change the run of every seed.
     const prng = this.prng.fork(`life:${host.index}:${host.incarnations++}`)
     const Log = host.isObserver ? ObserverLog : MeshLog

@@ -95,7 +95,7 @@ test('after a long pause, a node refuses the messages of its clients and of obse
     const messages = [message('presence:a\0ann\0\0left', 1, { tenant })]
     const id = { observer: nodeId(1), number: 1 }
     const forwarded = node
-      .received(id.observer, { type: 'forward', ...id, ageMs: 0, ack: 'all', minReplicas: 1, more: false, messages })
+      .received(id.observer, { type: 'forward', ...id, ageMs: 0, minReplicas: 1, more: false, messages })
       .flatMap((each) => (each.type === 'send' && each.message.type === 'forwarded' ? each.message.outcome.ok : []))
     return [...forwarded, node.publish(messages)?.ok]
   }
@@ -148,7 +148,7 @@ test('a node without capacity for channels still takes the leases and lists that
     message('presence:a', 1),
     message('a\0ann\0\0lease', 1, { tenant: leaseTenantOf('main'), ttlMs: 1000 }),
   ]
-  const forward = { type: 'forward', observer: nodeId(1), ageMs: 0, ack: 'all', minReplicas: 1, more: false } as const
+  const forward = { type: 'forward', observer: nodeId(1), ageMs: 0, minReplicas: 1, more: false } as const
   const effects = messages.flatMap((each, number) => node.received(nodeId(1), { ...forward, number, messages: [each] }))
   t.strictSame(
     effects.flatMap((each) =>

@@ -10,7 +10,7 @@ test('a publish that has waited for its predecessor times out before the younger
   const results = { settlePublish: (publisher: object) => ended.push(publisher) } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
   for (const sinceMs of [500, 100, 200, 600]) {
-    const publish = { type: 'publish', publisher: { sinceMs }, messages: [], ack: 'all', minReplicas: 1 } as const
+    const publish = { type: 'publish', publisher: { sinceMs }, messages: [], minReplicas: 1 } as const
     pending.add(new PendingPublish(publish, sinceMs, []))
   }
   t.equal(pending.nextMs, 1100)
@@ -23,7 +23,7 @@ test('a publish that has waited for its predecessor times out before the younger
 test('of several publishes that have waited for their predecessors, the oldest times out first', (t) => {
   const results = { settlePublish: () => {} } as unknown as Results
   const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
-  const publish = { type: 'publish', publisher: {}, messages: [], ack: 'all', minReplicas: 1 } as const
+  const publish = { type: 'publish', publisher: {}, messages: [], minReplicas: 1 } as const
   for (const sinceMs of [500, 600, 300, 100, 550]) pending.add(new PendingPublish(publish, sinceMs, []))
   const deadlines: number[] = []
   for (; pending.size > 0; pending.expire(pending.nextMs)) deadlines.push(pending.nextMs)

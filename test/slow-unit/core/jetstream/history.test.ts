@@ -2,7 +2,7 @@
 
 import { test } from 'tap'
 import { joinNames, namesIn, patternName } from '../../../../src/core/channels/names.js'
-import { toPublishes } from '../../../../src/core/channels/purges.js'
+import { toMarkers } from '../../../../src/core/channels/purges.js'
 import { historyLimits } from '../../../../src/core/jetstream/history/limits.js'
 import { parseCursor, withReported } from '../../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
@@ -350,7 +350,7 @@ test('a subject that an operator has purged gives a cursor one gap, and other ch
   const node = site.start('restarted')
   const readBoth = () => ['a', 'gone'].map((channel) => readAll(node, { cursor }, [channel]))
   t.strictSame(readBoth(), [[0, 'gap', ...range(6, 1)], ['gap']])
-  for (const markers of toPublishes({ tenant: 'main', channels: ['gone'] })) send(markers)
+  send(toMarkers({ tenant: 'main', channels: ['gone'] }))
   node.receiveEvents()
   t.strictSame(readBoth(), [range(7), ['gap']])
   t.end()

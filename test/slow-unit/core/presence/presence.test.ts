@@ -97,7 +97,7 @@ test('a paused node refuses a forwarded batch of states as a whole or not at all
     [5000, true],
   ] as const) {
     const [node, observer] = [new SingleNode(), new SingleNode().engine.id]
-    const forward = { type: 'forward', observer, number: 1, ageMs: 0, ack: 'all', minReplicas: 1 } as const
+    const forward = { type: 'forward', observer, number: 1, ageMs: 0, minReplicas: 1 } as const
     node.pass(12_000)
     node.ms += 30_000
     node.received(observer, { ...forward, messages: [stateOf('ann', {})], more: true })

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { joinNames } from '../../../../src/core/channels/names.js'
-import { toPublishes } from '../../../../src/core/channels/purges.js'
+import { toMarkers } from '../../../../src/core/channels/purges.js'
 import { missing } from '../../../../src/shared/missing.js'
 import * as onJetStream from '../../../scenarios/jetstream-purges.js'
 import * as inMemory from '../../../scenarios/purges.js'
@@ -12,7 +12,7 @@ playAll(onJetStream)
 
 test('a message that is newer than all purges costs no search of their markers', (t) => {
   const node = new SingleNode()
-  for (const marker of toPublishes({ tenant: 'main', channels: ['u'] }).flat()) node.publish(marker)
+  for (const marker of toMarkers({ tenant: 'main', channels: ['u'] })) node.publish(marker)
   const removals = t.capture(node.engine.channels[0] ?? missing(), 'applyPurges')
   node.publish(message('u', 'later'))
   t.equal(removals().length, 0)

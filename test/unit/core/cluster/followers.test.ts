@@ -169,7 +169,7 @@ test('a node that stops sends its last commits, dismisses its followers once, an
 test('the first part of a forwarded publish is used at most once, and not after its link has closed', (t) => {
   const { node } = startFollowed()
   const forward = (number: number, text: string, more: boolean): void => {
-    const id = { type: 'forward', observer: follower, number, ageMs: 0, ack: 'all', minReplicas: 1 } as const
+    const id = { type: 'forward', observer: follower, number, ageMs: 0, minReplicas: 1 } as const
     node.received(follower, { ...id, messages: [message('a', text)], more } satisfies Forward)
   }
   forward(1, 'first', true)

@@ -42,7 +42,7 @@ test('maxUnacknowledgedBytes limits publishes that wait for a JetStream stream, 
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { type: 'connected' } }, now)
   const publish = () =>
-    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minReplicas: 1 }, now)
+    engine.step({ type: 'publish', publisher: {}, messages: [first], minReplicas: 1 }, now)
   t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
@@ -77,7 +77,7 @@ test('a client that leaves before the JetStream stream is open does not cancel i
   const site = new ScriptedJetStreamCluster()
   const node = site.add('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
-  node.step({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
+  node.step({ type: 'publish', publisher: client, messages: [message('a', 1)], minReplicas: 1 })
   node.step({ type: 'cancel', subscriber: client })
   node.receiveEvents()
   t.match(node.outcomes.get(client), { ok: true })

@@ -144,7 +144,7 @@ test('a confirmed publish succeeds although its member dies before the observer 
 test('a publish does not circle among observers that follow each other', (t) => {
   const { net, b, observer, intercept } = start()
   const frames = intercept()
-  const forward = { type: 'forward', number: 1, ageMs: 0, ack: 'all', minReplicas: 1, more: false } as const
+  const forward = { type: 'forward', number: 1, ageMs: 0, minReplicas: 1, more: false } as const
   for (const { id } of [observer, b, b])
     net.step(observer, { type: 'received', from: b.id, message: { ...forward, observer: id, messages: [large(1)] } })
   t.strictSame(
