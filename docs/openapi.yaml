@@ -576,7 +576,7 @@ components:
         state: { type: object, additionalProperties: true }
         leave: { $ref: '#/components/schemas/Flag' }
         messages: { type: array, items: { $ref: '#/components/schemas/OutgoingMessage' }, minItems: 1, maxItems: 1000 }
-        ack: { type: string, enum: [all, local], description: 'Default: `all`.' }
+        ack: { type: string, enum: [all, local], description: 'Both values mean `all`: the publish waits for all members.' }
         min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
         ephemeral: { type: boolean, default: false, description: 'Delivers the messages only to the subscribers that are connected now, and stores nothing. On a WebSocket, only a refusal gets a response.' }
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
@@ -632,7 +632,6 @@ components:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
-        late: { $ref: '#/components/schemas/Flag', description: The message comes from the other side of a healed partition. }
         ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
@@ -815,7 +814,6 @@ components:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels', description: Present if the subscription matches several of the message's channels. }
         message: { $ref: '#/components/schemas/Message' }
-        late: { $ref: '#/components/schemas/Flag' }
         ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
