@@ -97,7 +97,7 @@ const describeLoad = ({ counts }: Verdict): readonly string[] => {
   return [
     `Published: ${count('messages')} messages (${count('acknowledged')} acknowledged, ${count('refused')} refused, ${count('shared')} to two channels, ${count('numbered')} with a sequence number)`,
     `Publish attempts: ${count('tries')} (${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
-    `Delivered: ${count('deliveries')} messages (${count('late')} late, ${count('gaps')} gaps reported)`,
+    `Delivered: ${count('deliveries')} messages (${count('gaps')} gaps reported)`,
     ...Object.keys(counts).flatMap((name) => (name.startsWith('gaps: ') ? `Reason for ${count(name)} ${name}` : [])),
     `Subscribers: ${count('subscribers')} (${count('byPattern')} with a pattern, ${count('hops')} node changes)`,
     `Centrifugo protocol: ${count('centrifugoDeliveries')} messages in ${count('centrifugoReads')} subscriptions (${count('notRecovered')} not recovered)`,
@@ -126,7 +126,7 @@ export const formatVerdict = (verdict: Verdict): readonly string[] => {
   const head = [
     `Run: seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so the check is partial'}`,
     ...describeLoad(verdict),
-    `Relaxed checks: ${split}% of the run for a possible network partition, ${disturbed}% for presence after a fault or a membership change`,
+    `Relaxed presence checks: ${split}% of the run for a possible network partition, ${disturbed}% after a fault or a membership change`,
     ...(Object.keys(excused).length > 0 ? [`Allowed by the guarantees: ${formatCounts(excused)}`] : []),
   ]
   const checks = verdict.rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]])

@@ -149,7 +149,7 @@ export class CheckedSubscriber {
    */
   #handleMessage(event: Message, location: SubscriberLocation): void {
     const { context, onMessage } = this.options
-    const { id, channel, channels, late } = event
+    const { id, channel, channels } = event
     const message = String(event.message['n'])
     const text = getPublishedText(event)
     const isAltered = context.texts.get(message) !== text
@@ -161,7 +161,6 @@ export class CheckedSubscriber {
       channel,
       ...(channels && { channels }),
       sum: computeChecksum(text),
-      ...(late ? { late } : {}),
       ...(isAltered ? { text: event.text ?? '' } : {}),
     })
     this.#awaitedLastMessages.delete(message)

@@ -114,8 +114,7 @@ const centrifugo: CheckedTransport = async function* ({ server, path, token, cha
     const payloadStart = text.indexOf('"data":') + '"data":'.length
     const payloadEnd = text.lastIndexOf(',"offset":')
     const payload = text.slice(payloadStart, payloadEnd)
-    const late = text.slice(payloadEnd).includes('"late"') ? '"late":true,' : ''
-    return parseEntry('message', `{"channel":${JSON.stringify(channel)},${late}"message":${payload}}`)
+    return parseEntry('message', `{"channel":${JSON.stringify(channel)},"message":${payload}}`)
   }
 
   for await (const text of sendAndReceive(socket, commands, signal)) {

@@ -12,14 +12,11 @@ interface FaultPeriod extends Span {
   readonly outage: Span
 }
 
-/**
- * How much of the test time was affected by faults, as fractions from 0 to 1. During that time, the correctness checks
- * tolerate certain anomalies, such as duplicates.
- */
+/** The fractions of the test time, from 0 to 1, in which faults have relaxed the presence checks. */
 export interface ToleratedShares {
   /**
-   * The fraction of time in which the cluster may have been partitioned. During that time, the checks tolerate
-   * out-of-order messages, duplicates, and presence members that are wrongly shown as having left.
+   * The fraction of time in which the cluster may have been partitioned. During that time, a presence member may be
+   * wrongly shown as having left.
    */
   readonly split: number
   /**
@@ -70,8 +67,7 @@ const findConnectedSpans = (nodes: readonly string[], views: readonly ViewEvent[
 
 /**
  * Distinguishes the periods in which the cluster was certainly connected from the periods in which it may have been
- * partitioned. During a network partition, both sides may accept the same idempotency key, and messages may arrive out
- * of order. The checker tolerates these anomalies only while an injected fault may have partitioned the cluster.
+ * partitioned. A partition relaxes only the presence checks, because a node that is cut off cannot renew its members.
  */
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
@@ -125,14 +121,6 @@ export class ConnectedPeriods {
     const hasFault = this.faults.some((fault) => fault.begin.node === node && overlaps(fault, from, to))
     const wasUnready = nodeViews.some(({ ready, since, at }) => !ready && overlaps({ from: since, to: at }, from, to))
     return nodeViews.length > 0 && !this.#hasMajority && !hasFault && !wasUnready
-  }
-
-  /**
-   * True if no split-brain was possible between these times: either the cluster was certainly not partitioned, or it is
-   * configured so that only a majority keeps working.
-   */
-  isConnected(from: number, to: number): boolean {
-    return this.#hasMajority || !this.mayBePartitioned(from, to)
   }
 
   mayBePartitioned(from: number, to: number): boolean {

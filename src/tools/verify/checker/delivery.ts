@@ -59,26 +59,22 @@ export const checkContent = ({ messages, deliveries }: HistoryIndex): Finding =>
 /** Checks that no subscriber receives the same id twice, or the same message under two ids. */
 export const checkDuplicates = (index: HistoryIndex): Finding => {
   let checked = 0
-  let toleratedCount = 0
   const violations: Violation[] = []
   for (const subscriber of index.subscribers.values()) {
-    for (const [name, deliveries] of subscriber.deliveriesByMessage) {
+    for (const deliveries of subscriber.deliveriesByMessage.values()) {
       checked += deliveries.length
       const first = deliveries[0]
       const last = deliveries.at(-1)
       if (!first || !last || deliveries.length < 2) continue
 
-      const message = index.messages.get(name)
       const distinctIds = new Set(deliveries.map(({ id }) => id))
       const repeatsId = distinctIds.size < deliveries.length
-      const isTolerated = !repeatsId && message && index.mayHaveTwoIds(message)
       const idsText = repeatsId ? '' : 'under several ids, '
       const how = `${deliveries.length} times, ${idsText}first at ${formatSeconds(first.at)}`
-      if (isTolerated) toleratedCount++
-      else violations.push(createViolation('duplicated', last, how))
+      violations.push(createViolation('duplicated', last, how))
     }
   }
-  return { checked, violations, tolerated: { 'accepted on both sides of a partition': toleratedCount } }
+  return { checked, violations }
 }
 
 /** The ids of one message and the time at which each was first seen. */
@@ -113,16 +109,12 @@ export const checkIds = (index: HistoryIndex): Finding => {
     violations.push({ kind: 'id mismatch', at, messages, what })
   }
 
-  let toleratedCount = 0
   for (const [name, messageIds] of idsByMessage) {
-    const message = index.messages.get(name)
     const firstSeenById = new Map([...messageIds.delivered, ...messageIds.acknowledged])
     const at = Math.max(0, ...firstSeenById.values())
 
-    if (!hasOneId(index, messageIds)) {
-      if (message && index.mayHaveTwoIds(message)) toleratedCount++
-      else addViolation(at, [name], `${name} has the ids ${[...firstSeenById.keys()].join(' and ')}`)
-    }
+    if (!hasOneId(index, messageIds))
+      addViolation(at, [name], `${name} has the ids ${[...firstSeenById.keys()].join(' and ')}`)
 
     for (const id of firstSeenById.keys()) {
       const owner = messageById.get(id)
@@ -130,13 +122,10 @@ export const checkIds = (index: HistoryIndex): Finding => {
       messageById.set(id, name)
     }
   }
-  return { checked: idsByMessage.size, violations, tolerated: { 'with two IDs after a partition': toleratedCount } }
+  return { checked: idsByMessage.size, violations }
 }
 
-/**
- * Collects, for each message, the ids from its acknowledgements and its deliveries. Deliveries around a network
- * partition are left out: a message id is also a resume cursor, so after a partition it can differ between subscribers.
- */
+/** Collects, for each message, the ids from its acknowledgements and its deliveries. */
 const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const idsByMessage = new Map<string, Ids>()
   const recordId = (message: string, kind: keyof Ids, id: string, at: number): void => {
@@ -153,10 +142,6 @@ const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
       if (result.id !== undefined) recordId(name, 'acknowledged', result.id, result.at)
     }
   }
-  for (const { message, id, at, late } of index.deliveries) {
-    if (late) continue
-    const sentAt = index.messages.get(message)?.sentAt ?? at
-    if (index.periods.isConnected(sentAt, at)) recordId(message, 'delivered', id, at)
-  }
+  for (const { message, id, at } of index.deliveries) recordId(message, 'delivered', id, at)
   return idsByMessage
 }

@@ -1,6 +1,5 @@
-// Indexes the event log of a test run by message and by subscriber, and merges the subscribers' delivery orders into
-// one global order. All correctness checks work on this index. It needs nothing but the log, so a saved log can be
-// checked again later.
+// Indexes the event log of a test run by message and by subscriber. All correctness checks work on this index. It needs
+// nothing but the log, so a saved log can be checked again later.
 import { parseCursor } from '../../../core/log/cursor.js'
 import { missing } from '../../../shared/missing.js'
 import { ConnectedPeriods } from './connected-periods.js'
@@ -112,6 +111,11 @@ export class SubscriberHistory {
     return this.events.filter((event) => event.type === 'deliver')
   }
 
+  /** The first delivery of each message, in order. All subscribers must agree on this order. */
+  get firstDeliveries(): readonly Deliver[] {
+    return [...this.deliveriesByMessage.values()].flatMap(([first]) => first ?? [])
+  }
+
   get gaps(): readonly GapEvent[] {
     return this.events.filter((event) => event.type === 'gap')
   }
@@ -138,103 +142,6 @@ export class SubscriberHistory {
 }
 
 /**
- * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
- * a network partition) are left out. All subscribers must agree on this order.
- */
-export const listFirstDeliveries = (subscriber: SubscriberHistory): readonly Deliver[] =>
-  [...subscriber.deliveriesByMessage.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
-
-interface DeliveryVertex {
-  /** The first delivery that was added for this vertex. */
-  readonly first: Deliver
-  /** The names of the vertices that some subscriber received directly after this one. */
-  readonly next: Set<string>
-  /** The number of remaining edges that lead to this vertex (its in-degree). */
-  inDegree: number
-}
-
-/**
- * One order of all messages that is consistent with the order in which each subscriber received them. If subscribers
- * contradict each other, the delivery times break the tie, so that the remaining messages can still be checked.
- */
-class OrderGraph {
-  readonly #ranks = new Map<string, number>()
-  readonly #vertices = new Map<string, string>()
-  /**
-   * Evidence that subscribers received messages in contradictory orders: one delivery on a cycle such as A before B
-   * before A. Undefined if all orders agree.
-   */
-  readonly cycle: Deliver | undefined
-
-  /**
-   * Builds a graph of "received before" edges from each subscriber's deliveries, and ranks the vertices by a
-   * topological sort. `vertexOf` returns the name of the vertex for a delivered message, or undefined to leave the
-   * message out. Messages that may arrive in any order share one vertex.
-   */
-  constructor(subscribers: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
-    const vertices = new Map<string, DeliveryVertex>()
-    for (const subscriber of subscribers) this.#addSequence(vertices, listFirstDeliveries(subscriber), vertexOf)
-
-    let ready = [...vertices].filter(([, { inDegree }]) => inDegree === 0).map(([name]) => name)
-    while (vertices.size > 0) {
-      if (ready.length === 0) {
-        // Every remaining vertex has a predecessor, so the graph has a cycle. Continue with the earliest delivery.
-        const [name, { first }] = [...vertices].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
-        this.cycle ??= first
-        ready = [name]
-      }
-      ready = ready.flatMap((name) => this.#removeVertex(vertices, name))
-    }
-  }
-
-  /**
-   * Returns a message's position in the order obtained by merging all subscribers' delivery orders. Returns undefined
-   * if the message was never delivered, or only with the `late` (out of order) flag.
-   */
-  getRank(message: string): number | undefined {
-    const vertex = this.#vertices.get(message)
-    return vertex === undefined ? undefined : this.#ranks.get(vertex)
-  }
-
-  /** Adds one subscriber's deliveries to the graph, with an edge from each delivery's vertex to the next. */
-  #addSequence(
-    vertices: Map<string, DeliveryVertex>,
-    sequence: readonly Deliver[],
-    vertexOf: (delivery: Deliver) => string | undefined,
-  ): void {
-    let last: DeliveryVertex | undefined
-    for (const first of sequence) {
-      const name = this.#vertices.get(first.message) ?? vertexOf(first)
-      if (name === undefined) continue
-      this.#vertices.set(first.message, name)
-      const vertex = vertices.get(name) ?? { first, next: new Set<string>(), inDegree: 0 }
-      vertices.set(name, vertex)
-      if (last && last !== vertex && !last.next.has(name)) {
-        last.next.add(name)
-        vertex.inDegree++
-      }
-      last = vertex
-    }
-  }
-
-  /**
-   * Removes a vertex from the graph, and returns the vertices that are left without predecessors (a step of Kahn's
-   * topological sort).
-   */
-  #removeVertex(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
-    const vertex = vertices.get(name)
-    if (!vertex) return []
-    this.#ranks.set(name, this.#ranks.size)
-    vertices.delete(name)
-    return [...vertex.next].filter((next) => {
-      const other = vertices.get(next)
-      if (other) other.inDegree--
-      return other?.inDegree === 0
-    })
-  }
-}
-
-/**
  * The maximum number of entries accepted when parsing a recorded cursor. A cursor has one entry per node process that
  * has accepted messages, so each start of a node adds one.
  */
@@ -251,7 +158,6 @@ export class HistoryIndex {
   readonly subscribers = new Map<string, SubscriberHistory>()
   readonly presenceLines: readonly (MemberChange | MemberList)[]
   readonly periods: ConnectedPeriods
-  readonly order: OrderGraph
 
   /** Indexes the records of a history. Throws SyntaxError if the first record is not the `start` record. */
   constructor(lines: readonly HistoryRecord[]) {
@@ -262,33 +168,11 @@ export class HistoryIndex {
     this.presenceLines = lines.filter((line) => line.type === 'member' || line.type === 'members')
     this.periods = new ConnectedPeriods(lines, start)
     for (const line of lines) this.#add(line)
-    this.order = this.#buildOrder([...this.subscribers.values()])
   }
 
   /** All deliveries to all subscribers. */
   get deliveries(): readonly Deliver[] {
     return [...this.subscribers.values()].flatMap(({ deliveries }) => deliveries)
-  }
-
-  /**
-   * Builds a graph with an edge from each message to the next one that a subscriber received. Messages with equal
-   * Lamport timestamps that were published around a network partition share one vertex, because nodes are allowed to
-   * order them differently.
-   */
-  #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
-    const times = new Map<string, number | undefined>()
-    const partitionedTimes = new Set<number | undefined>()
-    for (const { message: name, id } of subscribers.flatMap(listFirstDeliveries)) {
-      const message = this.messages.get(name)
-      if (!message || times.has(name) || this.mayHaveTwoIds(message)) continue
-      const time = parseCursor(id, maxOrigins)?.time
-      times.set(name, time)
-      if (time !== undefined && !this.periods.isConnected(message.sentAt, message.settledAt)) partitionedTimes.add(time)
-    }
-    return new OrderGraph(subscribers, ({ message }) => {
-      if (!times.has(message)) return undefined
-      return partitionedTimes.has(times.get(message)) ? `at ${times.get(message)}` : message
-    })
   }
 
   /**
@@ -304,14 +188,6 @@ export class HistoryIndex {
       const otherSeq = otherCursor.seqs[i] ?? missing()
       return seq >= otherSeq
     })
-  }
-
-  /**
-   * True if both sides of a network partition may have accepted the message, which then has two ids and arrives twice.
-   * This requires at least two publish attempts that were not refused, and a possible partition between them.
-   */
-  mayHaveTwoIds(message: CheckedMessage): boolean {
-    return message.possibleAttempts.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
   }
 
   /** Files one history record under the message or the subscriber that it concerns. Other records are ignored. */

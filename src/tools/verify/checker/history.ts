@@ -41,10 +41,7 @@ export interface Start extends Timed {
   readonly own: boolean
   /** The names of the cluster's members, without observers. */
   readonly nodes: readonly string[]
-  /**
-   * True if the cluster requires a majority quorum, and the test makes only one node fail at a time. Split-brain is
-   * then impossible, so duplicates and reordering always count as violations.
-   */
+  /** True if a node needs a majority of the members to serve. A single node and nodes on JetStream do not. */
   readonly hasMajority?: boolean
   readonly channels: readonly string[]
 }
@@ -123,7 +120,6 @@ export interface Deliver extends SubscriberEvent {
   readonly id: string
   readonly channel: string
   readonly channels?: readonly string[]
-  readonly late?: true
   readonly sum: string
   /** The received text, if it differs from the published one. */
   readonly text?: string

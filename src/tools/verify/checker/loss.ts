@@ -1,7 +1,7 @@
 // The checker's rules about missing messages: a subscriber never misses a message without being told (by a gap event),
 // and a node never keeps serving clients for long while it lacks the other nodes' messages.
 import type { Deliver } from './history.js'
-import { type CheckedMessage, type HistoryIndex, listFirstDeliveries, type SubscriberHistory } from './history-index.js'
+import type { CheckedMessage, HistoryIndex, SubscriberHistory } from './history-index.js'
 import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
@@ -11,21 +11,11 @@ import { type Finding, formatSeconds, type Violation } from './violation.js'
  */
 const retainedDeadOrigins = 63
 
-/**
- * The order in which one subscriber received messages, as a map from message name to position. Messages flagged as
- * `late` (out of order after a network partition) are left out.
- */
+/** The order in which one subscriber received messages, as a map from message name to position. */
 type Path = ReadonlyMap<string, number>
 
-/**
- * Returns one `Path` for each subscriber: the position at which that subscriber received each message. Messages that
- * are not part of the merged order of all subscribers (`HistoryIndex.order`) are left out.
- */
-const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
-  [...chains.values()].map((reader) => {
-    const ranked = listFirstDeliveries(reader).filter(({ message }) => ranks.getRank(message) !== undefined)
-    return new Map(ranked.map(({ message }, i) => [message, i]))
-  })
+const buildPath = ({ firstDeliveries }: SubscriberHistory): Path =>
+  new Map(firstDeliveries.map(({ message }, i) => [message, i]))
 
 /**
  * A snapshot of one subscriber's reading progress at time `at`. Progress is measured against the delivery order
@@ -58,7 +48,7 @@ class SubscriberProgress {
     this.#positions = paths.map(() => -1)
     for (const event of reader.events) {
       if (event.type === 'gap') this.#gaps.push({ at: event.at, positions: this.#positions })
-      else if (!event.late)
+      else
         this.#positions = this.#positions.map((positions, i) => Math.max(positions, paths[i]?.get(event.message) ?? -1))
     }
   }
@@ -80,13 +70,7 @@ class SubscriberProgress {
    * be newer than the first delivery after the gap event, because channels evict messages independently.
    */
   hasGapFor(message: CheckedMessage): boolean {
-    const { periods } = this.index
-    return this.#gaps.some(({ at, positions }) => {
-      const wasPublished = message.sentAt <= at
-      if (!wasPublished) return false
-      // After a network partition, a message may belong before the position that the subscriber has already reached.
-      return !this.#isPast(message, positions) || !periods.isConnected(message.sentAt, at)
-    })
+    return this.#gaps.some(({ at, positions }) => message.sentAt <= at && !this.#isPast(message, positions))
   }
 
   /**
@@ -116,27 +100,6 @@ class SubscriberProgress {
     })
   }
 }
-
-/**
- * True if all replicas of this acknowledged message may have been destroyed: before the cluster recovered, at least as
- * many nodes were killed as there were replicas, including the node that accepted the message.
- */
-export const mayHaveLostAllReplicas = (index: HistoryIndex, message: CheckedMessage): boolean => {
-  const { acknowledged } = message
-  return (
-    acknowledged.length > 0 &&
-    acknowledged.every(({ sent, result }) => {
-      const dead = index.periods.findCrashedNodes(sent.at, index.periods.findConnectedAfter(result.at))
-      return dead.has(sent.node) && dead.size >= (result.replicas ?? 1)
-    })
-  )
-}
-
-/**
- * True if every node that delivered this message was killed afterwards. Those nodes may have held the only replicas.
- */
-const haveDeliveringNodesCrashed = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
-  delivered.every(({ node, at }) => index.periods.findCrashedNodes(at, index.periods.findConnectedAfter(at)).has(node))
 
 /**
  * Creates the violation for a message that one subscriber missed without a gap event. `delivered` holds the message's
@@ -170,11 +133,10 @@ const describeLoss = (
  * subscriber gets a gap event.
  */
 export const checkLosses = (index: HistoryIndex): Finding => {
-  const paths = buildPaths(index)
+  const paths = [...index.subscribers.values()].map(buildPath)
   const progresses = [...index.subscribers.values()].map((reader) => new SubscriberProgress(index, reader, paths))
   const violations: Violation[] = []
   let checked = 0
-  let lostWithNodesCount = 0
   let reportedCount = 0
   let evictedCount = 0
 
@@ -191,23 +153,13 @@ export const checkLosses = (index: HistoryIndex): Finding => {
     const unexplained = unreported.filter((progress) => !progress.beganTooLate(message))
     reportedCount += missing.length - unreported.length
     evictedCount += unreported.length - unexplained.length
-    if (unexplained.length === 0) continue
-
-    const hasDied =
-      acknowledged.length > 0 ? mayHaveLostAllReplicas(index, message) : haveDeliveringNodesCrashed(index, delivered)
-    // Check whether all cluster members were down at once after the message was sent. Such an outage invalidates all
-    // cursors, so every subscriber must receive a gap event. Losing the message without that notice is a violation.
-    const isWiped = index.periods.totalOutages.some(({ to }) => message.sentAt < to)
-    const isTolerated = hasDied && !isWiped && !index.start.hasMajority
-    if (isTolerated) lostWithNodesCount++
-    else violations.push(...unexplained.map((progress) => describeLoss(message, progress, delivered)))
+    violations.push(...unexplained.map((progress) => describeLoss(message, progress, delivered)))
   }
 
   return {
     checked,
     violations,
     tolerated: {
-      'lost with all nodes that held it': lostWithNodesCount,
       'missing, but a gap was reported': reportedCount,
       'evicted by restarts before the first read': evictedCount,
     },
@@ -224,18 +176,17 @@ const staleAfterMs = 10_000 + 4000 + 2500
  * Checks that a node does not return an empty poll response while it lacks a message that was acknowledged more than
  * `staleAfterMs` ago.
  */
-export const checkStalePolls = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
+export const checkStalePolls = ({ subscribers, messages }: HistoryIndex): Finding => {
   const violations: Violation[] = []
   let checked = 0
   for (const { name: subscriber, ends, deliveries } of subscribers.values()) {
     for (const { message: name, at } of deliveries) {
-      const { sentAt = 0, acknowledgedAt = at } = messages.get(name) ?? {}
+      const acknowledgedAt = messages.get(name)?.acknowledgedAt ?? at
       const dueAt = acknowledgedAt + staleAfterMs
       // For an overdue delivery, find the last response before it that told the subscriber that it was up to date.
       const end = at > dueAt ? ends.findLast((each) => each.at < at) : undefined
       checked++
       if (!end || end.at <= dueAt) continue
-      if (!periods.isConnected(sentAt, end.at)) continue
 
       const what = `${end.node} told ${subscriber} at ${formatSeconds(end.at)} that it was up to date, but was missing ${name}`
       violations.push({ kind: 'stale read', at: end.at, what, messages: [name], subscriber })

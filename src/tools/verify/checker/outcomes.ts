@@ -1,7 +1,6 @@
 // The correctness checks of `carillon verify` that concern the results of publishes, and the state of nodes and
 // subscribers at the end of the test.
 import type { CheckedMessage, HistoryIndex, PublishAttempt } from './history-index.js'
-import { mayHaveLostAllReplicas } from './loss.js'
 import type { Finding, Violation } from './violation.js'
 
 /**
@@ -38,11 +37,9 @@ const findWrongOutcome = (
   if (duplicate && earlierAttempts.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || acceptedAt > sent.at) return undefined
 
-  // A retried publish must normally be reported as a duplicate. Tolerate a missing duplicate flag if the cluster may
-  // have been partitioned, or if all nodes that knew the original message were killed.
+  // A retry must be reported as a duplicate, unless all nodes were killed since the original was accepted.
   const isWiped = index.periods.totalOutages.some(({ from }) => from >= acceptedAt && from <= sent.at)
-  const mayBePartitioned = !index.periods.isConnected(message.sentAt, result.at)
-  if (isWiped || mayBePartitioned || mayHaveLostAllReplicas(index, message)) return undefined
+  if (isWiped) return undefined
   return 'as new, though its key or sequence number was used before'
 }
 

@@ -92,11 +92,11 @@ export interface Verdict {
   readonly rows: readonly Row[]
   /** Counts of what the correctness checks have examined, by kind of item, such as messages or deliveries. */
   readonly counts: { readonly [name: string]: number }
-  /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network partition. */
+  /** How often each kind of permitted anomaly occurred, such as a missing message with a reported gap. */
   readonly excused: { readonly [name: string]: number }
   /**
-   * How much of the test was affected by faults, so that anomalies such as duplicates were tolerated. The values are
-   * fractions of the time between the first and the last publish.
+   * How much of the test was affected by faults, so that the presence checks were relaxed. The values are fractions
+   * of the time between the first and the last publish.
    */
   readonly excusedShares: ToleratedShares
   readonly faults: { readonly [name: string]: number }
@@ -147,7 +147,6 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
     subscribers: subscribers.size,
     byPattern: [...subscribers.values()].filter(({ hasPattern }) => hasPattern).length,
     deliveries: deliveries.length,
-    late: deliveries.filter(({ late }) => late).length,
     gaps: sum([...subscribers.values()].map(({ gaps }) => gaps.length)),
     ...countOccurrences([...subscribers.values()].flatMap(({ gaps }) => gaps.map(({ reason }) => `gaps: ${reason}`))),
     hops: sum([...subscribers.values()].map(({ hops }) => hops)),

@@ -40,8 +40,8 @@ export const formatSeconds = (at: number): string => (Number.isFinite(at) ? `${(
 export interface Finding {
   readonly violations: readonly Violation[]
   /**
-   * The number of tolerated anomalies that this check has found, by kind. A tolerated anomaly, such as a duplicate
-   * during a network partition, does not violate a guarantee.
+   * The number of tolerated anomalies that this check has found, by kind. A tolerated anomaly, such as a missing
+   * message for which a gap was reported, does not violate a guarantee.
    */
   readonly tolerated?: { readonly [name: string]: number }
   /** How many items, such as messages or deliveries, this correctness check has examined. */
@@ -64,8 +64,8 @@ const describeAttempt = (attempt: PublishAttempt): string => {
   return `${formatSeconds(sent.at)}  ${sent.publisher} publishes ${sent.message} to ${sent.channel} at ${sent.node} via ${sent.by}: ${describeOutcome(attempt)}`
 }
 
-const describeDelivery = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
-  `${formatSeconds(at)}  ${subscriber} receives ${message} from ${node} via ${transport}${late ? ', late' : ''}, id ${id}`
+const describeDelivery = ({ at, subscriber, message, node, transport, id }: Deliver): string =>
+  `${formatSeconds(at)}  ${subscriber} receives ${message} from ${node} via ${transport}, id ${id}`
 
 /**
  * Returns lines of text that help to explain a violation, sorted by time: the publish attempts and deliveries of the

@@ -38,7 +38,7 @@ const start = (args: readonly string[], interruptAt?: RegExp): Promise<Ended> =>
   })
 
 test('nodes that break a rule give status 1, with evidence', async (t) => {
-  const { code, stdout, stderr } = await start([plantedVerify, 'ackAll', '{"faults":["kill"],"duration":3}'])
+  const { code, stdout, stderr } = await start([plantedVerify, 'renaming', '{"faults":["kill"],"duration":3}'])
   t.equal(code, 1, stderr)
   t.match(stdout, /^id mismatch +[1-9]/m)
   t.match(stdout, /^- p\d-\d+ has the ids .*\n( {4}.*\n)* {4}.* publishes p\d-\d+ to verify-.* at node-\d via /m)

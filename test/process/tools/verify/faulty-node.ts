@@ -5,6 +5,7 @@ import { MeshLog } from '../../../../src/core/mesh/mesh-log.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, Effect, Input, Outcome } from '../../../../src/core/step.js'
 import { Mesh, type MeshOptions } from '../../../../src/server/cluster/mesh/mesh.js'
+import { computeMinimum } from '../../../../src/server/cluster/mesh/minimum.js'
 import type { ClusterTransportOptions } from '../../../../src/server/cluster/transport.js'
 import { limitsFor } from '../../../../src/server/config/limits.js'
 import type { Options } from '../../../../src/server/config/options.js'
@@ -13,8 +14,6 @@ import { resolveOptions } from '../../../../src/server/config/validate.js'
 import { meshOptionsFor } from '../../../../src/server/node/create-node.js'
 import { NodeRuntime } from '../../../../src/server/node/node.js'
 import { clock, random } from '../../../../src/server/runtime/clock.js'
-import { loadSubject, type Subject } from '../../../simulation/load-subject.js'
-import { mutants } from '../../../simulation/mutants/index.js'
 import { withDefaults } from '../../../support/limits.js'
 
 /** One in this many results is wrong. Faults that few subscribers notice are more frequent. */
@@ -111,6 +110,15 @@ class Forgetting extends Faulty {
   }
 }
 
+/** Acknowledges a message with an id that its subscribers do not get. */
+class Renaming extends Faulty {
+  protected override spoil(effect: Effect): Effect {
+    return spoilOutcome(effect, (outcome) =>
+      outcome.ok && this.isDue() ? { ...outcome, ids: outcome.ids.map((id) => `${id}x`) } : outcome,
+    )
+  }
+}
+
 const faulty = {
   skipping: Skipping,
   doubling: Doubling,
@@ -119,40 +127,35 @@ const faulty = {
   denying: Denying,
   swallowing: Swallowing,
   forgetting: Forgetting,
+  renaming: Renaming,
 } as const
-/** The name of one of these faults, or of a mutant of the core. */
-export type Planted = keyof typeof faulty | keyof typeof mutants
-
-type Core = Pick<Subject, 'Engine' | 'MeshLog'>
-
-const coreWith = async (name: Planted): Promise<Core> => {
-  if (name in mutants) return await loadSubject(name)
-  return { Engine: faulty[name as keyof typeof faulty] ?? Engine, MeshLog }
-}
+export type Planted = keyof typeof faulty
 
 class PlantedMesh extends Mesh {
-  readonly #core: Core
+  readonly #Engine: typeof Engine
+  readonly #quorum: number
 
-  constructor(core: Core, options: MeshOptions, parts: ClusterTransportOptions) {
+  constructor(name: Planted, options: MeshOptions, parts: ClusterTransportOptions) {
     super(options, parts)
-    this.#core = core
+    this.#Engine = faulty[name] ?? Engine
+    // No planted node has its own address in `join`.
+    this.#quorum = computeMinimum(options, () => false)
   }
 
   override createEngine(options: CoreOptions): Engine {
-    return new this.#core.Engine({ options, random, now: clock.now(), Log: this.#core.MeshLog })
+    return new this.#Engine({ options: { ...options, quorum: this.#quorum }, random, now: clock.now(), Log: MeshLog })
   }
 }
 
 /** Like `startNode`, with a fault. */
 export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<NodeRuntime> => {
   const options = resolveOptions(given)
-  const core = await coreWith(name)
   const limits = limitsFor(options, withDefaults())
   const node = new NodeRuntime({
     options,
     limits,
     secrets: await readSecrets(options),
-    createTransport: (parts) => new PlantedMesh(core, meshOptionsFor(options, limits), parts),
+    createTransport: (parts) => new PlantedMesh(name, meshOptionsFor(options, limits), parts),
   })
   await node.start()
   return node

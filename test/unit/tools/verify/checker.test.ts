@@ -81,25 +81,21 @@ test('a reported gap excuses exactly the messages in it', (t) => {
   t.strictSame(told.found, {})
   t.strictSame(told.judge().excused, { 'missing, but a gap was reported': 1 })
   t.strictSame(missing().give('s', 'n').gap('s').end('r', 's').found, { 'unreported gap': 1 }, 'not what came before')
+  const cut = missing().fault('cut', 'node-1', 'begin').give('s', 'n').gap('s').end('r', 's')
+  t.strictSame(cut.found, { 'unreported gap': 1 }, 'not even in a partition')
   const after = missing().gap('s').give('s', 'm').give('s', 'n').publish('o').end('r', 's')
   t.strictSame(after.found, { lost: 2 }, 'nor what was published later')
   t.end()
 })
 
-test('a message is excused if all nodes that held it have died', (t) => {
-  const died = (replicas: number): Story =>
-    two()
-      .view('alone', 'node-1')
-      .publish('m', { replicas })
-      .fault('kill', 'node-1', 'begin')
-      .fault('kill', 'node-1', 'end')
-      .whole()
-      .end('r', 's')
-  t.strictSame(died(1).found, {})
-  t.match(died(1).judge().excused, { 'lost with all nodes that held it': 1 })
-  t.strictSame(died(2).found, { lost: 2 }, 'another node had it, too')
-  const later = two().publish('m', { replicas: 1 }).fault('kill', 'node-1', 'begin').whole().end('r', 's')
-  t.strictSame(later.found, { lost: 2 }, 'all were one before it died')
+test('the death of all nodes that held a message excuses no loss without a gap', (t) => {
+  const died = (story: Story): Story => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
+  const apart = (): Story => two().fault('cut', 'node-1', 'begin').view('alone', 'node-1')
+  const acknowledged = (): Story => died(apart().publish('m', { replicas: 1 }))
+  t.strictSame(acknowledged().end('r', 's').found, { lost: 2 })
+  t.strictSame(acknowledged().gap('r').gap('s').end('r', 's').found, {})
+  const delivered = died(apart().publish('m', { outcome: 'unknown' }).give('r', 'm'))
+  t.strictSame(delivered.end('r', 's').found, { 'unreported gap': 1 })
   t.end()
 })
 
@@ -134,29 +130,13 @@ test('a node that answers a poll without a message must not lack an old one', (t
   t.end()
 })
 
-test('with a majority, a partition excuses no late message and no loss', (t) => {
-  const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { replicas: 1 })
-  const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
-  const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
-  t.strictSame(late.found, {})
-  t.strictSame(lost.found, {})
-  for (const { lines } of [late, lost]) Object.assign(lines[0] ?? {}, { hasMajority: true })
-  t.strictSame(late.found, { 'out of order': 1 })
-  t.strictSame(lost.found, { lost: 2 })
-  t.end()
-})
-
-test('a message that is delivered twice is reported, unless both sides of a partition accepted its key', (t) => {
+test('a message that is delivered twice is reported, also under two ids after a partition', (t) => {
   t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { duplicated: 1 })
-  const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
-  const other = { id: 'other', node: 'node-2', replicas: 2, try: 1 } as const
-  const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
-  for (const subscriber of ['r', 's'])
-    twice.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm', { late: true })
-  t.strictSame(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a partition')
-  const united = two().publish('m', { outcome: 'unknown' }).publish('m', other)
-  for (const subscriber of ['r', 's']) united.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
-  t.match(united.end('r', 's').found, { duplicated: 2, 'id mismatch': 1 }, 'but not without one')
+  for (const story of [two(), two().fault('cut', 'node-1', 'begin')]) {
+    story.publish('m', { outcome: 'unknown' }).publish('m', { id: 'other', node: 'node-2', replicas: 2, try: 1 })
+    for (const subscriber of ['r', 's']) story.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
+    t.strictSame(story.end('r', 's').found, { duplicated: 2, 'id mismatch': 1 })
+  }
   t.end()
 })
 
@@ -177,7 +157,7 @@ test('three subscribers whose orders form a cycle are reported as out of order',
   t.end()
 })
 
-test('messages with equal times from two sides of a partition may come in either order', (t) => {
+test('messages with equal times have one order, also in a partition', (t) => {
   const idAt = (time: number, by: number): string =>
     formatPosition({ time, origins: [createNodeId(by, () => 0)], seqs: [time] })
   const course = (time: number, isSplit: boolean): Story => {
@@ -188,21 +168,9 @@ test('messages with equal times from two sides of a partition may come in either
     if (isSplit) story.fault('cut', 'node-1', 'end').whole()
     return story.give('r', 'm', m).give('r', 'n', n).give('s', 'n', n).give('s', 'm', m).end('r', 's')
   }
-  t.strictSame(course(7, true).found, {})
-  t.strictSame(course(8, true).found, { 'out of order': 1 }, 'with another time one of them would have to be late')
-  t.strictSame(course(7, false).found, { 'out of order': 1 }, 'and without a partition ties are decided')
-  t.end()
-})
-
-test('three messages with equal times are in order if one was sent just after a partition', (t) => {
-  const by = (node: number): { id: string; publisher: string } => ({
-    id: formatPosition({ time: 7, origins: [createNodeId(node, () => 0)], seqs: [1] }),
-    publisher: `p${node}`,
-  })
-  const story = new Story().whole().subscriber('r', 'a').fault('pause', 'node-1', 'begin')
-  story.publish('first', by(1)).publish('third', by(3)).fault('pause', 'node-1', 'end').publish('second', by(2))
-  story.give('r', 'first', by(1)).give('r', 'second', by(2)).give('r', 'third', by(3))
-  t.strictSame(story.end('r').found, {})
+  t.strictSame(course(7, true).found, { 'out of order': 1 })
+  t.strictSame(course(8, true).found, { 'out of order': 1 })
+  t.strictSame(course(7, false).found, { 'out of order': 1 })
   t.end()
 })
 
@@ -211,17 +179,20 @@ test('consecutive messages of one publisher that arrive in reverse are reported 
   t.strictSame(story().publish('m').publish('n').give('r', 'n').give('r', 'm').end('r').found, { 'out of order': 1 })
   const split = (node: 'node-1' | 'node-2'): Story =>
     story().fault('cut', 'node-1', 'begin').publish('m').publish('n', { node }).fault('cut', 'node-1', 'end')
-  const late = (of: Story): Story => of.whole().give('r', 'n').give('r', 'm', { late: true }).end('r')
-  t.strictSame(late(split('node-2')).found, {}, 'not across a partition')
-  t.strictSame(late(split('node-1')).found, { 'out of order': 1 }, 'but through one node also then')
+  for (const node of ['node-1', 'node-2'] as const)
+    t.strictSame(
+      split(node).whole().give('r', 'n').give('r', 'm').end('r').found,
+      { 'out of order': 1 },
+      'in a partition',
+    )
   t.end()
 })
 
 test('a partition without a fault at a member excuses nothing', (t) => {
   const foundAfter = (story: Story) =>
-    story.view('alone', 'node-1').publish('m').whole().give('r', 'm', { late: true }).give('s', 'm').end('r', 's').found
+    story.member('ann', 'connected').list('ann').view('alone', 'node-1').list().whole().list('ann').end('r', 's').found
   const fault = { type: 'fault', fault: 'cut', node: 'node-2', phase: 'begin' } as const
-  const unexcused = { 'out of order': 1 }
+  const unexcused = { 'false leave': 1 }
   t.strictSame(foundAfter(two()), unexcused)
   t.strictSame(foundAfter(two().add({ ...fault, mild: true })), unexcused, 'a slow network')
   t.strictSame(foundAfter(two().add({ ...fault, fault: 'kill', node: 'observer' })), unexcused, 'a killed observer')
@@ -241,16 +212,8 @@ test('the verdict says which share of the run was excused', (t) => {
   t.strictSame(percentOf(paused), [20, 30], 'periods that overlap count once')
   t.match(
     formatVerdict(paused.judge()).join(' '),
-    /Relaxed checks: 2[01]% of the run for a possible network partition,\s+3[01]%/,
+    /Relaxed presence checks: 2[01]% of the run for a possible network\s+partition,\s+3[01]%/,
   )
-  t.end()
-})
-
-test('a late message without a partition is reported as out of order', (t) => {
-  const late = { late: true } as const
-  t.strictSame(two().publish('m').give('r', 'm', late).give('s', 'm').end('r', 's').found, { 'out of order': 1 })
-  const split = two().fault('pause', 'node-1', 'begin').publish('m').fault('pause', 'node-1', 'end').whole()
-  t.strictSame(split.give('r', 'm', late).give('s', 'm').end('r', 's').found, {})
   t.end()
 })
 

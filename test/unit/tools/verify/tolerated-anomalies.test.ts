@@ -2,8 +2,7 @@
 // that is too narrow fails a correct one.
 import { test } from 'tap'
 import { readHistory } from '../../../../src/tools/verify/checker/history.js'
-import { checkHistory } from '../../../../src/tools/verify/checker/verdict.js'
-import { foundIn, nodes, Story } from './story.js'
+import { nodes, Story } from './story.js'
 
 const one = (...channels: string[]): Story => new Story().whole().subscriber('r', 'a', ...channels)
 const split = (): Story => one().fault('cut', 'node-3', 'begin')
@@ -27,41 +26,40 @@ test('each kind of wrong delivery has its own description', (t) => {
   t.end()
 })
 
-test('a retry during a partition excuses a second id, but not the same id twice', (t) => {
+test('a retry during a partition excuses no second delivery', (t) => {
   const retried = (story: Story): Story =>
     story.publish('m', { outcome: 'unknown' }).publish('m', { try: 1, node: 'node-3' }).give('r', 'm')
-  t.strictSame(retried(split()).give('r', 'm', { id: 'other' }).found, {})
   t.match(textsOf(retried(split()).give('r', 'm')).join(), /2 times, first at/)
-  t.match(textsOf(retried(one()).give('r', 'm', { id: 'other' })).join(), /2 times, under several ids/)
+  t.match(textsOf(retried(split()).give('r', 'm', { id: 'other' })).join(), /2 times, under several ids/)
   t.end()
 })
 
-test('the id of a delivery may differ only around a partition', (t) => {
-  t.strictSame(one().publish('m').give('r', 'm', { id: 'other' }).found, { 'id mismatch': 1 })
-  t.strictSame(split().publish('m').give('r', 'm', { id: 'other' }).found, {})
-  t.strictSame(one().publish('m').give('r', 'm', { id: 'other', late: true }).found, { 'out of order': 1 })
+test('a partition excuses no other id of a delivery', (t) => {
+  for (const story of [one(), split()])
+    t.strictSame(story.publish('m').give('r', 'm', { id: 'other' }).found, { 'id mismatch': 1 })
   t.end()
 })
 
-test('during a partition, only one incarnation of one member must keep a publisher’s order', (t) => {
+test('a publisher’s order holds across nodes, retries and faults', (t) => {
   const swapped = (story: Story) => story.give('r', 'n').give('r', 'm').found
   const unknown = { outcome: 'unknown' } as const
   t.strictSame(swapped(split().publish('m').publish('n')), { 'out of order': 1 })
-  const excused = {
+  const cases = {
     'another node': split().publish('m').publish('n', { node: 'node-3' }),
     'a retry of the first': split().publish('m', unknown).publish('m', { try: 1 }).publish('n'),
     'a retry of the second': split().publish('m').publish('n', unknown).publish('n', { try: 1 }),
     'no acknowledgement': split().publish('m').publish('n', unknown),
     'a kill': split().publish('m').fault('kill', 'node-1', 'begin').publish('n'),
   }
-  for (const [why, story] of Object.entries(excused)) t.strictSame(swapped(story), {}, why)
+  for (const [why, story] of Object.entries(cases)) t.strictSame(swapped(story), { 'out of order': 1 }, why)
   t.strictSame(swapped(one().publish('m', unknown).publish('n')), {}, 'an unacknowledged message may come later')
   t.strictSame(swapped(one().publish('m').publish('n', { node: 'node-2' })), { 'out of order': 1 })
   t.end()
 })
 
-test('a message may be late only while the cluster can be partitioned', (t) => {
-  const withLate = (story: Story): Story => story.wait(2000).publish('m').give('r', 'm', { late: true })
+test('a member may be missing from a list only while the cluster can be partitioned', (t) => {
+  const withLeave = (story: Story): Story =>
+    story.member('ann', 'connected').list('ann').wait(30_000).list().wait(1000).list('ann')
   const healed = (): Story => split().fault('cut', 'node-3', 'end')
   const killed = (): Story => one().fault('kill', 'node-3', 'begin')
   const excused = {
@@ -74,28 +72,28 @@ test('a message may be late only while the cluster can be partitioned', (t) => {
       .fault('cut', 'node-3', 'end'),
     'a view lacks a running node': killed().view('x', 'node-1'),
   }
-  for (const [why, story] of Object.entries(excused)) t.strictSame(withLate(story).found, {}, why)
+  for (const [why, story] of Object.entries(excused)) t.strictSame(withLeave(story).end('r').found, {}, why)
   const unexcused = {
-    'the cut has healed': withLate(healed()),
-    'the cut comes later': withLate(one()).fault('cut', 'node-3', 'begin'),
-    'a view lacks only a dead node': withLate(killed().view('x', 'node-1', 'node-2')),
-    'a lone node is not ready': withLate(
+    'the cut has healed': withLeave(healed()),
+    'the cut comes later': withLeave(one()).fault('cut', 'node-3', 'begin'),
+    'a view lacks only a dead node': withLeave(killed().view('x', 'node-1', 'node-2')),
+    'a lone node is not ready': withLeave(
       killed().add({ type: 'view', node: 'node-3', since: 0, view: 'y', members: [], ready: false }),
     ),
   }
-  for (const [why, story] of Object.entries(unexcused)) t.strictSame(story.found, { 'out of order': 1 }, why)
-  const lines = withLate(split()).lines.map((line) => (line.type === 'start' ? { ...line, hasMajority: true } : line))
-  t.strictSame(foundIn(checkHistory(lines)), { 'out of order': 1 }, 'a majority has one order even in a partition')
+  for (const [why, story] of Object.entries(unexcused)) t.strictSame(story.end('r').found, { 'false leave': 1 }, why)
   t.end()
 })
 
-test('a loss is excused only by the later death of the node that held the message', (t) => {
-  const apart = (): Story => one().view('x', 'node-1')
-  const alone = (story = apart()): Story => story.publish('m', { replicas: 1 })
-  for (const fault of ['kill', 'crash'] as const)
-    t.equal(alone().fault(fault, 'node-1', 'begin').end('r').found.lost, undefined)
-  t.equal(alone().fault('kill', 'node-2', 'begin').end('r').found.lost, 1)
-  t.equal(alone(apart().fault('kill', 'node-1', 'begin')).end('r').found.lost, 1)
+test('a missing duplicate flag is excused only by the death of all nodes', (t) => {
+  const retriedAfterKills = (killed: readonly (typeof nodes)[number][]) => {
+    const story = one().publish('m', { replicas: 1 }).view('x', 'node-1')
+    for (const phase of ['begin', 'end'] as const) for (const node of killed) story.fault('kill', node, phase)
+    return story.whole().publish('m', { try: 1 }).found
+  }
+  t.strictSame(retriedAfterKills(nodes), {})
+  t.strictSame(retriedAfterKills(['node-1']), { 'wrong outcome': 1 })
+  t.strictSame(split().publish('m').publish('m', { try: 1 }).found, { 'wrong outcome': 1 }, 'a partition is no excuse')
   t.end()
 })
 
@@ -129,7 +127,7 @@ test('a subscriber is owed nothing before a node has answered it', (t) => {
   t.end()
 })
 
-test('a stale read is reported only if a node has nothing long after a publish, without a partition', (t) => {
+test('a stale read is reported only if a node has nothing long after a publish, also in a partition', (t) => {
   const answered = (story: Story, afterMs: number, more: object = { isEnd: true }) =>
     story
       .publish('m')
@@ -140,7 +138,7 @@ test('a stale read is reported only if a node has nothing long after a publish, 
   t.strictSame(answered(one(), 20_000), { 'stale read': 1 })
   t.strictSame(answered(one(), 1000), {})
   t.strictSame(answered(one(), 20_000, {}), {})
-  t.strictSame(answered(split(), 20_000), {})
+  t.strictSame(answered(split(), 20_000), { 'stale read': 1 })
   t.end()
 })
 
