@@ -170,7 +170,7 @@ const overStateFile = ({ cluster }: Carried): void => {
   const saver = cluster.node('a')
   const restored = new LastValueCluster('x', { channelRetention })
   restored.net.kill(restored.node('x'))
-  const node = startFrom(restored, 'a', fileOf(saver))
+  const node = startFrom(restored, 'a', fileOf(saver), { quorum: 1 })
   awaitReady(restored)
   must(valuesOf(saver).length > 0, 'there are no last values')
   deepStrictEqual(valuesOf(node), valuesOf(saver))

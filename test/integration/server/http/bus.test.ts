@@ -8,7 +8,7 @@ import { until } from '../../../support/until.js'
 
 const shown = (message: string, more: Partial<DeliveredMessage> = {}): DeliveredMessage => {
   const [head = '', tail = ''] = Buffer.from(message).toString('latin1').split('ID')
-  return { channel: 'a', head, tail, id: 'id-1', late: false, ...more }
+  return { channel: 'a', head, tail, id: 'id-1', ...more }
 }
 
 const one: Delivery = { messages: [shown('{"message_id":ID,"n":1.0}')], cursor: 'c-1' }
@@ -57,7 +57,7 @@ test('a Tryton client is told of an empty result and of a gap in its own format'
   )
 })
 
-test('the response to a poll marks gaps and late messages', async (t) => {
+test('the response to a poll lists messages and marks gaps', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
   const ask = async (delivery: Delivery): Promise<string> => {
@@ -69,11 +69,11 @@ test('the response to a poll marks gaps and late messages', async (t) => {
   t.equal(await ask({ messages: [], cursor: 'c' }), '{"messages":[],"cursor":"c"}')
   t.equal(
     await ask({
-      messages: [shown('{"message_id":ID}'), shown('{"message_id":ID}', { id: 'i-2', late: true })],
+      messages: [shown('{"message_id":ID}'), shown('{"message_id":ID}', { id: 'i-2' })],
       cursor: 'c',
     }),
     '{"messages":[{"channel":"a","message":{"message_id":"id-1"}},' +
-      '{"channel":"a","message":{"message_id":"i-2"},"late":true}],"cursor":"c"}',
+      '{"channel":"a","message":{"message_id":"i-2"}}],"cursor":"c"}',
   )
   t.equal(
     await ask({ messages: [], cursor: 'c', gap: { reason: 'evicted', oldest: 'o' } }),
@@ -107,7 +107,6 @@ test('the response to a publish has its id and the number of replicas', async (t
   t.equal(reply.body, '{"message_id":"id-0","replicas":3}')
   t.match(server.node.publishes[0], {
     messages: [{ tenant: 'main', channel: 'a', dedupKey: { key: 'k' } }],
-    ack: 'all',
     minReplicas: 1,
   })
   server.node.outcome = () => ({ ok: true, ids: ['first'], replicas: 2, duplicates: [true] })

@@ -85,7 +85,7 @@ test('a large delivery waits while dictionaries fill the rest of the memory for 
   const { connections, pushRegistry } = server.node.http.server
   await measure(server, compressing)
   const [subscription] = [...pushRegistry.connections].flatMap(({ subscriptions }) => subscriptions)
-  const delivery = { messages: [{ channel: 'a', id: '', head: '', tail: text.repeat(100), late: false }], cursor: '' }
+  const delivery = { messages: [{ channel: 'a', id: '', head: '', tail: text.repeat(100) }], cursor: '' }
   connections.unsentCopyBytes = pushRegistry.options.maxOutboundTotalBytes - pushRegistry.compressor.bytes - 1
   t.equal(subscription && pushRegistry.postponeIfFull(subscription, delivery), false)
   connections.unsentCopyBytes++

@@ -8,7 +8,7 @@ import { TestServer } from '../../../support/test-server.js'
 
 const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
 const large: Delivery = {
-  messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }],
+  messages: [{ channel: 'a', head: '{"message_id":', tail, id: 'i' }],
   cursor: 'i',
 }
 const poll = '{"channels":["a"],"timeout":1}'

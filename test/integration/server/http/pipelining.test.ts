@@ -141,7 +141,7 @@ test('a response that closes the connection arrives whole, although more request
   const server = await TestServer.set(t)
   const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
   server.node.onStep = ({ type }) => {
-    const messages = [{ channel: 'a', head: '{"message_id":', tail, id: 'i', late: false }]
+    const messages = [{ channel: 'a', head: '{"message_id":', tail, id: 'i' }]
     if (type === 'subscribe') server.node.answer({ messages, cursor: 'i' })
   }
   const connection = await server.open()

@@ -122,7 +122,7 @@ test('close() finishes a publish that the node has accepted', async (t) => {
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
   const message = { tenant: 'main', channel: 'a', head: '', tail: '"n":1}' }
-  one.step({ type: 'publish', publisher, messages: [message], ack: 'all', minReplicas: 1 })
+  one.step({ type: 'publish', publisher, messages: [message], minReplicas: 1 })
   t.strictSame(outcomes, [], 'the others have not confirmed it yet')
   await one.close()
   t.match(outcomes, [{ type: 'published', outcome: { ok: true, replicas: 3 } }])

@@ -65,7 +65,7 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
     )
     return (message) => {
       const publisher = {}
-      const effects = engine.step({ type: 'publish', publisher, messages: [message], ack: 'all', minReplicas: 1 }, now)
+      const effects = engine.step({ type: 'publish', publisher, messages: [message], minReplicas: 1 }, now)
       if (effects.length > 0) throw new Error('it does not wait')
       return engine
     }
@@ -155,7 +155,7 @@ test('a node that joins keeps no position object for each message that it has co
     first.outcomes.clear()
   }
   const before = heapUsed()
-  const late = net.add('c', options)
+  const late = net.add('c', { ...options, founder: false })
   net.link(first, late)
   net.until(() => late.view === 'abc')
   const bytes = Math.round((heapUsed() - before) / messages)

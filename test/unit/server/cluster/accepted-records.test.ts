@@ -20,6 +20,8 @@ test('a frame holds the largest message after many short messages with the longe
   const part = { origin, since: 0, after: 0, to: 2600, time: 2600, lost: 0, floors: [], records }
   const page = {
     type: 'page',
+    history: origin,
+    committedIn: { ballot: 1, proposer: origin },
     retired: [],
     transfer: 1,
     number: 1,

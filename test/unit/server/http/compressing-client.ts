@@ -34,7 +34,6 @@ export const messageOf = (channel: string, n: number, text: string): DeliveredMe
   id: `1.${1000 + n}`,
   head: '',
   tail: `"text":"${text}"}`,
-  late: false,
 })
 
 export const deliveryOf = (...messages: DeliveredMessage[]): Delivery => ({ messages, cursor: 'c' })

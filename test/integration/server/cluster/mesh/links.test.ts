@@ -27,7 +27,7 @@ test('when one node dials, both are linked, and messages pass in both directions
   const { a, b } = await pairOf(t)
   b.links.setSeeds([a.address])
   await Promise.all([a.linkedTo(b), b.linkedTo(a)])
-  const leave: PeerMessage = { type: 'leave', promised: { ballot: 0, proposer: b.id } }
+  const leave: PeerMessage = { type: 'leave', accepted: { ballot: 0, proposer: b.id } }
   a.links.send([b.id, idOf(9)], heartbeat)
   b.links.send([a.id], leave)
   await Promise.all([a.waitFor('message', b.id), b.waitFor('message', a.id)])

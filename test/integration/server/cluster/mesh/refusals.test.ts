@@ -114,8 +114,8 @@ const refusalsAt = (node: TestPeer) => node.eventsOf('dialled').at(-1)?.refusals
 test('a protocol error is a refusal at both ends, also on the next link, until the other process ends', async (t) => {
   const { node, other } = await breakLink(t, { incompatibleMs: 600_000 })
   await Promise.all([node.waitFor('linked', other.id, 2), other.waitFor('linked', node.id, 2)])
-  t.match(refusalsAt(node), [{ address: other.address, reason: /expected a list.*versions/, incompatible: other.id }])
-  t.match(refusalsAt(other), [{ address: node.address, reason: /cannot read.*versions/, incompatible: node.id }])
+  t.match(refusalsAt(node), [{ address: other.address, reason: /expected a list.*versions/ }])
+  t.match(refusalsAt(other), [{ address: node.address, reason: /cannot read.*versions/ }])
   await other.links.close()
   await node.waitFor('refused', other.id)
   t.strictSame(refusalsAt(node), [])

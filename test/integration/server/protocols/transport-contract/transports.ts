@@ -11,7 +11,6 @@ export type Item =
       readonly channel: string
       readonly id: string
       readonly n: unknown
-      readonly late: boolean
     }
   | { readonly type: 'gap'; readonly reason: unknown; readonly oldest: unknown }
   | { readonly type: 'end' }
@@ -32,7 +31,7 @@ export interface From {
 /** One transport for reading. */
 export interface Transport {
   readonly name: string
-  /** Tryton's clients use message ids as cursors, and get no `late` marks. */
+  /** Tryton's clients use message ids as cursors. */
   readonly bare?: true
   read(from: From): Reading
 }
@@ -40,7 +39,6 @@ export interface Transport {
 interface DeliveredMessage {
   readonly channel: string
   readonly message: { readonly message_id: string; readonly n: unknown }
-  readonly late?: boolean
 }
 
 interface Page {
@@ -52,12 +50,11 @@ interface Page {
   readonly error?: { readonly code: string }
 }
 
-const itemOf = ({ channel, message, late = false }: DeliveredMessage): Item => ({
+const itemOf = ({ channel, message }: DeliveredMessage): Item => ({
   type: 'message',
   channel,
   id: message.message_id,
   n: message.n,
-  late,
 })
 
 const ask = async (node: NodeRuntime, action: string, body: object, signal: AbortSignal): Promise<unknown> => {

@@ -61,7 +61,7 @@ test('a notification is published byte for byte, with its id as the key', async 
   const [message] = node.publishes[0]?.messages ?? []
   t.match(message, { tenant: 'my site', channel: 'user:1', dedupKey: { key: 'm-1' } })
   t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
-  t.match(node.publishes[0], { ack: 'all', minReplicas: 1 })
+  t.match(node.publishes[0], { minReplicas: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })
 })
 

@@ -136,11 +136,10 @@ test('a field of the wrong type or outside its range is refused', (t) => {
     ['an id of the wrong length', [7, [1, 'short']]],
     ['an id with other characters', [7, [1, 'ABCDEFGH/12345']]],
     ['an id as bytes', [7, [1, Buffer.from(a)]]],
-    ['members out of order', [3, view, [b, a]]],
-    ['a member twice', [3, view, [a, a]]],
-    ['a holder missing', [6, view, [a], [[a, 1]], [], 1, true, []]],
+    ['members out of order', [3, view, [b, a], a]],
+    ['a member twice', [3, view, [a, a], a]],
     ['a flag as number', [5, view, [], 1, 1, []]],
-    ['too many members', [3, view, Array.from({ length: 4097 }, () => a)]],
+    ['too many members', [3, view, Array.from({ length: 4097 }, () => a), a]],
     [
       'a copy twice',
       [

@@ -28,10 +28,8 @@ const id = idOf(1)
 const record = { tenant: 'main', channel: 'a', head: '', tail: '}', seq: 1, time: 100 }
 
 test('lists that belong together must have the same length', (t) => {
-  const view = { ballot: 1, proposer: id }
   const lists = {
     state: { have: [[id, 1]], committed: [1] },
-    sync: { members: [id], views: [view], target: [[id, 1]], holders: [id], decided: [1], deciders: [id] },
     following: { committed: [[id, 1]], lost: [0] },
   }
   for (const [type, own] of Object.entries(lists)) {

@@ -39,8 +39,7 @@ const records = [
 const deadEnds = [{ id: b, seq: 2, after: have }]
 const retired = [{ id: b, seq: 2, after: have, lastTime: 7, time: 9 }]
 const memberHeartbeat = { member: a, counter: 9 }
-const closed = [{ origin: b, seq: 2, view }]
-const roster = { founder: a, view, nodes: [{ id: b, name: 'two', isNew: true }], hasLoss: true }
+const roster = { history: a, view, nodes: [{ id: b, name: 'two', isNew: true }], hasLoss: true }
 const rates = { published_per_second: 5, delivered_per_second: 6, catch_up: 'far' }
 const load = { subscribers: 2, polls: 1, capacity: 5, processes: 3, weight: 1 }
 const info = { version: '1.2.3', uptime_seconds: 9, ...load, ...rates, settings: { maxObserverLag: 7 }, removed: [b] }
@@ -55,10 +54,11 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         counter: 1,
         ready: true,
         leaving: false,
+        history: b,
+        hasQuorum: true,
         view,
         members: [a, b],
         receivesFrom: [b],
-        have,
         isLagging: false,
         lacksRooms: false,
         minimum: 2,
@@ -73,16 +73,16 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     ],
   },
   batch: { view, ackVector: [5, 2], first: 4, records },
-  propose: { id, members: [a, b] },
+  propose: { id, members: [a, b], history: b },
   nack: { id, ballot: 8 },
   state: {
     id,
     view,
-    hasLeftView: false,
+    committedIn: { ballot: 5, proposer: a },
+    highestSeq: 8,
     have,
     committed: [2],
     time: 101,
-    ready: true,
     expired: [[b, 1]],
     retired,
     horizon: 4,
@@ -90,18 +90,14 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     forgotten: [[b, 2]],
     accepted: view,
     roster,
-    closed,
   },
   sync: {
     id,
     members: [a, b],
-    target: have,
-    holders: [a],
-    decided: [2],
-    deciders: [b],
-    views: [view, id],
+    logs: [{ id: a, to: 3, holder: a, decided: 2, decider: b }],
+    committedIn: view,
+    starts: [[a, 8]],
     time: 101,
-    ready: true,
     forget: [[b, 1]],
     horizon: 4,
     lossHorizon: 3,
@@ -109,12 +105,13 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     ends: deadEnds,
     retired,
     roster,
-    closed,
   },
   synced: { id },
   install: { id },
-  fetch: { transfer: 2, acked: 0, purpose: 'sync', have, until: [[a, 6]] },
+  fetch: { transfer: 2, acked: 0, purpose: 'sync', view: id, have, until: [[a, 6]] },
   page: {
+    history: b,
+    committedIn: view,
     transfer: 2,
     number: 9,
     previous: 7,
@@ -140,7 +137,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
       },
     ],
   },
-  leave: { promised: id },
+  leave: { accepted: id },
   relay: { from: a, to: b, message: { type: 'install', id } },
   unfollow: {},
   following: {
@@ -154,7 +151,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     lossHorizon: 3,
     deadEnds,
     retired,
-    clocks: { clusterMs: 11, viewSinceMs: 5, latestMs: 12 },
+    clockMs: 11,
     members: [member],
     behindMs: 7,
   },
@@ -162,7 +159,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5, have: [] },
   committed: { memberHeartbeat, before: have, runs: [{ origin: a, first: 4, records }] },
   unfollowed: { ready: true },
-  forward: { ...forwardId, ageMs: 3, ack: 'local', minReplicas: 2, messages: [keyed], more: false },
+  forward: { ...forwardId, ageMs: 3, minReplicas: 2, messages: [keyed], more: false },
   forwarded: {
     ...forwardId,
     outcome: { ok: false, code: 'overloaded', reason: 'full', unknown: true, limit: 'memory' },
@@ -229,6 +226,8 @@ test('the floors of many channels keep the layout of a channel, with a tag in pl
     const part = { origin: a, since: 0, after: 0, to: 4, time: 1, lost: 0, floors: [floor], records: [] }
     return encode({
       type: 'page',
+      history: a,
+      committedIn: view,
       retired: [],
       transfer: 1,
       number: 1,

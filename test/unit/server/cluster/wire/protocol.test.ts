@@ -40,7 +40,7 @@ test('this build announces a valid range of protocols', (t) => {
 test('a node that its peers refuse is not ready, so that it founds no second cluster', (t) => {
   const net = new ScriptedNetwork()
   const refusals = [{ address: 'b:1', reason: 'it belongs to another cluster (--cluster)' }]
-  const node = net.add('a', { founder: false, bootstrapMs: 2000 })
+  const node = net.add('a', { founder: false, quorum: 1, bootstrapMs: 2000 })
   net.step(node, { type: 'dialled', refusals: [], isUndecided: true })
   net.pass(10_000)
   t.equal(node.state, 'joining', 'it does not know yet whether anything answers')
@@ -49,13 +49,20 @@ test('a node that its peers refuse is not ready, so that it founds no second clu
   t.equal(node.state, 'joining')
   t.strictSame(node.status.refusals, refusals)
   net.step(node, { type: 'dialled', refusals: [], isUndecided: false })
-  net.pass(200)
+  net.pass(1000)
   t.equal(node.state, 'ready')
   t.equal(node.status.refusals, undefined)
-  const [, other] = [node, net.add('c', { founder: false, bootstrapMs: 2000 })]
+  t.end()
+})
+
+test('a node that one peer refuses joins a cluster that admits it', (t) => {
+  const net = new ScriptedNetwork()
+  const refusals = [{ address: 'x:1', reason: 'it belongs to another cluster (--cluster)' }]
+  const members = net.start(['a', 'b'])
+  const other = net.add('c', { founder: false, bootstrapMs: 2000 })
   net.step(other, { type: 'dialled', refusals, isUndecided: false })
-  net.link(node, other)
-  net.until(() => other.state === 'ready' && node.view === 'ac')
+  for (const member of members) net.link(member, other)
+  net.until(() => other.state === 'ready' && members.every(({ view }) => view === 'abc'))
   t.pass('it becomes ready when it links with a ready node')
   t.end()
 })

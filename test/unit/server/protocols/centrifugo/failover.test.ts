@@ -18,7 +18,8 @@ const readPage = (
 
 test('a client recovers while a crash stalls commits', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  // The three nodes that stay up are a majority.
+  const [a, b, c] = net.start(['a', 'b', 'c', 'd', 'e']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   // b does not learn that c holds the message.
   net.lose = (from, to) => from === c && to === b
   a.publish(message('a', 'last'))

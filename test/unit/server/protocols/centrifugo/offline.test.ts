@@ -38,9 +38,12 @@ test('a client recovers after all nodes were replaced, unless a message that it 
   for (const name of ['c', 'd']) {
     const [oldest, other] = nodes as [ScriptedNode, ScriptedNode]
     const node = network.add(name, { ...options, founder: false })
-    network.link(node, other)
+    for (const member of nodes) network.link(node, member)
     network.until(() => node.engine.ready)
+    for (const type of ['drain', 'leave'] as const) network.step(oldest, { type })
+    network.until(() => oldest.engine.hasLeft)
     network.kill(oldest)
+    network.until(() => node.view === other.name + name)
     nodes = [other, node]
   }
   const node = nodes[1] as ScriptedNode

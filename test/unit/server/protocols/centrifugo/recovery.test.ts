@@ -1,22 +1,10 @@
 // How the messages that a client of Centrifugo's protocol has missed are searched for.
 import { test } from 'tap'
-import { formatCursor } from '../../../../../src/core/log/cursor.js'
-import { readBacklog, recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
-
-test('a client does not recover while a gap is postponed', (t) => {
-  const limits = { maxRecoveryMessages: 10, maxRecoveryBytes: 1000 }
-  for (const mark of [0, 2] as const) {
-    const cursor = formatCursor({ time: 1, origins: ['0'.repeat(14) as never], seqs: [1], marks: [mark] })
-    const reads = readBacklog(cursor, limits)
-    reads.next()
-    t.equal(reads.next({ messages: [], cursor }).value === undefined, mark === 2)
-  }
-  t.end()
-})
+import { recover } from '../../../../../src/server/protocols/centrifugo/recovery.js'
 
 test('a search is bounded on a channel that grows faster than it is read, and waits for the barrier last', (t) => {
   const reads = recover({ epoch: '', offset: 1 }, { maxRecoveryMessages: 100, maxRecoveryBytes: 1000 })
-  const message = { channel: 'a', id: 'id', head: '', tail: '}', late: false }
+  const message = { channel: 'a', id: 'id', head: '', tail: '}' }
   const starts: unknown[] = []
   let count = 0
   for (let step = reads.next(); !step.done; step = reads.next({ messages: [message], cursor: 'next', more: true })) {

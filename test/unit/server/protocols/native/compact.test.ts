@@ -18,17 +18,11 @@ const messageOf = (channel: string, id: string): DeliveredMessage => ({
   id,
   head: '',
   tail: '"n":"$& 1 2 "}',
-  late: false,
 })
 
 const randomDelivery = (prng: Prng): Delivery => {
   const part = (): string => (prng.chance(0.1) ? prng.pick(['', 'a', '~abc']) : prng.pick(['abc', 'abd', 'xbc']))
-  const oddities = [
-    { late: true },
-    { channels: ['a', 'b'] },
-    { attributes: ',"sender":"x"' },
-    { head: '{"message_id":', tail: '}' },
-  ]
+  const oddities = [{ channels: ['a', 'b'] }, { attributes: ',"sender":"x"' }, { head: '{"message_id":', tail: '}' }]
   const messages = Array.from({ length: prng.integer(0, 3) }, () => ({
     ...messageOf(prng.pick(['a', 'a', 'a', 'b', '"é $1\\']), `1.${part()}.${part()}`),
     ...(prng.chance(0.2) && prng.pick(oddities)),

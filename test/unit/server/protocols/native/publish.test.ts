@@ -25,7 +25,7 @@ const parsed = (body: string, key?: string): NewMessage => {
 }
 
 const filled = (accepted: NewMessage, id: string): string =>
-  Buffer.from(messageText({ ...detachBlock(accepted), id, late: false }), 'latin1').toString()
+  Buffer.from(messageText({ ...detachBlock(accepted), id }), 'latin1').toString()
 
 const refused = (action: Route['handle'], body: string, headers?: IncomingHttpHeaders): string => {
   try {
@@ -115,14 +115,14 @@ test('the digest depends only on the body and the channel', (t) => {
   t.end()
 })
 
-test('ack and min_replicas are parsed for a single message and for a batch', (t) => {
+test('min_replicas is parsed, and ack has no effect, for a single message and for a batch', (t) => {
   const plain = read(one('{}'))
-  t.match(plain, { ack: 'all', minReplicas: 1 })
-  t.match(read(one('{}', ',"ack":"local","min_replicas":1,"unknown":[{}]')), { ack: 'local', minReplicas: 1 })
-  t.match(read(one('{}', ',"min_replicas":2')), { ack: 'all', minReplicas: 2 })
-  t.throws(() => read(one('{}', ',"ack":"local","min_replicas":2')), { code: 'bad_request' })
+  t.match(plain, { minReplicas: 1 })
+  t.match(read(one('{}', ',"ack":"local","min_replicas":1,"unknown":[{}]')), { minReplicas: 1 })
+  t.match(read(one('{}', ',"min_replicas":2')), { minReplicas: 2 })
+  t.match(read(one('{}', ',"ack":"local","min_replicas":2')), { minReplicas: 2 })
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_replicas":2}`)
-  t.match(many, { ack: 'all', minReplicas: 2 })
+  t.match(many, { minReplicas: 2 })
   t.strictSame(
     many.messages.map((each) => each.dedupKey?.key),
     ['k1', undefined],
