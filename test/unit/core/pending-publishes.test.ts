@@ -46,11 +46,11 @@ test('a key that two members accept together for different messages is refused a
 
 test('a publish fails with an unknown outcome if the view shrinks below its number of replicas', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-  const publisher = a.publish(message('a', 1), { minReplicas: 2 })
+  const [a, b] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode]
+  const publisher = a.publish(message('a', 1), { minReplicas: 3 })
   net.kill(b)
   net.until(() => a.outcomes.has(publisher))
-  t.match(a.outcomes.get(publisher), { code: 'too_few_replicas', reason: /held by 1 node, not 2/, unknown: true })
+  t.match(a.outcomes.get(publisher), { code: 'too_few_replicas', reason: /held by 2 nodes, not 3/, unknown: true })
   t.end()
 })
 
@@ -63,11 +63,12 @@ test('forwarded requests that overtake their predecessors are charged to their p
   t.end()
 })
 
-test('a subscriber can continue from the id of a local acknowledgement', (t) => {
+test('a subscriber can continue from the id that a publisher was told', (t) => {
   const net = new ScriptedNetwork()
   const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-  const outcome = a.outcomes.get(a.publish([message('a', 1), message('a', 2)], { ack: 'local' }))
+  const publisher = a.publish([message('a', 1), message('a', 2)])
   net.pass(50)
+  const outcome = a.outcomes.get(publisher)
   const [first = ''] = outcome?.ok ? outcome.ids : []
   t.match(b.deliveries.get(b.poll({ cursor: first }, ['a']))?.messages, { length: 1, 0: { tail: '"text":2}' } })
   t.end()

@@ -161,7 +161,7 @@ test('gossip leaves out nodes that are replaced, removed or have long been silen
   t.end()
 })
 
-test('only a node that may be running outside the view can have served other clients', (t) => {
+test('a node outside the view may be running, unless it has restarted, left, refused or timed out', (t) => {
   const { detector, learn, refuseTwice } = start()
   const view = [0, 2].map(nodeId)
   for (const n of [1, 2]) learn(n, [], { name: 'restarted' })
@@ -172,11 +172,6 @@ test('only a node that may be running outside the view can have served other cli
   learn(5, [], { ready: false })
   t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs - 1), true)
   t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs), false)
-  learn(6)
-  detector.recordOtherViews(view, 0)
-  t.equal(detector.servedOtherViews(nodeId(6), 0), false)
-  t.equal(detector.servedOtherViews(nodeId(1), 0), true)
-  t.equal(detector.servedOtherViews(nodeId(1), 1), false)
   t.end()
 })
 

@@ -82,7 +82,7 @@ test('an observer is listed whatever its URL, and a worker never', (t) => {
 })
 
 const follower = nodeId(1)
-const follow: Fetch = { type: 'fetch', transfer: 1, acked: 0, purpose: 'follow', have: [], until: [] }
+const follow: Fetch = { type: 'fetch', transfer: 1, acked: 0, purpose: 'follow', view: undefined, have: [], until: [] }
 
 /** Starts a node with one follower, which the test plays. */
 const startFollowed = (options: Partial<CoreOptions> = {}) => {

@@ -14,6 +14,8 @@ import { message, nodeId, SingleNode, wallMs } from '../../../support/single-nod
 const [peer, origin] = [nodeId(1), nodeId(2)]
 const { retransmitMs, proposeMs } = coreDefaults
 
+const header = { type: 'page', history: peer, committedIn: { ballot: 1, proposer: peer }, retired: [] } as const
+
 const positionAt = (seq: number) => ({ time: wallMs * ticksPerMs + seq, origins: [origin], seqs: [seq] })
 
 /** The committed records above `after` and up to `to`. Each has its sequence number as its text. */
@@ -61,7 +63,7 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
       remaining: 0,
       isComplete: false,
     }
-    return receiver.onPage(peer, { type: 'page', retired: [], ...next, parts, ...more }, isCommitting)
+    return receiver.onPage(peer, { ...header, ...next, parts, ...more }, isCommitting)
   }
   const texts = (): unknown[] => node.poll('earliest', ['a'], { waitMs: 0 }).texts
   /** Returns the lowest sequence number from which a subscriber of this channel continues without a gap. */
@@ -179,7 +181,7 @@ test('a complete transfer gives a gap only on the channels that have floors', (t
   staging.commit()
   staging.finish()
   t.strictSame(['b', 'c'].map(completeFrom), [2, 0])
-  t.strictSame(staging.ids, [])
+  t.equal(lostUpTo(), 0)
   t.end()
 })
 
@@ -223,7 +225,7 @@ test('transfers from two nodes that take turns give a gap only if one of them en
   ] as const) {
     const { staging, completeFrom } = start()
     const add = (transfer: number, more: Partial<PagePart>, isComplete: boolean): boolean => {
-      const page = { type: 'page', retired: [], transfer, number: 1, previous: 0, remaining: 0, isComplete } as const
+      const page = { ...header, transfer, number: 1, previous: 0, remaining: 0, isComplete } as const
       return staging.add({ ...page, parts: [part(0, 4, more)] }, nodeId(transfer), false)
     }
     for (const transfer of [1, 2, 1]) add(transfer, { lost: 2 }, false)
@@ -286,14 +288,8 @@ test('dropped records take their floors with them, except for the records before
     take([part(0, 2)])
     staging.commit()
     take([part(2, 5, { lost, ...floorAt(floor) })])
-    t.equal(
-      staging.dropIf(origin, (senders) => !senders.includes(peer)),
-      false,
-    )
-    t.equal(
-      staging.dropIf(origin, (senders) => senders.includes(peer)),
-      true,
-    )
+    t.equal(staging.dropUnlessCommittedUpTo(origin, 5), false)
+    t.equal(staging.dropUnlessCommittedUpTo(origin, 4), true)
     t.equal(staging.endOf(origin), 2)
     take([part(2, 5)])
     staging.commit()
@@ -308,7 +304,7 @@ test('uncommitted records take over what another node has decided: their ids, du
   const { records } = part(0, 3)
   take([part(0, 3, { records: records.map(({ position, ...undecided }) => undecided) })])
   t.equal(
-    staging.dropIf(origin, (_, undecided) => undecided !== 1),
+    staging.dropUnlessCommittedUpTo(origin, 0),
     false,
   )
   staging.move([[origin, 3]])
@@ -327,7 +323,7 @@ test('a node that empties its log keeps nothing staged', (t) => {
   take([part(2, 4, floorAt(1))])
   log.clear()
   t.strictSame(texts(), [])
-  t.strictSame(staging.ids, [])
+  t.equal(new Map(staging.logEnds()).has(origin), false)
   t.equal(node.gauge('staged_bytes'), 0)
   t.equal(receiver.transfers.size, 0)
   t.end()
@@ -367,9 +363,18 @@ test('records that are committed as they arrive do not count as staged', (t) => 
   t.strictSame(texts(), [1, 2, 3, 4])
   t.equal(node.gauge('staged_bytes'), 0)
   t.equal(
-    staging.dropIf(origin, () => true),
+    staging.dropUnlessCommittedUpTo(origin, 0),
     false,
   )
+  t.end()
+})
+
+test('staged records are dropped if their sender had not committed one that is decided', (t) => {
+  const { staging, take } = start()
+  for (const each of [part(0, 2), undecided(2, 4)]) take([each])
+  t.equal(staging.dropUnlessCommittedUpTo(origin, 2), false)
+  t.equal(staging.dropUnlessCommittedUpTo(origin, 3), true)
+  t.equal(staging.endOf(origin), 0)
   t.end()
 })
 
@@ -381,7 +386,7 @@ test('a copy is committed to its end, even if its last records have been evicted
   t.end()
 })
 
-test('moved records no longer count as staged, and their sender does not decide on later ones', (t) => {
+test('moved records do not count as staged', (t) => {
   const { node, staging, orderedLog, take } = start()
   take([part(0, 4)])
   const bytes = node.gauge('staged_bytes')
@@ -390,20 +395,6 @@ test('moved records no longer count as staged, and their sender does not decide 
   staging.move([[origin, 1]])
   staging.move([[origin, 9]])
   t.equal(orderedLog.received(origin), 4)
-  const page = {
-    type: 'page',
-    retired: [],
-    transfer: 9,
-    number: 1,
-    previous: 0,
-    remaining: 0,
-    isComplete: false,
-  } as const
-  staging.add({ ...page, parts: [part(4, 5)] }, nodeId(3), false)
-  t.equal(
-    staging.dropIf(origin, (senders) => senders.includes(peer)),
-    false,
-  )
   t.end()
 })
 
@@ -413,7 +404,7 @@ test('staged records that the log has passed or no longer reaches are not counte
   staging.move([[origin, 2]])
   take([part(2, 3)])
   t.equal(staging.endOf(origin, 5), 5)
-  orderedLog.add(origin).truncate()
+  orderedLog.add(origin).truncate(0)
   t.equal(staging.endOf(origin), 0)
   staging.move([[origin, 3]])
   t.equal(orderedLog.received(origin), 0)
@@ -466,7 +457,11 @@ test('a copy that is dropped before it has brought anything leaves no trace, and
   staging.finish()
   t.strictSame(['b', 'c'].map(completeFrom), [0, 0])
   staging.drop()
-  t.strictSame(staging.ids, [])
+  t.equal(staging.endOf(origin), 2)
+  take([part(2, 5, { since: 2 })])
+  staging.commit()
+  staging.finish()
+  t.strictSame(['b', 'c'].map(completeFrom), [0, 0])
   t.end()
 })
 

@@ -10,7 +10,7 @@ import { compare } from '../../../support/compare.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
-const request: Fetch = { type: 'fetch', transfer: 5, acked: 0, purpose: 'join', have: [], until: [] }
+const request: Fetch = { type: 'fetch', transfer: 5, acked: 0, purpose: 'join', view: undefined, have: [], until: [] }
 
 const start = (options: Partial<CoreOptions> = {}) => {
   const node = new SingleNode(options)

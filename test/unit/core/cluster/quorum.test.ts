@@ -16,8 +16,7 @@ const viewOf = (ballot: number) => ({ ballot, proposer: nodeId(0) })
 
 const voter = (letter: string, listed = '', ballot = listed === '' ? 0 : 1, more: Partial<Roster> = {}): Voter => {
   const nodes = (listed.match(/\w\*?/g) ?? []).map(nodeOf)
-  const founder = nodeOf(listed || letter).id
-  const roster = { founder, view: viewOf(ballot), nodes, hasLoss: false, ...more }
+  const roster = { history: nodeId(0), view: viewOf(ballot), nodes, hasLoss: false, ...more }
   return { ...nodeOf(letter), view: viewOf(ballot), roster, minimum: 2 }
 }
 
@@ -29,9 +28,9 @@ const needing = (minimum: number, voters: Voters): Voters => [
 const among = (letters: string) => (id: NodeId) => [...letters].some((letter) => nodeOf(letter).id === id)
 
 const assess = (voters: Voters, departed = '', isHandedOver = false): string => {
-  const { awaited, roster } = assessQuorum(voters, { isHandedOver, hasDeparted: among(departed) })
+  const { awaited, hasLoss } = assessQuorum(voters, { isHandedOver, hasDeparted: among(departed) })
   if (awaited.length > 0) return `waits for ${awaited.map(({ name }) => name)}`
-  return roster.hasLoss ? 'gap' : 'safe'
+  return hasLoss ? 'gap' : 'safe'
 }
 
 test('only nodes that remember the roster, or were admitted by it, have a vote', (t) => {
@@ -39,7 +38,6 @@ test('only nodes that remember the roster, or were admitted by it, have a vote',
   t.equal(assess([voter('a', 'abc'), voter('b', 'abc')]), 'safe')
   t.equal(assess([voter('b'), voter('a', 'abc')]), 'safe')
   t.equal(assess([voter('a', 'abc'), voter('B')]), 'waits for c')
-  t.equal(assess([voter('a', 'abc'), voter('b', 'bc')]), 'waits for c')
   t.equal(assess([voter('a', 'abc'), voter('B'), voter('C')]), 'gap')
   t.end()
 })
@@ -79,21 +77,33 @@ test('a view that may not have been installed needs a majority with and without 
 })
 
 test('the roster of a node that has missed a view brings no former member back', (t) => {
-  const { roster } = assessQuorum([voter('c', 'abcx'), voter('a', 'abc', 2)], {
+  const { nodes } = assessQuorum([voter('c', 'abcx'), voter('a', 'abc', 2)], {
     isHandedOver: false,
     hasDeparted: () => false,
   })
-  t.strictSame(roster.nodes.map(({ name }) => name).sort(), ['a', 'b', 'c'])
+  t.strictSame(nodes.map(({ name }) => name).sort(), ['a', 'b', 'c'])
   t.end()
 })
 
-test('a gap is due if a voter has served in another cluster, or has accepted a view with a loss', (t) => {
+test('a gap is due if a voter has discarded a history, or has accepted a view with a loss', (t) => {
   const withThird = (third: Voter): string => assess([voter('a', 'ab'), voter('b', 'ab'), third])
-  t.equal(withThird(voter('c', 'cd')), 'gap')
-  t.equal(withThird(voter('c', 'cdefg')), 'gap', 'the absent nodes of that cluster are not awaited')
-  t.equal(withThird(voter('c', 'cd', 0)), 'safe')
+  t.equal(withThird(voter('c', '', 0, { hasLoss: true })), 'gap')
+  t.equal(withThird(voter('c')), 'safe')
   t.equal(withThird(voter('c', '', 1)), 'safe')
   t.equal(withThird(voter('c', 'ab', 1, { hasLoss: true })), 'gap')
+  t.end()
+})
+
+test('a member that has discarded its records has no vote', (t) => {
+  t.equal(assess([voter('a', 'abc'), voter('b', '', 0, { hasLoss: true })]), 'waits for c')
+  t.end()
+})
+
+test('a view begins a new history only if it may lack acknowledged messages', (t) => {
+  const isFork = (voters: Voters): boolean =>
+    assessQuorum(voters, { isHandedOver: false, hasDeparted: () => false }).isFork
+  t.equal(isFork([voter('a', 'abc'), voter('B'), voter('C')]), true)
+  t.equal(isFork([voter('a', 'abc'), voter('b', 'abc'), voter('C', '', 0, { hasLoss: true })]), false)
   t.end()
 })
 

@@ -1,7 +1,7 @@
 // A message store without a cluster, for tests that choose the origin and the Lamport time of each record.
 
 import { MessageStore } from '../../../../src/core/delivery/message-store.js'
-import { UnknownOrigins } from '../../../../src/core/delivery/read-position.js'
+import type { CursorContext } from '../../../../src/core/delivery/read-position.js'
 import { joinMessages } from '../../../../src/core/log/block.js'
 import type { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
@@ -26,20 +26,17 @@ export class BareStore {
 
   constructor(given: Partial<CoreOptions> = {}) {
     const options = { ...coreDefaults, ...given }
-    const unknownOrigins = new UnknownOrigins({
+    const cursors: CursorContext = {
       originStatus: (id, seq) => {
         const end = this.forgotten.get(id) ?? -1
         if (seq > end) return 'beyond'
         return seq < end ? 'missed' : 'known'
       },
-      viewSince: () => Number.POSITIVE_INFINITY,
-      latestMs: () => 0,
-      graceMs: 0,
-      maxOrigins: options.maxCursorOrigins,
-    })
+      isCurrent: () => true,
+    }
     const { results } = this
     const usage = new Usage(options)
-    this.store = new MessageStore({ options, results, usage, unknownOrigins, ageMs: () => this.ageMs })
+    this.store = new MessageStore({ options, results, usage, cursors, ageMs: () => this.ageMs })
     this.log = this.store.orderedLog
     this.log.add(nodeId(1))
   }

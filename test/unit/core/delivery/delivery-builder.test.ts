@@ -15,7 +15,8 @@ const cursorAt = (time: number, seqs: Record<number, number>): { cursor: string 
 test('a subscriber that waits ahead of this node gets no gap for what it has passed while waiting', (t) => {
   const bare = new BareStore()
   const [{ origin }] = bare.commit([message('other', 0)], 1, 10)
-  const answers = bare.wait(cursorAt(10, { 1: 1, 9: 5 }), ['a'])
+  const answers = bare.wait(cursorAt(12, { 1: 1, 9: 1 }), ['a'])
+  bare.commit([message('other', 0)], 9, 12)
   bare.commit([message('other', 0)], 1, 20)
   bare.store.skip(origin, [], 2)
   bare.store.raiseHorizon(15, bare.log.position())

@@ -7,7 +7,6 @@ import {
   formatPosition,
   idBefore,
   identifyMessage,
-  type OriginMark,
   parseCursor,
   withReported,
 } from '../../../../src/core/log/cursor.js'
@@ -18,12 +17,10 @@ import { entry, nodeId } from '../../../support/single-node.js'
 
 const maxOrigins = 64
 
-const marks = fc.constantFrom<OriginMark>(0, 1, 2)
-
 const cursors: fc.Arbitrary<Cursor> = fc
   .record({
     time: fc.maxSafeNat(),
-    parts: fc.uniqueArray(fc.tuple(fc.nat(10_000), fc.maxSafeNat(), marks), {
+    parts: fc.uniqueArray(fc.tuple(fc.nat(10_000), fc.maxSafeNat()), {
       maxLength: 40,
       selector: ([number]) => number,
     }),
@@ -34,7 +31,6 @@ const cursors: fc.Arbitrary<Cursor> = fc
       time,
       origins: sorted.map(([number]) => nodeId(number)),
       seqs: sorted.map(([, seq]) => seq),
-      marks: sorted.map(([, , mark]) => mark),
     }
   })
 
@@ -52,7 +48,7 @@ test('the text of a position does not depend on positions written before', async
       const { origins } = cursor
       for (const add of [0, 1, more]) {
         const position = { time: cursor.time + add, origins, seqs: cursor.seqs.map((seq) => Math.max(1, seq - add)) }
-        t.equal(formatPosition(position), formatCursor({ ...position, marks: [] }))
+        t.equal(formatPosition(position), formatCursor(position))
       }
     }),
   )
@@ -61,9 +57,9 @@ test('the text of a position does not depend on positions written before', async
 test('a parsed cursor shares the list of known origins only if it has exactly those origins', async (t) => {
   const known = [nodeId(1), nodeId(2), nodeId(3)]
   await fc.assert(
-    fc.property(fc.subarray(known), fc.nat(3), marks, (origins, more, mark) => {
+    fc.property(fc.subarray(known), fc.nat(3), (origins, more) => {
       const all = more > 0 ? [...origins, nodeId(3 + more)] : origins
-      const cursor = { time: 1, origins: all, seqs: all.map((_, i) => i + 1), marks: all.map(() => mark) }
+      const cursor = { time: 1, origins: all, seqs: all.map((_, i) => i + 1) }
       const parsed = parseCursor(formatCursor(cursor), maxOrigins, known)
       t.strictSame(parsed, cursor)
       t.equal(parsed?.origins === known, more === 0 && origins.length === known.length)
@@ -72,7 +68,7 @@ test('a parsed cursor shares the list of known origins only if it has exactly th
 })
 
 test('a cursor that lost or changed a character is refused, at whatever place', (t) => {
-  const cursor: Cursor = { time: 123456789, origins: [nodeId(1), nodeId(2)], seqs: [70, 4096], marks: [2, 0] }
+  const cursor: Cursor = { time: 123456789, origins: [nodeId(1), nodeId(2)], seqs: [70, 4096] }
   const text = formatCursor(cursor)
   t.strictSame(parseCursor(text, maxOrigins), cursor)
   for (let i = 0; i < text.length; i++) {
@@ -100,7 +96,7 @@ test('any text that parses as a cursor is formatted back to the same text', asyn
 test('cursors with too many origins, or too long, or out of order, are refused', (t) => {
   const of = (count: number, order: (a: number, b: number) => number = (a, b) => a - b): string => {
     const numbers = Array.from({ length: count }, (_, i) => i).sort(order)
-    return formatCursor({ time: 5, origins: numbers.map(nodeId), seqs: numbers.map(() => 1), marks: [] })
+    return formatCursor({ time: 5, origins: numbers.map(nodeId), seqs: numbers.map(() => 1) })
   }
   t.ok(parseCursor(of(maxOrigins), maxOrigins))
   t.equal(parseCursor(of(maxOrigins + 1), maxOrigins), undefined)
@@ -112,13 +108,13 @@ test('cursors with too many origins, or too long, or out of order, are refused',
     ),
     undefined,
   )
-  const twice = formatCursor({ time: 5, origins: [nodeId(1), nodeId(1)], seqs: [1, 1], marks: [] })
+  const twice = formatCursor({ time: 5, origins: [nodeId(1), nodeId(1)], seqs: [1, 1] })
   t.equal(parseCursor(twice, maxOrigins), undefined)
   t.end()
 })
 
 test('the numbers in a cursor have one canonical encoding', (t) => {
-  const base64 = (time: number) => formatCursor({ time, origins: [], seqs: [], marks: [] }).split('.')[1] ?? ''
+  const base64 = (time: number) => formatCursor({ time, origins: [], seqs: [] }).split('.')[1] ?? ''
   t.equal(base64(2 ** 24), '0----')
   t.equal(base64(0), '-')
   t.equal(base64(63), 'z')
@@ -133,10 +129,18 @@ const seal = (text: string): string => {
   return `${text}.${[18, 12, 6, 0].map((shift) => alphabet[((hash ^ (hash >>> 24)) >> shift) & 63]).join('')}`
 }
 
+test('the marks that version 1.0.0 puts before an origin are ignored', (t) => {
+  const origins = [nodeId(1), nodeId(2)]
+  const parse = (marks: string) => parseCursor(seal(`1.4.${marks}${origins[0]}0.~${origins[1]}1`), maxOrigins)
+  for (const marks of ['', '~', '~~']) t.strictSame(parse(marks), { time: 5, origins, seqs: [1, 2] })
+  t.equal(parse('~~~'), undefined)
+  t.end()
+})
+
 test('a malformed cursor is refused although its checksum is correct', (t) => {
   const id = nodeId(1)
   const valid = seal(`1.4.${id}0`)
-  t.strictSame(parseCursor(valid, maxOrigins), { time: 5, origins: [id], seqs: [1], marks: [0] })
+  t.strictSame(parseCursor(valid, maxOrigins), { time: 5, origins: [id], seqs: [1] })
   const malformed = {
     'no time': seal(`1..${id}0`),
     'nothing but a checksum': seal('1'),
@@ -156,7 +160,7 @@ test('a malformed cursor is refused although its checksum is correct', (t) => {
 })
 
 test('the optional parts of a cursor are present after parsing only if they were written', (t) => {
-  const cursor: Cursor = { time: 5, origins: [nodeId(1)], seqs: [1], marks: [0] }
+  const cursor: Cursor = { time: 5, origins: [nodeId(1)], seqs: [1] }
   const reported = { ...cursor, seqs: [9] }
   const lastOrigin = nodeId(2)
   const all: Partial<Cursor>[] = [{}, { lastOrigin }, { floorsHash: 7 }, { lastOrigin, floorsHash: 7 }]
@@ -174,7 +178,7 @@ test('an id names only origins that have records, and exists only after the comm
   const third = entry(origin, 3, 1)
   t.strictSame([formatId(third), idBefore(third, 1)], ['', ''])
   log.commit([third])
-  t.equal(formatId(third), formatCursor({ time: 1, origins: [origin.id], seqs: [3], marks: [] }))
+  t.equal(formatId(third), formatCursor({ time: 1, origins: [origin.id], seqs: [3] }))
   t.equal(idBefore(third, 2), formatPosition({ time: 0, origins: [origin.id], seqs: [1] }), 'no time is negative')
   t.end()
 })

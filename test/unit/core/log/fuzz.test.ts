@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { type Cursor, formatCursor, type OriginMark, parseCursor } from '../../../../src/core/log/cursor.js'
+import { type Cursor, formatCursor, parseCursor } from '../../../../src/core/log/cursor.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
@@ -43,7 +43,7 @@ const twin = (text: string): Cursor | undefined => {
   const isSorted = origins.every((origin, i) => i === 0 || (origins[i - 1] ?? '') < origin)
   const at = numberIn(time)
   if (at === undefined || seqs.includes(-1) || !isSorted || parts.length > maxOrigins) return undefined
-  return { time: at, origins, seqs, marks: known.map((match) => (match?.[1]?.length ?? 0) as OriginMark) }
+  return { time: at, origins, seqs }
 }
 
 const wide = (prng: Prng): number =>
@@ -51,12 +51,18 @@ const wide = (prng: Prng): number =>
 
 const anyId = (prng: Prng): NodeId => Array.from({ length: 14 }, () => prng.pick([...alphabet])).join('') as NodeId
 
-const anyMark = (prng: Prng): OriginMark => prng.pick([0, 0, 0, 1, 2])
+/** Formats a cursor as version 1.0.0 does, which puts up to two `~` before an origin. */
+const formatMarked = (cursor: Cursor, prng: Prng): string => {
+  const [version, time, ...parts] = formatCursor(cursor).split('.').slice(0, -1)
+  return sealed([version, time, ...parts.map((part) => prng.pick(['', '', '', '~', '~~']) + part)].join('.'))
+}
+
+const withoutMarks = (text: string): string => sealed(text.slice(0, text.lastIndexOf('.')).replaceAll('~', ''))
 
 const anyCursor = (prng: Prng): Cursor => {
   const count = prng.chance(0.1) ? prng.below(70) : prng.below(6)
   const origins = [...new Set(Array.from({ length: count }, () => anyId(prng)))].sort()
-  return { time: wide(prng), origins, seqs: origins.map(() => wide(prng)), marks: origins.map(() => anyMark(prng)) }
+  return { time: wide(prng), origins, seqs: origins.map(() => wide(prng)) }
 }
 
 const words = [
@@ -96,7 +102,7 @@ test('every text is read as a cursor or refused, like the reference does', async
   let [taken, refused] = [0, 0]
   await fuzz(t, { short: 200, long: 40_000 }, (prng) => {
     const cursor = anyCursor(prng)
-    const text = formatCursor(cursor)
+    const text = formatMarked(cursor, prng)
     const said = text.length <= maxLength && cursor.origins.length <= maxOrigins ? cursor : undefined
     must(JSON.stringify(parseCursor(text, maxOrigins)) === JSON.stringify(said), 'not what went in', text, said)
     const other = forged(text, prng)
@@ -104,7 +110,7 @@ test('every text is read as a cursor or refused, like the reference does', async
     must(JSON.stringify(read) === JSON.stringify(expected), 'not as the twin says', other, read, expected)
     const known = parseCursor(other, maxOrigins, cursor.origins)
     must(JSON.stringify(known) === JSON.stringify(read), 'not the same where its origins are known', other, known, read)
-    if (read) must(formatCursor(read) === other, 'written otherwise than read', other, formatCursor(read))
+    if (read) must(formatCursor(read) === withoutMarks(other), 'written otherwise than read', other, formatCursor(read))
     if (read && other !== text) taken++
     else if (!read) refused++
   })
@@ -131,7 +137,7 @@ const cursorFor = (node: SingleNode, prng: Prng): string => {
   const origins = [...cursor.origins.slice(0, prng.below(4)), id].sort()
   const seqs = origins.map((origin) => (origin === id ? near : wide(prng)))
   const own = node.poll('now', ['a'], { waitMs: 0 }).cursor
-  return prng.chance(0.2) ? own : formatCursor({ ...cursor, origins, seqs, marks: origins.map(() => anyMark(prng)) })
+  return prng.chance(0.2) ? own : formatMarked({ ...cursor, origins, seqs }, prng)
 }
 
 /** All messages that a subscriber gets from this cursor on. */

@@ -1,6 +1,5 @@
 import { test } from 'tap'
 import { LamportOrderedLog } from '../../../../src/core/log/lamport-ordered-log.js'
-import { missing } from '../../../../src/shared/missing.js'
 import { entry, nodeId } from '../../../support/single-node.js'
 
 test('a record that waits for its commit is not counted as seen', (t) => {
@@ -44,32 +43,17 @@ test('the horizon, the time and the committed numbers never go back', (t) => {
   t.end()
 })
 
-test('a record is late if its time is earlier, or if it is equal and its origin sorts first', (t) => {
+test('a record is out of order if its time is earlier, or if it is equal and its origin sorts first', (t) => {
   const orderedLog = new LamportOrderedLog()
   const recordOf = (number: number, time: number) => entry(orderedLog.add(nodeId(number)), 1, time)
   orderedLog.commit([recordOf(2, 100)])
-  const late = recordOf(4, 99)
+  const early = recordOf(4, 99)
   t.strictSame(
-    [recordOf(1, 100), late, recordOf(3, 100)].map((each) => orderedLog.isInOrder(each)),
+    [recordOf(1, 100), early, recordOf(3, 100)].map((each) => orderedLog.isInOrder(each)),
     [false, false, true],
   )
-  orderedLog.commit([late])
-  t.strictSame([orderedLog.lastTime, late.position?.time], [100, 100], 'a late record does not set the time back')
-  t.end()
-})
-
-test('the position of a late record covers the committed records that sort before it', (t) => {
-  const orderedLog = new LamportOrderedLog()
-  for (const [number, committed] of [3, 0, 3, 1].entries()) {
-    const origin = orderedLog.add(nodeId(number))
-    for (const seq of [1, 2, 3]) entry(origin, seq, 98 + seq)
-    orderedLog.advanceTo(origin, committed)
-  }
-  const cutAt = (number: number, seq: number) =>
-    orderedLog.positionOfLate(orderedLog.add(nodeId(number)).at(seq) ?? missing())
-  t.strictSame(cutAt(1, 2), { time: 100, origins: orderedLog.ids, seqs: [2, 2, 1, 1] })
-  t.strictSame(cutAt(1, 3).seqs, [3, 3, 2, 1])
-  t.strictSame(cutAt(3, 2).seqs, [2, 0, 2, 2])
+  orderedLog.commit([early])
+  t.strictSame([orderedLog.lastTime, early.position?.time], [100, 100], 'it does not set the time back')
   t.end()
 })
 

@@ -130,7 +130,9 @@ test('a log that is cut back to its committed records takes new records with the
   const origin = new OriginLog(nodeId(1), new RecordStore())
   for (const seq of [1, 2, 3, 4]) entry(origin, seq, 10 * seq)
   origin.committed = 1
-  origin.truncate()
+  origin.truncate(3)
+  t.strictSame([origin.received, origin.time, origin.records.count], [3, 30, 3])
+  origin.truncate(0)
   t.strictSame([origin.received, origin.time, origin.records.count], [1, 10, 1])
   for (const seq of [2, 3]) entry(origin, seq, 100 * seq)
   t.strictSame(

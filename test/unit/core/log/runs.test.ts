@@ -23,7 +23,9 @@ const idsOf = (outcome: Outcome | undefined) => (outcome?.ok ? outcome.ids : mis
 const read = (node: ScriptedNode, from: From = 'earliest', limit = 1000) =>
   node.deliveries.get(node.poll(from, ['a'], { limit })) ?? missing()
 
+/** Lets a node join `member`. A cluster of one first raises its minimum, or it would admit nobody. */
 const join = (net: ScriptedNetwork, member: ScriptedNode): ScriptedNode => {
+  net.step(member, { type: 'minimum', minimum: 2 })
   const joiner = net.add('joiner', { founder: false })
   net.link(member, joiner)
   net.until(() => joiner.engine.ready)
@@ -133,25 +135,22 @@ test('the histogram of delivery times counts every message of a run', (t) => {
   t.end()
 })
 
-test('after a partition, runs give the same messages and ids as single reads, and late ones are marked', (t) => {
+test('after a partition, runs give the same messages and ids as single reads', (t) => {
   const net = new ScriptedNetwork()
-  const [a = missing(), b = missing()] = net.start(['a', 'b'])
-  net.reject(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b' && a.engine.ready && b.engine.ready)
+  const [a = missing(), b = missing(), c = missing()] = net.start(['a', 'b', 'c'])
+  const { cursor } = read(c)
+  for (const node of [a, b]) net.reject(node, c)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
   a.publish(batch(0, 5))
   net.pass(5)
   b.publish(batch(5, 10))
-  const { cursor } = read(b)
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const node of [a, b]) net.heal(node, c)
+  net.until(() => a.view === 'abc' && c.engine.ready)
   net.pass(50)
-  const missed = read(b, { cursor }).messages
-  t.strictSame(
-    missed.map(({ late }) => late),
-    [true, true, true, true, true],
-  )
-  for (const messages of [missed, read(a).messages, read(b).messages]) {
-    const singly = messages.flatMap(({ id }) => read(b, { cursor: id }, 1).messages)
+  const missed = read(c, { cursor })
+  t.strictSame(textsOf(missed), range(0, 10))
+  for (const { messages } of [missed, read(a), read(c)]) {
+    const singly = messages.flatMap(({ id }) => read(c, { cursor: id }, 1).messages)
     t.strictSame(singly, messages.slice(1))
   }
   t.end()

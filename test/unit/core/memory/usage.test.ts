@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { formatCursor } from '../../../../src/core/log/cursor.js'
+import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import { costs } from '../../../../src/core/memory/usage.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
@@ -32,7 +33,9 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
   const all = Array.from({ length: 300 }, (_, i) => i)
   node.publish(all.map((i) => message('a', i)))
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(-1e9 + i))
-  let cursor = formatCursor({ time: 1, origins, seqs: origins.map(() => 9), marks: origins.map(() => 1) })
+  // Only a cursor that is ahead in this node's history keeps its unknown origins.
+  const time = (node.now.wall + 1000) * ticksPerMs
+  let cursor = formatCursor({ time, origins: [...origins, node.engine.id], seqs: [...origins.map(() => 9), 0] })
   const pages = [1, 2, 3, 4].map(() => {
     const page = node.poll({ cursor }, ['a'], { limit: 1000, waitMs: 0 })
     cursor = page.cursor

@@ -16,21 +16,20 @@ test('no part of a batch is shown before all members hold all of it', (t) => {
   t.end()
 })
 
-test('a node that was only cut off in the middle of a batch brings all of it', (t) => {
+test('a node that was only cut off in the middle of a batch drops all of it', (t) => {
   const { net, nodes } = sendHalf()
   const [a, b, c] = nodes
   net.lose = () => false
   for (const node of [a, b]) net.cut(node, c)
-  net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
+  net.until(() => a.view === 'ab' && b.view === 'ab' && !c.engine.ready)
   t.strictSame(a.texts(), [])
   t.strictSame(b.texts(), [])
-  t.strictSame(c.texts(), all)
   a.publish(message('a', 'meanwhile'))
   for (const node of [a, b]) net.heal(node, c)
-  net.until(() => nodes.every((node) => node.view === 'abc'))
+  net.until(() => nodes.every((node) => node.view === 'abc' && node.engine.ready))
   net.pass(100)
   for (const node of nodes) {
-    t.strictSame(node.texts(), [...all, 'meanwhile'], node.name)
+    t.strictSame(node.texts(), ['meanwhile'], node.name)
     t.strictSame(node.engine.audit(), [])
   }
   t.end()

@@ -127,15 +127,18 @@ test('nodes that start together with different clocks begin with the middle one'
   t.end()
 })
 
-test('two clusters whose clocks are hours apart become one', (t) => {
+test('two clusters whose clocks are hours apart become one, with the history of the older', (t) => {
   const net = new ScriptedNetwork()
-  const a = net.add('a')
-  const b = net.add('b', {}, 3 * hour)
-  for (const node of [a, b]) settled(net, node, node.publish(message('before', node.name)))
-  net.link(a, b)
-  together(net, [a, b])
-  agree(t, net, [a, b], 'merged')
-  for (const node of [a, b]) t.strictSame(node.texts('before').toSorted(), ['a', 'b'])
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const c = net.add('c', { quorum: 2 }, 3 * hour)
+  const d = join(net, 'd', [c], 3 * hour)
+  together(net, [c, d])
+  for (const node of [a, c]) settled(net, node, node.publish(message('before', node.name)))
+  const nodes = [a, b, c, d]
+  net.link(a, c)
+  together(net, nodes)
+  agree(t, net, nodes, 'united')
+  for (const node of nodes) t.strictSame(node.texts('before'), ['a'])
   t.end()
 })
 
@@ -154,8 +157,7 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
   const gaps: unknown[] = []
   for (const node of [...nodes, ...nodes]) {
     settled(net, node, node.publish(message('news', seen.length)))
-    // Nodes that seem to be younger than the view may be news that is on its way: that is no gap for some seconds.
-    net.pass(2000)
+    net.pass(20)
     const delivery = nodes[1]?.deliveries.get(nodes[1].poll({ cursor }, ['news']))
     if (!delivery) break
     cursor = delivery.cursor

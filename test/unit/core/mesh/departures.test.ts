@@ -27,13 +27,16 @@ test('a node that stops cleanly is shown as left, without a warning, and then fo
   t.end()
 })
 
-test('a crashed node is reported once, and shown until --dead-node-timeout', (t) => {
+test('a crashed node is reported once, and shown until it is removed, because it keeps its vote', (t) => {
   const net = new ScriptedNetwork()
   const [a, , c] = net.start(['a', 'b', 'c'], { deadNodeTimeoutMs: 8000, leftMs: 1000 }) as Three
   net.kill(c)
   net.pass(7000)
   t.equal(statesAt(a), 'alive,alive,down')
   net.pass(1500)
+  t.equal(a.status.members.at(-1)?.name, 'c')
+  net.step(a, { type: 'info', info: { ...noInfo, removed: [c.id] } })
+  net.pass(1000)
   t.equal(statesAt(a), 'alive,alive')
   t.strictSame(lossesAt(a), ['c'])
   t.end()

@@ -2,17 +2,24 @@ import { test } from 'tap'
 import { joinMessages, sizeOf } from '../../../../src/core/log/block.js'
 import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import type { StampedBlock } from '../../../../src/core/log/record.js'
-import type { Page, PeerMessage, RecordBatch, Sync } from '../../../../src/core/peer-messages.js'
+import type { HistoryId, Page, PeerMessage, RecordBatch, Sync } from '../../../../src/core/peer-messages.js'
+import { missing } from '../../../../src/shared/missing.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
 
-/** Two nodes in a view; `b` says what the test makes it say. */
-const pair = (): { net: ScriptedNetwork; a: ScriptedNode; b: ScriptedNode; say: (message: PeerMessage) => void } => {
+/** Two nodes in a view, or also `others`. `b` says what the test makes it say. */
+const pair = (...others: string[]) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const histories: HistoryId[] = []
+  net.lose = (_, __, frame) => {
+    if (frame.type === 'sync') histories.push(frame.roster.history)
+    return false
+  }
+  const [a, b] = net.start(['a', 'b', ...others]) as [ScriptedNode, ScriptedNode]
   a.publish(message('a', 'mine'))
   net.pass(10)
-  return { net, a, b, say: (message) => net.step(a, { type: 'received', from: b.id, message }) }
+  const say = (message: PeerMessage): void => net.step(a, { type: 'received', from: b.id, message })
+  return { net, a, b, say, history: histories.at(-1) ?? missing() }
 }
 
 const view = { ballot: 1, proposer: nodeId(0) }
@@ -99,11 +106,13 @@ test('a batch from a node outside the view is ignored', (t) => {
 })
 
 test('unrequested pages are ignored, and impossible ones close the link', (t) => {
-  const { net, a, b, say } = pair()
+  const { net, a, b, say, history } = pair()
   const copy = record(net, 1)
   const part = { origin: nodeId(5), since: 0, after: 0, to: 1, time: copy.time, lost: 0, floors: [], records: [copy] }
   const page: Page = {
     type: 'page',
+    history,
+    committedIn: view,
     retired: [],
     transfer: 9,
     number: 1,
@@ -124,31 +133,27 @@ test('unrequested pages are ignored, and impossible ones close the link', (t) =>
 })
 
 test('frames of a view change that their sender may not make are ignored', (t) => {
-  const { net, a, b, say } = pair()
+  const { net, a, b, say, history } = pair()
   const id = { ballot: 50, proposer: nodeId(9) }
-  const roster = { founder: b.id, view: { ballot: 0, proposer: b.id }, nodes: [], hasLoss: false }
+  const roster = { history, view: { ballot: 0, proposer: b.id }, nodes: [], hasLoss: false }
   const sync: Sync = {
     type: 'sync',
     roster,
     id,
     members: [a.id, b.id].sort(),
-    target: [],
-    holders: [],
-    decided: [],
-    deciders: [],
-    views: [],
+    logs: [],
+    committedIn: id,
+    starts: [],
     time: 0,
-    ready: true,
     forget: [],
     horizon: 0,
     lossHorizon: 0,
     returned: [],
     ends: [],
     retired: [],
-    closed: [],
   }
-  say({ type: 'propose', id, members: [a.id, b.id].sort() })
-  say({ type: 'propose', id: { ballot: 51, proposer: b.id }, members: [b.id] })
+  say({ type: 'propose', history, id, members: [a.id, b.id].sort() })
+  say({ type: 'propose', history, id: { ballot: 51, proposer: b.id }, members: [b.id] })
   say(sync)
   say({ type: 'install', id })
   say({ type: 'synced', id })
@@ -156,11 +161,11 @@ test('frames of a view change that their sender may not make are ignored', (t) =
     type: 'state',
     id,
     view: id,
-    hasLeftView: false,
+    committedIn: id,
+    highestSeq: 0,
     have: [[nodeId(9), 1e9]],
     committed: [0],
     time: 0,
-    ready: true,
     expired: [],
     retired: [],
     horizon: 0,
@@ -168,7 +173,6 @@ test('frames of a view change that their sender may not make are ignored', (t) =
     forgotten: [],
     accepted: id,
     roster,
-    closed: [],
   })
   say({ type: 'nack', id, ballot: 1e9 })
   t.equal(a.state, 'ready')
@@ -179,8 +183,8 @@ test('frames of a view change that their sender may not make are ignored', (t) =
 })
 
 test('another node finishes the view change if its proposer dies', (t) => {
-  const { net, a, b, say } = pair()
-  say({ type: 'propose', id: { ballot: 60, proposer: b.id }, members: [a.id, b.id].sort() })
+  const { net, a, b, say, history } = pair()
+  say({ type: 'propose', history, id: { ballot: 60, proposer: b.id }, members: [a.id, b.id].sort() })
   t.equal(a.state, 'frozen')
   const publisher = a.publish(message('a', 'more'))
   net.until(() => a.outcomes.has(publisher))
@@ -196,7 +200,7 @@ test('a relay is forwarded one hop, and only on behalf of the neighbour that sen
   net.until(() => c.engine.ready)
   const effects = (from: ScriptedNode, message: PeerMessage): string[] =>
     a.engine.step({ type: 'received', from: from.id, message }, net.now).map(({ type }) => type)
-  const leave = { type: 'leave', promised: { ballot: 0, proposer: b.id } } as const
+  const leave = { type: 'leave', accepted: { ballot: 0, proposer: b.id } } as const
   t.strictSame(effects(b, { type: 'relay', from: b.id, to: c.id, message: leave }), ['send'])
   t.strictSame(effects(b, { type: 'relay', from: c.id, to: b.id, message: leave }), [], 'in the name of another')
   t.strictSame(effects(b, { type: 'relay', from: b.id, to: nodeId(99), message: leave }), [], 'to nobody')
@@ -204,13 +208,13 @@ test('a relay is forwarded one hop, and only on behalf of the neighbour that sen
 })
 
 test('records of a former member, or of an unknown node, are ignored', (t) => {
-  const { net, a, b } = pair()
+  const { net, a, b } = pair('c')
   b.publish(message('a', 'theirs'))
   net.pass(10)
   net.kill(b)
-  net.until(() => a.view === 'a' && a.state === 'ready')
+  net.until(() => a.view === 'ac' && a.state === 'ready')
   for (const from of [b.id, nodeId(9)])
-    net.step(a, { type: 'received', from, message: batch(a, [record(net, 2)], [0]) })
+    net.step(a, { type: 'received', from, message: batch(a, [record(net, 2)], [0, 0]) })
   t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.strictSame(a.texts(), ['mine', 'theirs'])
   t.end()

@@ -32,7 +32,7 @@ const start = (options: Partial<CoreOptions>) => {
     net.pass(10)
     return publisher
   }
-  return { net, nodes, a, b, split, heal, send }
+  return { net, nodes, a, b, c, split, heal, send }
 }
 
 const idsOf = (node: ScriptedNode, channel: string): string[] =>
@@ -66,21 +66,21 @@ test('a publish that the majority has committed without its node is answered wit
   t.end()
 })
 
-test('after a partition in which both sides have evicted messages, all nodes have the same ids and cursor', (t) => {
-  const { net, nodes, a, b, split, heal, send } = start({ retentionCount: 2 })
+test('after a partition in which the majority has evicted messages, all nodes have the same ids and cursor', (t) => {
+  const { net, nodes, a, b, c, split, heal, send } = start({ retentionCount: 2 })
   split()
-  net.until(() => a.view === 'a')
+  net.until(() => !a.engine.ready)
   net.pass(50)
-  for (const node of [a, b]) {
+  for (const node of [b, c]) {
     for (const n of [1, 2, 3]) send(node, node.name, n)
     node.publish(message('brief', 1, { ttlMs: 1 }))
   }
   net.pass(300)
   heal()
   const views = (): unknown[] =>
-    nodes.map((node) => [tipOf(node), ...['a', 'b', 'next'].map((name) => idsOf(node, name))])
+    nodes.map((node) => [tipOf(node), ...['b', 'c', 'next'].map((name) => idsOf(node, name))])
   for (const node of nodes) send(node, 'next', node.name)
   t.strictSame(views(), Array(3).fill(views()[0]))
-  for (const node of nodes) t.strictSame([node.texts('a'), node.texts('b'), node.engine.audit()], [[2, 3], [2, 3], []])
+  for (const node of nodes) t.strictSame([node.texts('b'), node.texts('c'), node.engine.audit()], [[2, 3], [2, 3], []])
   t.end()
 })

@@ -43,7 +43,7 @@ play(useKeyAgain)
 
 test('nodes that differ in their retention time agree on every message', (t) => {
   const net = new ScriptedNetwork()
-  const a = net.add('a', { retentionMs })
+  const a = net.add('a', { retentionMs, quorum: 2 })
   const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
   net.link(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab' && b.engine.ready)
@@ -57,40 +57,46 @@ test('nodes that differ in their retention time agree on every message', (t) => 
   t.end()
 })
 
-test('after a partition has healed, a key is free for all nodes or for none', (t) => {
+/** Starts three members, and cuts `c` off. It has accepted the messages in `unconfirmed`, which no other node gets. */
+const split = (...unconfirmed: NewMessage[]) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
+  const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  for (const node of [a, b]) net.cut(node, c)
+  for (const each of unconfirmed) c.publish(each)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  const heal = (): void => {
+    for (const node of [a, b]) net.heal(node, c)
+    net.until(() => a.view === 'abc' && c.engine.ready)
+  }
+  return { net, a, b, c, heal }
+}
+
+test('after a partition has healed, a key is free for all nodes or for none', (t) => {
+  const { net, a, b, c, heal } = split()
   publish(net, a, keyed(1))
   net.pass(5000)
   publish(net, b, keyed('other', 'other'))
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
+  heal()
   net.pass(retentionMs - 4000)
   publish(net, b, keyed('third', 'third'))
-  t.match(publish(net, a, keyed(1)), isNew)
+  t.match(publish(net, c, keyed(1)), isNew)
   t.strictSame(a.texts().at(-1), 1)
-  t.strictSame(a.texts(), b.texts())
+  t.strictSame(a.texts(), c.texts())
   t.end()
 })
 
-test('if both sides of a partition accepted a key, every node names the same message', (t) => {
-  const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
-  publish(net, a, keyed(1))
+test('if both sides of a partition accepted a key, every node names the message of the majority', (t) => {
+  const { net, a, b, c, heal } = split(keyed(1))
   net.pass(5000)
   const later = publish(net, b, keyed(1))
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) t.match(publish(net, node, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
+  t.match(later, isNew)
+  heal()
+  for (const node of [a, b, c]) t.match(publish(net, node, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
   net.pass(retentionMs - 5000)
-  t.match(publish(net, a, keyed(1)), isDuplicate, 'for the whole time of the later one')
+  t.match(publish(net, c, keyed(1)), isDuplicate, 'for the whole time of the later one')
   net.pass(5000)
-  t.match(publish(net, a, keyed(1)), isNew)
-  t.strictSame(a.texts(), b.texts())
+  t.match(publish(net, c, keyed(1)), isNew)
+  t.strictSame(a.texts(), c.texts())
   t.end()
 })
 

@@ -7,11 +7,11 @@ import { message } from '../../../support/single-node.js'
 
 playAll(scenarios)
 
-test('a new node without a peer port reports a gap immediately, because no cluster can find it', (t) => {
+test('a new cluster of one reports a gap immediately for a cursor of its predecessor', (t) => {
   const net = new ScriptedNetwork()
   const cursor = tipOf(net.add('former'))
   net.pass(10_000)
-  t.equal(read(net.add('a', { address: '' }), cursor).gap, 'unknown_cursor')
+  t.equal(read(net.add('a'), cursor).gap, 'unknown_cursor')
   t.end()
 })
 
@@ -42,7 +42,7 @@ test('nodes that are all short of CPU time do not exclude each other', (t) => {
 
   net.cut(a, b)
   starve(net, 15)
-  t.equal(a.view, 'a', 'a silent member is still excluded')
+  t.equal(a.engine.ready, false, 'a silent member still costs the quorum')
   t.end()
 })
 

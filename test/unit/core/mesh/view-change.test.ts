@@ -88,7 +88,8 @@ test('an install of another view change, or from an unknown node, is ignored', (
 
 test('a member installs no view whose records it lacks', (t) => {
   const { from, to, frame, say } = pauseAt('sync')
-  t.strictSame(say({ ...frame, target: [[from.id, 1]], holders: [from.id] }), ['fetch'])
+  const logs = [{ id: from.id, to: 1, holder: from.id, decided: 0, decider: from.id }]
+  t.strictSame(say({ ...frame, logs }), ['fetch'])
   say({ type: 'install', id: frame.id })
   t.equal(to.state, 'frozen')
   t.end()
@@ -96,13 +97,20 @@ test('a member installs no view whose records it lacks', (t) => {
 
 test('a delayed proposal is refused if it is outdated, and ignored if it has been answered', (t) => {
   const { net, to, frame, say } = pauseAt('sync')
-  const propose = { type: 'propose', id: frame.id, members: frame.members } as const
+  const propose = { type: 'propose', id: frame.id, members: frame.members, history: frame.roster.history } as const
   t.strictSame(say({ ...propose, id: { ...frame.id, ballot: 0 } }), ['nack'])
   say(frame)
   t.strictSame(say(propose), [])
   net.until(() => to.state === 'ready')
   t.strictSame(say(propose), [])
   t.strictSame(say(frame), [])
+  t.end()
+})
+
+test('a member refuses a proposal that continues another history', (t) => {
+  const { frame, say } = pauseAt('propose')
+  t.strictSame(say({ ...frame, history: unknownNode }), ['nack'])
+  t.strictSame(say(frame), ['state'])
   t.end()
 })
 
@@ -151,10 +159,10 @@ for (const [lost, failed, limitMs] of [
   ['state', undefined, 2000],
   ['page', undefined, 2000],
   ['synced', undefined, 10_000],
-  ['synced', 'proposer', 2000],
+  ['synced', 'proposer', 500],
   ['synced', 'slow', 2000],
 ] as const)
-  test(`a joining node gives up after ${limitMs} ms if each ${lost} is lost (failed: ${failed ?? 'none'})`, (t) => {
+  test(`a joining node gives up within ${limitMs} ms if each ${lost} is lost (failed: ${failed ?? 'none'})`, (t) => {
     const { net, joiner, ...members } = beginJoin({ quorum: 2 })
     // The joining node must fetch this record in the view change.
     members.slow.publish(message('a', 1))
@@ -172,21 +180,21 @@ for (const [lost, failed, limitMs] of [
     t.end()
   })
 
-test('a member with clients does not wait that long if it finds a greater view', (t) => {
+test('a member with clients does not wait that long if it finds a later view', (t) => {
   const net = new ScriptedNetwork()
-  const nodes = net.start(['a', 'b', 'c', 'd', 'e'])
-  const [majority, minority] = [nodes.slice(0, 3), nodes.slice(3)]
-  const [proposer = missing(), member = missing()] = minority
+  const [a = missing(), , , member = missing(), e = missing()] = net.start(['a', 'b', 'c', 'd', 'e'])
   let isSynced = false
-  net.lose = (from, _to, { type }) => {
+  // Once the member is synced, nobody hears it, and it hears only heartbeats.
+  net.lose = (from, to, { type }) => {
     isSynced ||= from === member && type === 'synced'
-    return isSynced && from === proposer && type !== 'heartbeat'
+    return isSynced && (from === member || (to === member && type !== 'heartbeat'))
   }
-  for (const one of majority) for (const other of minority) net.cut(one, other)
-  net.until(() => isSynced)
-  for (const one of majority) net.heal(one, member)
+  net.kill(e)
+  net.until(() => a.view === 'abc')
+  t.ok(isSynced)
+  net.lose = () => false
   net.pass(2500)
-  t.match(member.view, /^abc/)
+  t.equal(member.view, 'abcd')
   t.equal(member.state, 'ready')
   t.end()
 })
@@ -213,7 +221,7 @@ test('a refused proposer pauses, and then outbids the ballot that it was told', 
 
 test('a member stops rather than install a view that lacks a record which it has committed', (t) => {
   const { to, frame, say } = pauseAt('sync', ({ nodes }) => nodes[2]?.publish(message('a', 1)))
-  say({ ...frame, target: frame.target.map(([id]) => [id, 0]), decided: frame.decided.map(() => 0) })
+  say({ ...frame, logs: frame.logs.map((log) => ({ ...log, to: 0, decided: 0 })) })
   say({ type: 'install', id: frame.id })
   t.match(
     to.reports.find(({ event }) => event === 'invariant_broken'),

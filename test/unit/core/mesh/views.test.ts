@@ -21,9 +21,9 @@ play(peerRespondsLate)
 
 test('a subscriber that starts with the last messages after a partition gets no older ones later', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  for (const node of [a, b]) net.cut(node, c)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const [node, text] of [
     [b, 'old'],
     [a, 'first'],
@@ -32,11 +32,11 @@ test('a subscriber that starts with the last messages after a partition gets no 
     node.publish(message('a', text))
     net.pass(1000)
   }
-  net.heal(a, b)
-  net.until(() => a.view === b.view)
+  for (const node of [a, b]) net.heal(node, c)
+  net.until(() => a.view === 'abc')
   net.pass(1000)
-  const page = a.deliveries.get(a.poll({ last: 2 }, ['a'], { limit: 1 }))
+  const page = c.deliveries.get(c.poll({ last: 2 }, ['a'], { limit: 1 }))
   t.strictSame(page && textsOf(page), ['first'])
-  t.strictSame(read(a, page?.cursor ?? '').texts, ['second'])
+  t.strictSame(read(c, page?.cursor ?? '').texts, ['second'])
   t.end()
 })

@@ -73,7 +73,7 @@ const start = () => {
   const read = (cursor?: string) => node.poll(cursor ? { cursor } : 'earliest', ['a'], { waitMs: 0 })
   begin(ends(0, 0))
   observer.isCaughtUp = true
-  return { node, observer, following, begin, take, read }
+  return { node, observer, begin, take, read }
 }
 
 test('an observer takes neither a state nor a commit that follows records which it lacks', (t) => {
@@ -82,14 +82,6 @@ test('an observer takes neither a state nor a commit that follows records which 
   t.equal(take(ends(1, 0), b, 1), false)
   t.equal(take(ends(0, 0), c, 1), false)
   t.strictSame(read().texts, [])
-  t.end()
-})
-
-test('records beyond those of the source are foreign, unless their origin is one of its members', (t) => {
-  const { observer, following, take } = start()
-  take(ends(0, 0), a, 1)
-  t.equal(observer.log.isForeignTo(following(ends(0, 0))), true)
-  t.equal(observer.log.isForeignTo(following(ends(0, 0), { members: [{ id: a }] as never })), false)
   t.end()
 })
 
@@ -160,6 +152,7 @@ test('copied records wake the waiting subscribers, and bring their floors', (t) 
   const part = { origin: a, since: 0, after: 0, to: 2, time: position.time, lost: 1, floors: [], records }
   const page = {
     type: 'page',
+    ...observer.pageHeader,
     retired: [],
     transfer: 1,
     number: 1,

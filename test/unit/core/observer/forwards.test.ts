@@ -6,10 +6,10 @@ import type { Forward } from '../../../../src/core/peer-messages.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
-/** Starts two members, and an observer that follows `a`. */
+/** Starts three members, and an observer that follows `a`. */
 const start = (options: Partial<CoreOptions> = {}) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode]
   const observer = net.observe('o', [a], options)
   net.until(() => observer.engine.ready)
   /** Collects the forwarded frames from now on, instead of delivering them. */
@@ -51,7 +51,7 @@ test('the beginning of a batch whose end is lost does not join the next publish'
 
 test("a member's refusal reaches the client", (t) => {
   const { net, observer } = start()
-  const publisher = observer.publish(message('a', 1), { minReplicas: 3 })
+  const publisher = observer.publish(message('a', 1), { minReplicas: 4 })
   net.pass(50)
   t.match(observer.outcomes.get(publisher), { code: 'too_few_replicas', unknown: false })
   t.end()
@@ -130,10 +130,8 @@ test('a confirmed publish succeeds although its member dies before the observer 
   const { net, a, b, observer } = start()
   net.lose = (from, to, { type }) => from === a && to === observer && type !== 'forwarded'
   const publisher = observer.publish(message('a', 1))
-  const local = observer.publish(message('a', 2), { ack: 'local' })
   net.pass(50)
   t.equal(observer.outcomes.get(publisher), undefined)
-  t.equal(observer.outcomes.get(local)?.ok, true, 'a local acknowledgement does not wait for the message')
   net.offer(observer, b)
   net.kill(a)
   net.pass(2000)

@@ -133,6 +133,20 @@ for (const type of ['linked', 'unlinked'] as const)
     t.end()
   })
 
+test('an observer drops its records when its new source has another history, and reports a gap', (t) => {
+  const { net, a, observer } = start()
+  net.until(() => observer.engine.ready)
+  const cursor = tipOf(observer)
+  net.kill(a)
+  const next = net.add('a')
+  next.publish(message('a', 2))
+  net.offer(observer, next)
+  net.until(() => observer.texts().includes(2))
+  t.strictSame(observer.texts(), [2])
+  t.match(read(observer, cursor), { gap: 'unknown_cursor', texts: [2] })
+  t.end()
+})
+
 test('an observer whose machine was suspended serves again only after it has caught up anew', (t) => {
   const { net, observer } = start()
   net.until(() => observer.engine.ready)
@@ -147,7 +161,7 @@ test('an observer whose machine was suspended serves again only after it has cau
 test('an observer sends no pages to a joining member, and shows who refuses its connections', (t) => {
   const { net, a, observer } = start()
   net.until(() => observer.engine.ready)
-  const message = { type: 'fetch', transfer: 1, acked: 0, purpose: 'join', have: [], until: [] } as const
+  const message = { type: 'fetch', transfer: 1, acked: 0, purpose: 'join', view: undefined, have: [], until: [] } as const
   t.strictSame(observer.engine.step({ type: 'received', from: a.id, message }, observer.now), [])
   t.equal(observer.status.refusals, undefined)
   const refusals = [{ address: 'b:1', reason: 'another secret' }]

@@ -1,4 +1,4 @@
-import * as scenarios from '../../../scenarios/first-view.js'
+import * as scenarios from '../../../scenarios/histories.js'
 import { playAll } from '../../../scenarios/support/play.js'
 
 playAll(scenarios)
