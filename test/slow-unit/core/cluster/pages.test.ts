@@ -62,7 +62,7 @@ const slowDownLink = (net: ScriptedNetwork, recordMs: number): void => {
 for (const [kind, start] of Object.entries(kinds)) {
   test(`a distant ${kind} gets each record once, in few round trips`, (t) => {
     const net = new ScriptedNetwork()
-    const [a] = net.start(['a']) as Three
+    const [a] = net.start(['a', 'b']) as Three
     fill(a, 10_000)
     moveAway(net, 400)
     const pages = watchPages(net)
@@ -101,7 +101,7 @@ for (const [kind, start] of Object.entries(kinds)) {
 
   test(`a view change does not restart the copy of a new ${kind}`, (t) => {
     const net = new ScriptedNetwork()
-    const [a, b] = net.start(['a', 'b']) as Three
+    const [a, b] = net.start(['a', 'b', 'c']) as Three
     fill(a, 2000)
     net.delay = (from, to) => {
       if (to.name !== 'new') return 0
@@ -111,7 +111,7 @@ for (const [kind, start] of Object.entries(kinds)) {
     const node = start(a)
     net.until(() => countRecords(pages) > 0)
     net.kill(b)
-    net.until(() => a.view === 'a')
+    net.until(() => a.view === 'ac')
     compare(t, countRecords(pages), '<', 2000, 'the copy was still running')
     net.until(() => node.engine.ready)
     t.equal(countRecords(pages), 2000)
@@ -121,7 +121,7 @@ for (const [kind, start] of Object.entries(kinds)) {
   test(`a new ${kind} gets each floor once, and reports the same gaps as its source`, (t) => {
     const net = new ScriptedNetwork()
     const options = { retentionCount: 1 }
-    const [a] = net.start(['a'], options) as Three
+    const [a] = net.start(['a', 'b'], options) as Three
     const cursor = tipOf(a)
     a.publish(message('quiet', 'kept'))
     fill(a, 4000, 2000)
@@ -136,7 +136,7 @@ for (const [kind, start] of Object.entries(kinds)) {
 
   test(`a new ${kind} commits as it copies, and says how far it is behind`, (t) => {
     const net = new ScriptedNetwork()
-    const [a] = net.start(['a']) as Three
+    const [a] = net.start(['a', 'b']) as Three
     fill(a, 2000)
     moveAway(net, 100)
     const node = start(a)
@@ -153,7 +153,7 @@ for (const [kind, start] of Object.entries(kinds))
   test(`a new ${kind} under load reports the loss of a message whose channel has long been removed`, (t) => {
     const net = new ScriptedNetwork()
     const options = { retentionMs: 2000 }
-    const [a] = net.start(['a'], options) as Three
+    const [a] = net.start(['a', 'b'], options) as Three
     a.publish(message('quiet', 'read'))
     net.pass(50)
     const cursor = tipOf(a)
@@ -190,7 +190,7 @@ test('a distant node causes one view change, and none if it is too far away', (t
 test('an observer stops serving before it stages more than its source can retain', (t) => {
   const net = new ScriptedNetwork()
   const options = { retentionBytes: 2 ** 20, maxObserverLagMs: 60_000 }
-  const [a, b] = net.start(['a', 'b'], options) as Three
+  const [a, b] = net.start(['a', 'b', 'c'], options) as Three
   const node = kinds.observer(a, options)
   net.until(() => node.engine.ready)
   net.lose = (_, to) => to === node
@@ -210,7 +210,7 @@ test('an observer stops serving before it stages more than its source can retain
 
 test('a receiver that acknowledges nothing is sent one window', (t) => {
   const net = new ScriptedNetwork()
-  const [a] = net.start(['a']) as Three
+  const [a] = net.start(['a', 'b']) as Three
   fill(a, 1000)
   const pages = watchPages(net)
   const watch = net.lose
@@ -263,13 +263,14 @@ for (const role of ['member', 'observer'])
   test(`a new ${role} that loses any one page has the same gaps as its source`, (t) => {
     for (const lostPage of [1, 2, 3, 4]) {
       const [net, options] = [new ScriptedNetwork(), { retentionCount: 50 }]
-      const source = net.start(['a'], options)[0] as ScriptedNode
+      const source = net.start(['a', 'b'], options)[0] as ScriptedNode
       const cursor = source.deliveries.get(source.poll('now', ['quiet']))?.cursor ?? ''
       for (let n = 0; n < 60; n++) source.publish(message('busy', 'x'.repeat(1000)))
+      net.pass(20)
       let pages = 0
       net.lose = (_, __, { type }) => type === 'page' && ++pages === lostPage
       const node =
-        role === 'observer' ? net.observe('b', [source], options) : net.add('b', { ...options, founder: false })
+        role === 'observer' ? net.observe('new', [source], options) : net.add('new', { ...options, founder: false })
       if (role === 'member') net.link(source, node)
       net.until(() => node.engine.ready)
       const gaps = ['quiet', 'busy'].map((name) => node.deliveries.get(node.poll({ cursor }, [name]))?.gap?.reason)

@@ -240,10 +240,10 @@ test('a waiting block is copied unless it has a buffer to itself', (t) => {
   t.end()
 })
 
-test('a publish that was confirmed locally does not disturb the ids of the one after it', (t) => {
+test('an unconfirmed publish does not disturb the ids of the one after it', (t) => {
   const net = new ScriptedNetwork()
   const [a = missing()] = net.start(['a', 'b'])
-  a.publish(batch(3), { ack: 'local' })
+  a.publish(batch(3))
   const publisher = a.publish([message('a', 1), message('a', 2)])
   net.pass(50)
   const ids = readAll(a, ['a']).flatMap(({ messages }) => messages.map(({ id }) => id))

@@ -36,15 +36,15 @@ test('a new node whose copies come slowly joins when it has them, and members do
   const net = new ScriptedNetwork()
   // Each frame has capacity for one record, and takes two milliseconds.
   const slow = { maxPeerBatchBytes: 1 }
-  const [a] = net.start(['a'], slow)
+  const [a] = net.start(['a', 'b'], slow)
   a?.publish(Array.from({ length: 1900 }, (_, i) => message('a', i)))
-  net.pass(20)
+  net.until(() => a?.gauge('unacknowledged_bytes') === 0)
   let frozenMs = 0
   const c = net.add('c', { founder: false, ...slow })
   net.link(c, a as ScriptedNode)
   net.until(() => {
     if (a?.state === 'frozen') frozenMs++
-    return c.view === 'ac'
+    return c.view === 'abc'
   })
   t.ok(frozenMs < 100, `members waited ${frozenMs} ms`)
   t.equal(c.texts('a').length, 1000)
@@ -61,20 +61,20 @@ test('a new node drops its partial copy when all nodes with the complete log hav
   b.publish(message('a', 'thanks'))
   net.pass(20)
   net.kill(b)
-  net.until(() => a.view === 'a')
+  net.until(() => !a.engine.ready)
   // The new node gets only the first two messages.
   net.lose = (_, __, message) => message.type === 'page' && message.remaining === 0
   const c = net.add('c', { founder: false })
   net.link(c, a)
   net.pass(250)
+  t.equal(c.gauge('retained_messages'), 2)
   net.kill(a)
   net.lose = () => false
-  const d = net.add('d')
-  net.until(() => d.engine.ready)
+  const [d] = net.start(['d', 'e']) as [ScriptedNode]
   d.publish(message('a', 'later'))
   net.pass(20)
   net.link(c, d)
-  net.until(() => c.view === 'cd' && d.view === 'cd')
+  net.until(() => c.view === 'cde' && d.view === 'cde')
   net.pass(1000)
   t.strictSame(c.texts('a'), ['later'])
   t.strictSame(d.texts('a'), ['later'])
@@ -85,7 +85,7 @@ test('records copied from a node outside the view do not make a cursor skip a me
   const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   const cursor = tipOf(b)
-  // Only one node knows both messages. It commits the second one after the first.
+  // Only one node knows both messages.
   net.lose = (from, to, message) => message.type === 'batch' && (from === a || to === b)
   a.publish(message('a', 'first'))
   net.pass(5)
@@ -97,7 +97,7 @@ test('records copied from a node outside the view do not make a cursor skip a me
     [b, c],
   ] as const
   for (const [one, other] of pairs) net.cut(one, other)
-  net.until(() => a.view === 'a' && b.view === 'b' && c.view === 'c')
+  net.until(() => [a, b, c].every(({ engine }) => !engine.ready))
   net.lose = (_, __, message) => message.type === 'propose'
   net.heal(a, b)
   net.pass(600)
@@ -109,19 +109,20 @@ test('records copied from a node outside the view do not make a cursor skip a me
   t.strictSame(then.texts, ['second'])
   net.heal(a, b)
   net.heal(a, c)
-  net.until(() => b.view === 'abc')
-  t.strictSame(read(b, then.cursor).texts, ['first'])
+  net.until(() => b.view === 'abc' && a.engine.ready)
+  for (const node of [a, b, c]) t.strictSame([...then.texts, ...read(node, then.cursor).texts], node.texts())
   t.end()
 })
 
 test('a new node joins promptly at any message rate', (t) => {
   for (let everyMs = 50; everyMs <= 500; everyMs += 25) {
     const net = new ScriptedNetwork()
-    const [a] = net.start(['a']) as [ScriptedNode]
+    const [a] = net.start(['a', 'b', 'c'], { quorum: 3 }) as [ScriptedNode]
+    net.pass(500)
     let most = 0
-    for (const name of ['b', 'c', 'd']) {
+    for (const name of ['d', 'e', 'f']) {
       const startMs = net.ms
-      const node = net.add(name, { founder: false })
+      const node = net.add(name, { founder: false, quorum: 3 })
       net.link(a, node)
       net.until(() => {
         if (net.ms % everyMs === 0) a.publish(message('a', net.ms))
@@ -134,55 +135,48 @@ test('a new node joins promptly at any message rate', (t) => {
   t.end()
 })
 
-/** Partitions a cluster into these sides. Each letter is a node. */
-const split = (...names: readonly string[]) => {
+/** Cuts `a` off, and lets the other two members confirm a message without it. */
+const split = () => {
   const net = new ScriptedNetwork()
-  const nodes = net.start([...names.join('')], { suspectTimeoutMs: 1000 })
-  const sideOf = ({ name }: ScriptedNode) => names.find((side) => side.includes(name))
-  const pairs = nodes.flatMap((a) => nodes.filter((b) => sideOf(a) !== sideOf(b)).map((b) => [a, b] as const))
-  for (const pair of pairs) net.cut(...pair)
-  net.until(() => nodes.every((node) => node.view === sideOf(node) && node.state === 'ready'))
-  const ready = (): string => nodes.flatMap(({ engine, name }) => (engine.ready ? name : [])).join('')
-  const heal = (): void => {
-    for (const pair of pairs) net.heal(...pair)
-  }
-  return { net, nodes, ready, heal }
+  const nodes = net.start(['a', 'b', 'c'], { suspectTimeoutMs: 1000 }) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  const [a, b, c] = nodes
+  for (const node of [b, c]) net.cut(a, node)
+  net.until(() => b.view === 'bc' && !a.engine.ready)
+  b.publish(message('a', 1))
+  net.pass(10)
+  for (const node of [b, c]) net.heal(a, node)
+  return { net, nodes }
 }
 
-for (const [lesser, sides, greater] of [
-  ['nodes', ['a', 'bc'], 'bc'],
-  ['messages', ['a', 'b'], 'a'],
-] as const)
-  test(`if two views cannot merge within a second, the one with fewer ${lesser} stops serving`, (t) => {
-    const { net, nodes, ready, heal } = split(...sides)
-    nodes[0]?.publish(message('a', 1))
-    net.lose = (_, __, frame) => (frame.type === 'relay' ? frame.message : frame).type === 'page'
-    heal()
-    net.pass(900)
-    t.equal(ready(), sides.join(''))
-    net.pass(1000)
-    t.equal(ready(), greater)
-    net.lose = () => false
-    net.until(() => nodes.every(({ view }) => view === sides.join('')))
-    for (const node of nodes) t.strictSame(node.texts(), [1])
-    t.end()
-  })
+test('a returning member that cannot copy stays unready, and the majority keeps serving', (t) => {
+  const { net, nodes } = split()
+  net.lose = (_, __, frame) => (frame.type === 'relay' ? frame.message : frame).type === 'page'
+  for (const ms of [900, 1000]) {
+    net.pass(ms)
+    t.strictSame(
+      nodes.map(({ engine }) => engine.ready),
+      [false, true, true],
+    )
+  }
+  net.lose = () => false
+  net.until(() => nodes.every(({ view, engine }) => view === 'abc' && engine.ready))
+  for (const node of nodes) t.strictSame(node.texts(), [1])
+  t.end()
+})
 
-test('a member drops what it has copied from a node that dies before their views merge', (t) => {
-  const { net, nodes, heal } = split('a', 'b')
-  const [a, b] = nodes as [ScriptedNode, ScriptedNode]
-  b.publish(message('a', 1))
-  heal()
-  net.until(() => a.gauge('staged_bytes') > 0)
-  net.kill(b)
+test('a member keeps nothing staged if its source dies before they share a view', (t) => {
+  const { net, nodes } = split()
+  const [a, b, c] = nodes
+  net.until(() => a.gauge('retained_messages') > 0)
+  for (const node of [b, c]) net.kill(node)
   net.pass(500)
-  t.equal(a.gauge('staged_bytes'), 0)
+  t.strictSame([a.gauge('staged_bytes'), a.engine.ready], [0, false])
   t.end()
 })
 
 test('a joining node whose source dies copies only the rest from another member', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxPeerBatchBytes: 1 }) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b', 'd'], { maxPeerBatchBytes: 1 }) as [ScriptedNode, ScriptedNode]
   for (let n = 0; n < 100; n++) a.publish(message('a', n))
   net.pass(500)
   const senders: ScriptedNode[] = []

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok } from 'node:assert'
 import { test } from 'tap'
 import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
+import { computeMajority } from '../../../../src/core/cluster/quorum.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { sliceValues } from '../../../../src/core/mesh/durable-state.js'
 import * as scenarios from '../../../scenarios/state-file.js'
@@ -17,15 +18,37 @@ const { awaitReady, fileOf, journalOf, startFrom, stoppedCluster } = scenarios
 const hourMs = 3_600_000
 const ban = { kind: 'ban', tenant: '*', user: 'eve', atMs: 1, untilMs: 2 ** 42 } as const
 
-/** Node x saves a value and dies. Node a starts without a file and issues a cursor, and then b starts with x's file. */
+/** Starts a cluster of one. */
+const startAlone: typeof startFrom = (cluster, name, file, options, aheadMs) =>
+  startFrom(cluster, name, file, { quorum: 1, ...options }, aheadMs)
+
+/** Starts a node that needs a second one. */
+const startMember: typeof startFrom = (cluster, name, file, options, aheadMs) =>
+  startFrom(cluster, name, file, { quorum: 2, ...options }, aheadMs)
+
+/** Lets `a` lose its partner `b`, and join a cluster whose clock is two days ahead. */
+const joinClusterAhead = (cluster: LastValueCluster): void => {
+  const { net } = cluster
+  net.kill(cluster.node('b'))
+  const options = { ...cluster.options, founder: false }
+  const [x, y] = [net.add('x', options, 48 * hourMs), net.add('y', options, 48 * hourMs)]
+  net.link(x, y)
+  net.until(() => x.engine.ready)
+  net.link(x, cluster.node('a'))
+  awaitReady(cluster)
+  net.pass(1000)
+}
+
+/** Node x saves a value and dies. Two nodes start without a file and issue a cursor, and then b starts with x's file. */
 const restoreLate = (cluster: LastValueCluster, value: NewMessage) => {
   cluster.publish('x', value)
   const file = fileOf(cluster.node('x'))
   cluster.net.kill(cluster.node('x'))
-  const a = startFrom(cluster, 'a', undefined)
+  const a = startMember(cluster, 'a', undefined)
+  startMember(cluster, 'c', undefined)
   awaitReady(cluster)
   const { cursor } = cluster.page('a', 'now')
-  startFrom(cluster, 'b', file)
+  startMember(cluster, 'b', file)
   return { a, cursor }
 }
 
@@ -42,8 +65,8 @@ test('a deleted value and a lifted ban do not return, in whichever order the nod
   for (const order of ['sfn', 'snf', 'fsn', 'fns', 'nsf', 'nfs']) {
     for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
     for (const name of order) {
-      startFrom(cluster, name, files[name as keyof typeof files])
-      awaitReady(cluster)
+      startMember(cluster, name, files[name as keyof typeof files])
+      if (cluster.net.nodes.length > 1) awaitReady(cluster)
     }
     cluster.net.pass(10)
     for (const { name, engine } of cluster.net.nodes)
@@ -65,7 +88,7 @@ test('a lift overrides the ban in a stale file for a year, and is then forgotten
   /** Starts one node for each file after this time, and describes what the first node then holds. */
   const restartAfter = (ms: number, files: readonly Buffer[]): string[] => {
     for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
-    for (const [i, file] of files.entries()) startFrom(cluster, `${i}`, file, {}, ms)
+    for (const [i, file] of files.entries()) startFrom(cluster, `${i}`, file, { quorum: files.length }, ms)
     awaitReady(cluster)
     const held = [...cluster.node('0').engine.revocations.byUser.values()].flatMap((each) => [...each])
     return held.map(({ user, untilMs }) => `${user} ${untilMs === 0 ? 'lifted' : 'banned'}`).sort()
@@ -78,20 +101,16 @@ test('a lift overrides the ban in a stale file for a year, and is then forgotten
 })
 
 test("a value keeps its age in the file when the cluster's clock jumps", (t) => {
-  const cluster = new LastValueCluster('a', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
+  const cluster = new LastValueCluster('ab', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
   const [{ net }, a, disk] = [cluster, cluster.node('a'), new MemoryDisk()]
   const journal = journalOf(a, disk)
   cluster.publish('a', message('v:1', 'old'))
   Array.from(journal.save())
-  const ahead = net.add('x', { ...cluster.options, founder: false }, 48 * hourMs)
-  net.until(() => ahead.engine.ready)
-  net.link(ahead, a)
-  net.until(() => ahead.view === 'ax' && a.view === 'ax')
-  net.pass(1000)
+  joinClusterAhead(cluster)
   cluster.publish('a', message('v:2', 'new'))
   Array.from(journal.save())
-  for (const node of [a, ahead]) net.kill(node)
-  startFrom(cluster, 'b', disk.content)
+  for (const node of net.nodes) net.kill(node)
+  startAlone(cluster, 'b', disk.content)
   awaitReady(cluster)
   t.equal(cluster.read('b'), 'old new')
   t.end()
@@ -103,13 +122,13 @@ test('a clock that is equally wrong before and after a stop does not change the 
     [48, 25, ''],
     [-48, 23, '1'],
   ] as const) {
-    const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:1d'] })
+    const cluster = new LastValueCluster('xy', { channelRetention: ['v:*=newest:1d'] })
     cluster.publish('x', message('v:1', 1))
-    const wrong = startFrom(cluster, 'a', undefined, {}, aheadHours * hourMs)
+    const wrong = startMember(cluster, 'a', undefined, {}, aheadHours * hourMs)
     awaitReady(cluster)
     const file = fileOf(wrong)
     for (const node of cluster.net.nodes) cluster.net.kill(node)
-    startFrom(cluster, 'a', file, {}, (aheadHours + stoppedHours) * hourMs)
+    startAlone(cluster, 'a', file, {}, (aheadHours + stoppedHours) * hourMs)
     awaitReady(cluster)
     t.equal(cluster.read('a'), wanted, `${aheadHours} hours ahead, and stopped for ${stoppedHours}`)
   }
@@ -143,8 +162,9 @@ test('a restored ban gives no subscriber a gap', (t) => {
 test('a new value wins after the clock has gone back by a day', (t) => {
   for (const first of ['the founder', 'a joining node', 'a node without a file']) {
     const { cluster, net, file } = stoppedCluster(1)
-    if (first === 'a node without a file') startFrom(cluster, 'b', undefined, { founder: true }, -24 * hourMs)
-    startFrom(cluster, 'a', file, { founder: first === 'the founder' }, -24 * hourMs)
+    const quorum = first === 'a node without a file' ? 2 : 1
+    if (quorum === 2) startMember(cluster, 'b', undefined, { founder: true }, -24 * hourMs)
+    startFrom(cluster, 'a', file, { quorum, founder: first === 'the founder' }, -24 * hourMs)
     awaitReady(cluster)
     const { name } = net.nodes[1] ?? { name: '' }
     cluster.publish(name, message('v:0', 'new'))
@@ -156,7 +176,7 @@ test('a new value wins after the clock has gone back by a day', (t) => {
 test('a file is too old only if a deletion could have been forgotten since', (t) => {
   const { cluster, net, file } = stoppedCluster(1)
   const start = (age: string, hours: number): string => {
-    const node = startFrom(cluster, 'a', file, { channelRetention: [`v:*=newest:${age}`] }, hours * hourMs)
+    const node = startAlone(cluster, 'a', file, { channelRetention: [`v:*=newest:${age}`] }, hours * hourMs)
     awaitReady(cluster)
     const found = `${cluster.read('a')} in ${node.status.counters['committed']} records`
     net.kill(node)
@@ -171,8 +191,8 @@ test('a file is too old only if a deletion could have been forgotten since', (t)
 
 test('a file is restored beyond the quota, but not beyond the memory', (t) => {
   const { cluster, file } = stoppedCluster(100)
-  t.throws(() => startFrom(cluster, 'a', file, { maxMemory: 50_000 }), /does not fit into memory: raise/)
-  startFrom(cluster, 'a', file, { retentionBytes: 1000 })
+  t.throws(() => startAlone(cluster, 'a', file, { maxMemory: 50_000 }), /does not fit into memory: raise/)
+  startAlone(cluster, 'a', file, { retentionBytes: 1000 })
   awaitReady(cluster)
   t.equal(cluster.read('a').split(' ').length, 100)
   t.end()
@@ -181,32 +201,28 @@ test('a file is restored beyond the quota, but not beyond the memory', (t) => {
 test('a file is not too old for a node with the ages of its writer, which skips the values beyond those ages', (t) => {
   const { cluster, net, file } = stoppedCluster(2)
   const reduced = { channelRetention: ['v:0=newest:2h', 'v:1=newest:30d'] }
-  const writer = startFrom(cluster, 'a', file, reduced)
+  const writer = startAlone(cluster, 'a', file, reduced)
   awaitReady(cluster)
   const own = fileOf(writer)
   net.kill(writer)
-  startFrom(cluster, 'a', own, reduced, 3 * hourMs)
+  startAlone(cluster, 'a', own, reduced, 3 * hourMs)
   awaitReady(cluster)
   t.equal(cluster.read('a'), '1')
   t.end()
 })
 
 test("no value expires because the cluster's clock jumps during the last save", (t) => {
-  const cluster = new LastValueCluster('a', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
+  const cluster = new LastValueCluster('ab', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
   const [{ net }, a, disk] = [cluster, cluster.node('a'), new MemoryDisk()]
   const journal = journalOf(a, disk)
   Array.from(journal.save())
   cluster.publish('a', message('v:1', 'old'))
   const operations = journal.save()
   operations.next()
-  const ahead = net.add('x', { ...cluster.options, founder: false }, 48 * hourMs)
-  net.until(() => ahead.engine.ready)
-  net.link(ahead, a)
-  net.until(() => ahead.view === 'ax' && a.view === 'ax')
-  net.pass(1000)
+  joinClusterAhead(cluster)
   Array.from(operations)
-  for (const node of [a, ahead]) net.kill(node)
-  startFrom(cluster, 'b', disk.content)
+  for (const node of net.nodes) net.kill(node)
+  startAlone(cluster, 'b', disk.content)
   awaitReady(cluster)
   t.equal(cluster.read('b'), 'old')
   t.end()
@@ -222,13 +238,13 @@ test('expired values do not count against the memory of a smaller node', (t) => 
   cluster.publish('x', message('v:0', 'live'))
   Array.from(journal.save())
   cluster.net.kill(cluster.node('x'))
-  startFrom(cluster, 'a', disk.content, { maxMemory: 50_000 })
+  startAlone(cluster, 'a', disk.content, { maxMemory: 50_000 })
   awaitReady(cluster)
   t.equal(cluster.read('a'), 'live')
   t.end()
 })
 
-/** Up to 30 values at each side of a partition. Bursts with the same `group` and `kind` replace each other's values. */
+/** Up to 30 values at each of several clusters of one. Bursts with the same `group` and `kind` replace each other's values. */
 const burst = fc.record({
   kind: fc.constantFrom('long', 'long', 'medium', 'short', 'short', 'ban'),
   group: fc.nat(5),
@@ -274,6 +290,8 @@ test('a node starts with any file that a node with its options has written, and 
         Array.from(journal.save())
         net.pass(pauseMs)
       }
+      // The nodes become one cluster, which has the values of all.
+      for (const node of nodes) net.step(node, { type: 'minimum', minimum: computeMajority(sides) })
       for (const node of nodes) net.link(writer, node)
       net.until(() => nodes.every(({ view, engine }) => view.length === sides && engine.ready))
       net.pass(10)
@@ -297,7 +315,7 @@ test('a node starts with any file that a node with its options has written, and 
 
 test('any damage is found, and the rest of an interrupted save is ignored', (t) => {
   const { cluster, file } = stoppedCluster(2)
-  const journal = journalOf(startFrom(cluster, 'a', Buffer.concat([file, Buffer.from('rest')])), new MemoryDisk())
+  const journal = journalOf(startAlone(cluster, 'a', Buffer.concat([file, Buffer.from('rest')])), new MemoryDisk())
   const isRefused = (damaged: Buffer): boolean => {
     try {
       journal.load(damaged)
@@ -318,7 +336,7 @@ test('any damage is found, and the rest of an interrupted save is ignored', (t) 
 
 test('saves are in slices, write only what has changed, and keep the file small', (t) => {
   const { cluster, net, file } = stoppedCluster(3 * sliceValues)
-  const node = startFrom(cluster, 'a', file)
+  const node = startAlone(cluster, 'a', file)
   const disk = new MemoryDisk(file)
   const journal = journalOf(node, disk, { slackBytes: 0, maxSlices: 1, idleMs: 500 })
   const save = (): number => {
@@ -350,7 +368,7 @@ test('saves are in slices, write only what has changed, and keep the file small'
 
 test('large values are saved and restored one frame at a time', (t) => {
   const { cluster, net, file } = stoppedCluster(3, { maxPeerBatchBytes: 1 })
-  const [a] = [startFrom(cluster, 'a', file), startFrom(cluster, 'b', undefined)]
+  const [a] = [startMember(cluster, 'a', file), startMember(cluster, 'b', undefined)]
   const counts = new Set<unknown>()
   net.until(() => counts.add(a.status.counters['committed']) && a.engine.ready)
   t.strictSame([...counts], [0, 1, 2, 3])
@@ -371,7 +389,7 @@ for (const version of [2, 3])
     const read = (name: string) => cluster.page(name, { last: 1 }).messages.map(({ id: _, ...rest }) => rest)
     const before = read('x')
     cluster.net.kill(cluster.node('x'))
-    const { engine } = startFrom(cluster, 'a', Buffer.from(sample, 'base64'))
+    const { engine } = startAlone(cluster, 'a', Buffer.from(sample, 'base64'))
     awaitReady(cluster)
     t.strictSame(read('a'), before)
     t.equal(engine.channels[0]?.find('main', 'v:ü')?.value?.publisher, 'änn')

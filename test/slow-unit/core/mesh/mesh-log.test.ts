@@ -59,8 +59,8 @@ test('after a kill nothing acknowledged is lost, and the others continue immedia
   net.kill(b)
   const alone = c.publish(message('a', 3))
   net.until(() => c.outcomes.has(alone))
-  t.match(c.outcomes.get(alone), { ok: true, replicas: 1 })
-  t.strictSame(c.texts(), [1, 2, 3])
+  t.match(c.outcomes.get(alone), { ok: false }, 'one of three is no majority')
+  t.equal(c.gauge('retained_messages'), 2)
   t.strictSame(broken(net), [])
   t.end()
 })
@@ -101,57 +101,49 @@ test('a new node knows what was evicted before it joined', (t) => {
   t.end()
 })
 
-test('after a partition, each side gets the other’s messages once, marked as late', (t) => {
+test('after a partition, the minority gets the messages of the majority once, and drops its own', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   a.publish(message('a', 'before'))
   net.pass(10)
   const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
-  a.publish(message('a', 'left'))
+  for (const node of [a, b]) net.cut(node, c)
+  const publisher = c.publish(message('a', 'minority'))
+  net.until(() => a.view === 'ab' && !c.engine.ready)
+  a.publish(message('a', 'majority'))
   net.pass(10)
-  b.publish(message('a', 'right'))
-  net.pass(10)
-  const right = read(b, cursor)
-  t.strictSame(right.texts, ['right'])
-  t.strictSame(read(a, cursor).texts, ['left'])
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  t.strictSame(a.texts(), ['before', 'left', 'right'])
-  t.strictSame(b.texts(), a.texts())
-  const late = b.deliveries.get(b.poll({ cursor: right.cursor }, ['a']))
-  t.strictSame(late && textsOf(late), ['left'])
-  t.equal(late?.messages[0]?.late, true)
-  t.strictSame(read(a, late?.cursor ?? '').texts, [])
-  t.strictSame(read(b, cursor).texts, ['left', 'right'])
+  t.match(c.outcomes.get(publisher), { ok: false })
+  t.equal(c.refusals.get(c.poll({ cursor }, ['a'])), 'not_ready')
+  for (const node of [a, b]) net.heal(node, c)
+  net.until(() => a.view === 'abc' && c.engine.ready)
+  for (const node of [a, b, c]) t.strictSame(node.texts(), ['before', 'majority'])
+  const missed = read(c, cursor)
+  t.match(missed, { texts: ['majority'], gap: undefined })
+  t.strictSame(read(a, missed.cursor).texts, [])
   t.strictSame(broken(net), [])
   t.end()
 })
 
 test('an unconfirmed publish has an unknown outcome, and a retry delivers it once', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { publishTimeoutMs: 500, suspectTimeoutMs: 3000 }) as [
-    ScriptedNode,
-    ScriptedNode,
-  ]
-  net.cut(a, b)
+  const options = { publishTimeoutMs: 500, suspectTimeoutMs: 3000 }
+  const [a, b, c] = net.start(['a', 'b', 'c'], options) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  for (const node of [a, b]) net.cut(node, c)
   const key = { key: 'k', digest: 'd' }
   const publisher = a.publish(message('a', 1, key))
   net.pass(600)
   t.match(a.outcomes.get(publisher), { ok: false, code: 'outcome_unknown', unknown: true })
   t.strictSame(a.texts(), [], 'nobody is shown what may be lost')
-  net.until(() => a.view === 'a')
+  net.until(() => a.view === 'ab')
   t.strictSame(a.texts(), [1])
-  net.until(() => b.view === 'b')
-  const again = b.publish(message('a', 1, key))
-  net.pass(10)
-  t.match(b.outcomes.get(again), { ok: true })
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  const third = a.publish(message('a', 1, key))
-  net.pass(10)
-  t.match(a.outcomes.get(third), { ok: true, duplicates: [true] })
+  for (const node of [a, b]) net.heal(node, c)
+  net.until(() => a.view === 'abc' && c.engine.ready)
+  for (const node of [a, b, c]) {
+    const again = node.publish(message('a', 1, key))
+    net.pass(10)
+    t.match(node.outcomes.get(again), { ok: true, duplicates: [true] })
+    t.strictSame(node.texts(), [1])
+  }
   t.strictSame(broken(net), [])
   t.end()
 })
@@ -175,14 +167,18 @@ test('of two publishes with one key on two nodes, one is a duplicate', (t) => {
 
 test('maxUnacknowledgedBytes and maxQueue limit unconfirmed messages', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxUnacknowledgedBytes: 1000 }) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
+  const [a, b, c] = net.start(['a', 'b', 'c'], { maxUnacknowledgedBytes: 1000 }) as [
+    ScriptedNode,
+    ScriptedNode,
+    ScriptedNode,
+  ]
+  for (const node of [a, c]) net.cut(node, b)
   const publishers = [1, 2, 3, 4, 5, 6].map((text) => a.publish(message('a', text)))
   compare(t, a.gauge('unacknowledged_bytes'), '<=', 1000)
   const refused = publishers.filter((publisher) => a.outcomes.has(publisher))
   compare(t, refused.length, '>', 0)
   t.match(a.outcomes.get(refused[0] ?? {}), { ok: false, code: 'overloaded', unknown: false })
-  net.until(() => a.view === 'a')
+  net.until(() => a.view === 'ac')
   t.equal(a.texts().length, 6 - refused.length)
   t.equal(a.gauge('unacknowledged_bytes'), 0)
   t.end()
@@ -206,21 +202,21 @@ for (const limit of ['unacknowledged_bytes', 'publish_queue'])
 
 test('unconfirmed messages cannot bring more channels than the memory holds', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
+  const [a, b, c] = net.start(['a', 'b', 'c'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  for (const node of [a, c]) net.cut(node, b)
   const publishers = Array.from({ length: 500 }, (_, i) => a.publish(message(`c${i}`, i)))
   t.match(a.outcomes.get(publishers.at(-1) ?? {}), { ok: false, limit: 'memory' })
-  net.until(() => a.view === 'a' && a.gauge('channels') > 0)
+  net.until(() => a.view === 'ac' && a.gauge('channels') > 0)
   compare(t, a.gauge('memory_bytes'), '<', 100_000)
   t.end()
 })
 
 test('unconfirmed messages without a new channel or key reserve no memory', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode]
+  const [a, b, c] = net.start(['a', 'b', 'c'], { maxMemory: 100_000 }) as [ScriptedNode, ScriptedNode, ScriptedNode]
   a.publish(message('a', 0))
   net.until(() => a.texts().length === 1)
-  net.cut(a, b)
+  for (const node of [a, c]) net.cut(node, b)
   for (let i = 0; i < 500; i++) a.publish(message('a', i))
   net.pass(100)
   const publisher = a.publish(message('new', 1, { tenant: 'other', key: 'k', digest: '' }))
@@ -262,18 +258,6 @@ test('minReplicas refuses a publish if the view is too small, and its outcome is
   t.match(a.outcomes.get(doubtful), { ok: false, code: 'too_few_replicas', unknown: true })
   net.until(() => b.view === 'ab')
   t.strictSame(b.texts(), [2], 'it was delivered all the same')
-  t.end()
-})
-
-test('a publish with ack local is acknowledged immediately', (t) => {
-  const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-  const publisher = a.publish(message('a', 1), { ack: 'local' })
-  t.match(a.outcomes.get(publisher), { ok: true, replicas: 1 })
-  net.pass(10)
-  t.strictSame(b.texts(), [1])
-  const outcome = a.outcomes.get(publisher)
-  t.strictSame(read(b, (outcome?.ok && outcome.ids[0]) || '').texts, [], 'its id is a cursor')
   t.end()
 })
 
@@ -324,7 +308,10 @@ test('a restarted node replaces its former incarnation in the view', (t) => {
 
 test('dead origins are forgotten when no cursor can need them', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b', 'c'], { retentionMs: 1000, maxObserverLagMs: 1000 }) as [
+    ScriptedNode,
+    ScriptedNode,
+  ]
   b.publish(message('a', 1))
   net.pass(10)
   const { cursor } = read(a, a.deliveries.get(a.poll('earliest', ['x']))?.cursor ?? '')
@@ -384,7 +371,7 @@ test('a node whose name was taken while it was away leaves when it returns', (t)
   const net = new ScriptedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
   for (const node of [b, c]) net.cut(a, node)
-  net.until(() => b.view === 'bc' && a.view === 'a')
+  net.until(() => b.view === 'bc' && !a.engine.ready)
   const twin = net.add('a', { founder: false })
   for (const node of [b, c]) net.link(twin, node)
   net.until(() => twin.engine.ready && b.view === 'abc')
@@ -421,18 +408,23 @@ test('records that are retained only for their keys are copied to a new node', (
 
 test('a lagging node reports no gap to a subscriber that comes from a faster one', (t) => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-  net.cut(a, b)
-  net.until(() => a.view === 'a')
-  net.pass(6000)
-  const c = net.add('c', { founder: false })
-  net.link(b, c)
-  net.until(() => c.engine.ready)
-  c.publish(message('a', 1))
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  a.publish(message('a', 0))
   net.pass(10)
-  const { cursor } = read(c, c.deliveries.get(c.poll('earliest', ['a']))?.cursor ?? '')
-  t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } })
-  net.pass(6000)
-  t.match(read(a, cursor), { gap: 'unknown_cursor' }, 'but if it stays unknown')
+  for (const node of [b, c]) net.reject(node, a)
+  // The lagging node does not notice that the others go on without it.
+  a.isPaused = true
+  const d = net.add('d', { founder: false })
+  net.cut(a, d)
+  net.link(b, d)
+  net.until(() => d.engine.ready)
+  d.publish(message('a', 1))
+  net.pass(10)
+  const { cursor } = read(d, d.deliveries.get(d.poll('earliest', ['a']))?.cursor ?? '')
+  t.strictSame(read(a, cursor), { gap: undefined, texts: [], cursor })
+  a.isPaused = false
+  for (const node of [b, c, d]) net.heal(node, a)
+  net.until(() => a.view === 'abcd' && a.engine.ready)
+  t.match(read(a, cursor), { gap: undefined, texts: { length: 0 } }, 'nor after it has caught up')
   t.end()
 })

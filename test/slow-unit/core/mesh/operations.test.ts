@@ -7,12 +7,11 @@ import { message } from '../../../support/single-node.js'
 /** A cluster in which every ready node publishes. Only the node `a` starts without `--join`. */
 class BusyCluster {
   readonly net = new ScriptedNetwork()
-
-  constructor(public quorum: number) {}
+  quorum = 2
 
   /** Raises the minimum for five nodes, and starts two. */
   grow(): void {
-    if (this.quorum > 1) this.quorum = 3
+    this.quorum = 3
     for (const node of this.running) this.net.step(node, { type: 'minimum', minimum: this.quorum })
     this.start('de')
   }
@@ -68,15 +67,14 @@ const operations: readonly [title: string, names: string, operate: (cluster: Bus
 ]
 
 for (const [title, names, operate] of operations)
-  for (const quorum of [1, 2])
-    test(`${title} causes no gap, with --quorum ${quorum}`, (t) => {
-      const cluster = new BusyCluster(quorum)
-      cluster.start(names, 700)
-      const cursors = cluster.running.map(tipOf)
-      operate(cluster)
-      cluster.pass(500)
-      const gaps = cluster.running.flatMap((node) => cursors.flatMap((cursor) => read(node, cursor).gap ?? []))
-      const losses = cluster.net.nodes.flatMap(({ reports }) => reports.filter(({ event }) => event === 'memory_lost'))
-      t.strictSame({ gaps, losses }, { gaps: [], losses: [] })
-      t.end()
-    })
+  test(`${title} causes no gap`, (t) => {
+    const cluster = new BusyCluster()
+    cluster.start(names, 700)
+    const cursors = cluster.running.map(tipOf)
+    operate(cluster)
+    cluster.pass(500)
+    const gaps = cluster.running.flatMap((node) => cursors.flatMap((cursor) => read(node, cursor).gap ?? []))
+    const losses = cluster.net.nodes.flatMap(({ reports }) => reports.filter(({ event }) => event === 'memory_lost'))
+    t.strictSame({ gaps, losses }, { gaps: [], losses: [] })
+    t.end()
+  })

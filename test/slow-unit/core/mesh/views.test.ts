@@ -7,7 +7,6 @@ import {
   memberDiesAtInstall,
   memberReturns,
   oneLinkIsCut,
-  otherSideForgets,
   readerStopsAtForgottenEnd,
 } from '../../../scenarios/views.js'
 
@@ -16,7 +15,6 @@ import {
 play(oneLinkIsCut)
 play(memberReturns)
 play(memberDiesAtInstall)
-play(otherSideForgets)
 play(crashesOften)
 play(readerStopsAtForgottenEnd)
 play(lateIncarnationMeetsCursor)

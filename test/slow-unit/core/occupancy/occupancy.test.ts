@@ -124,7 +124,8 @@ test('after a crash, absent names are unknown until the timeout, and nobody coun
   t.equal(`${ask(late, 'ann', 'cy')}, ${listed(late)}`, '1 ?, (bo) ann', 'a node that joins agrees')
   net.pass(21_000)
   for (const node of [a, late]) t.equal(`${ask(node, 'ann', 'bo')}, ${listed(node)}`, '1 0, ann')
-  t.equal(listed(join(a, 'e')).includes('bo'), false, 'an expired lease does not return')
+  // The replacement of the crashed node has a place in the cluster.
+  t.equal(listed(join(a, 'c')).includes('bo'), false, 'an expired lease does not return')
   t.end()
 })
 
@@ -174,7 +175,8 @@ for (const names of ['ab', 'abc'])
       for (const pauseMs of [0, 0, 1, 70, 130, 249, 410, 750, 999]) {
         for (const [i, old] of members.entries()) {
           net.pass(pauseMs)
-          // An observer may stop while the member that it follows stops, too.
+          // An observer may stop while the member that it follows stops, too, if a majority remains.
+          if (i === 0 && members.length === 2) stop(observer)
           stop(old, ...(i === 0 ? [observer] : []))
           const other = members.at(i - 1) as ScriptedNode
           enter(other, 'ann')
@@ -212,7 +214,7 @@ test('a node that has never reported may leave immediately', (t) => {
 
 test('a restarted node without --join writes nothing before its cluster has found it', (t) => {
   const { net } = start()
-  const node = net.add('d', tracking)
+  const node = net.add('d', { ...tracking, quorum: 2 })
   net.pass(1500)
   t.equal(node.status.counters['committed'], 0)
   t.end()
@@ -234,25 +236,24 @@ test('clients get time to reconnect after all members restart, even if an observ
   t.end()
 })
 
-for (const quorum of [1, 2])
-  test(`a long partition heals, with a quorum of ${quorum}`, (t) => {
-    const { net, a, b, c } = start({ quorum })
-    enter(a, 'ann')
-    enter(c, 'bo')
-    const leaves = enter(c, 'cy')
-    net.pass(1000)
-    for (const node of [a, b]) net.cut(node, c)
-    net.pass(2700)
-    t.equal(ask(a, 'ann', 'di'), '1 ?', 'while commits are stalled')
-    leaves()
-    enter(c, 'di')
-    net.pass(150_000)
-    t.equal(ask(a, 'ann', 'bo'), '1 0')
-    for (const node of [a, b]) net.heal(node, c)
-    net.pass(15_000)
-    for (const node of [a, c]) t.equal(`${listed(node)}, ${ask(node, 'feed:1', 'cy')}`, 'ann bo di, 3 0')
-    t.end()
-  })
+test('a long partition heals', (t) => {
+  const { net, a, b, c } = start()
+  enter(a, 'ann')
+  enter(c, 'bo')
+  const leaves = enter(c, 'cy')
+  net.pass(1000)
+  for (const node of [a, b]) net.cut(node, c)
+  net.pass(2700)
+  t.equal(ask(a, 'ann', 'di'), '1 ?', 'while commits are stalled')
+  leaves()
+  enter(c, 'di')
+  net.pass(150_000)
+  t.equal(ask(a, 'ann', 'bo'), '1 0')
+  for (const node of [a, b]) net.heal(node, c)
+  net.pass(15_000)
+  for (const node of [a, c]) t.equal(`${listed(node)}, ${ask(node, 'feed:1', 'cy')}`, 'ann bo di, 3 0')
+  t.end()
+})
 
 test('clients get time to reconnect after the quorum was lost', (t) => {
   const { net, a, b, c } = start({ quorum: 3 })

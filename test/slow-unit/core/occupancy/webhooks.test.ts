@@ -74,6 +74,7 @@ for (const behindSeconds of [0, 90])
     cluster.pass(5)
     for (const node of net.nodes) net.kill(node)
     const node = cluster.add('a', undefined, -behindSeconds * 1000)
+    cluster.add('b', node, -behindSeconds * 1000)
     cluster.pass(20)
     enter(node, 'bo')
     cluster.pass(100)
@@ -119,13 +120,16 @@ test('a node that is no longer the sender reports no failures', (t) => {
   t.end()
 })
 
-test('after a partition, the sender undoes what the other side has sent, although nothing has changed', (t) => {
-  const { cluster, net, a, b, c, leave } = start()
+test('after a partition, the sender undoes what a node that was cut off has sent, although nothing has changed', (t) => {
+  const { cluster, net, state, a, b, c, leave } = start()
   leave.cy()
   cluster.pass(15)
   for (const node of [a, b]) net.cut(node, c)
   cluster.pass(80)
-  t.equal(cluster.users, '')
+  t.equal(cluster.users, 'ann bo', 'a minority sends nothing')
+  // A request that the node had sent before it lost its quorum arrives only now.
+  state.apply([{ type: 'offline', tenant: 'main', user: 'ann', version: `${state.version.slice(0, 17)}9` }])
+  t.equal(cluster.users, 'bo')
   for (const node of [a, b]) net.heal(node, c)
   cluster.pass(30)
   t.equal(cluster.users, 'ann bo')

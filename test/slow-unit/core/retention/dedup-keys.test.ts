@@ -137,17 +137,26 @@ test('a full budget evicts the oldest keys of the heaviest publisher, and report
   t.end()
 })
 
-test('if both sides of a partition accept a key or a number, all nodes then name the same message', (t) => {
-  const { net, nodes, publish } = start({}, ['a', 'b'])
-  const [a, b] = nodes
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
-  publish([...keyed('k'), ...numbered(0, 4)], a)
-  const later = publish([...keyed('k'), ...numbered(2, 1, undefined)], b)
-  net.heal(a, b)
+/** Starts three members, and cuts `c` off. It has accepted `unconfirmed`, which no other node gets. */
+const split = (unconfirmed: readonly Owned[]) => {
+  const { net, nodes, publish } = start({}, ['a', 'b', 'c'])
+  const [a, b, c] = nodes
+  for (const node of [a, b]) net.cut(node, c)
+  publish(unconfirmed, c)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) {
-    t.strictSame(idsOf(publish([...keyed('k'), ...retried(2)], node)), idsOf(later))
+  const heal = (): void => {
+    for (const node of [a, b]) net.heal(node, c)
+    net.until(() => a.view === 'abc' && c.engine.ready)
+  }
+  return { nodes, publish, heal }
+}
+
+test('if both sides of a partition accept a key or a number, all nodes then name the same message', (t) => {
+  const { nodes, publish, heal } = split([...keyed('k'), ...numbered(0, 4)])
+  const [key, , , third] = idsOf(publish([...keyed('k'), ...numbered(0, 4)]))
+  heal()
+  for (const node of nodes) {
+    t.strictSame(idsOf(publish([...keyed('k'), ...retried(2)], node)), [key, third])
     t.ok(isRepeat(publish(retried(3), node)))
   }
   t.end()
@@ -170,16 +179,12 @@ test('a repeat never gets an id that no message has', (t) => {
   t.end()
 })
 
-test('after a partition, a retry finds its id although the other side has stored its neighbours', (t) => {
-  const { net, nodes, publish } = start({}, ['a', 'b'])
-  const [a, b] = nodes
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
+test('after a partition, a retry finds its id although the minority has accepted its neighbours', (t) => {
+  const { nodes, publish, heal } = split([0, 2, 3].flatMap(retried))
   const ids = idsOf(publish(numbered(0, 4)))
-  publish([0, 2, 3].flatMap(retried), b)
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) t.strictSame(idsOf(publish(retried(1), node)), [ids[1]])
+  heal()
+  t.equal(ids.length, 4)
+  for (const node of nodes) t.strictSame(idsOf(publish(retried(1), node)), [ids[1]])
   t.end()
 })
 

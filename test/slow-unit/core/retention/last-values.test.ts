@@ -68,7 +68,7 @@ test('values that are not committed yet count towards the share', (t) => {
 })
 
 test('a node whose clock is a year ahead keeps the values that it copies', (t) => {
-  const cluster = new LastValueCluster('a')
+  const cluster = new LastValueCluster('ac')
   cluster.publish('a', message('v:1', 1))
   const { net } = cluster
   net.link(net.add('b', { founder: false }, 365 * 86_400_000), cluster.node('a'))

@@ -156,7 +156,8 @@ test('neither one tenant nor one user can take all of maxMemory', (t) => {
 test('the cursors and request heads of waiting subscribers count towards maxMemory', (t) => {
   const node = new SingleNode({ maxMemory: 100_000 })
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
-  const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
+  // Only a cursor that is ahead in this node's history keeps its unknown origins.
+  const cursor = formatCursor({ time: 5, origins: [...origins, node.engine.id].sort(), seqs: Array(201).fill(1) })
   const polls = Array.from({ length: 10 }, () => node.poll({ cursor }, ['a']))
   t.equal(polls.filter(({ refusal }) => refusal === undefined).length, 3)
   for (const { subscriber } of polls) node.step({ type: 'cancel', subscriber })
@@ -198,7 +199,7 @@ test('a cursor beyond maxCursorOrigins is refused, but a Tryton client starts ag
   node.publish(message('a', 1))
   const of = (count: number): string => {
     const origins = [1, 2].slice(0, count).map(nodeId)
-    return formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: [] })
+    return formatCursor({ time: 5, origins, seqs: origins.map(() => 1) })
   }
   t.equal(node.poll({ cursor: of(1) }, ['a'], { waitMs: 0 }).refusal, undefined)
   t.equal(node.poll({ cursor: of(2) }, ['a'], { waitMs: 0 }).refusal, 'bad_cursor')
@@ -207,7 +208,7 @@ test('a cursor beyond maxCursorOrigins is refused, but a Tryton client starts ag
   t.end()
 })
 
-test('a cursor that has been used with many clusters keeps at most maxCursorOrigins origins', (t) => {
+test('a cursor that has been used with many clusters names only the last one', (t) => {
   let cursor = ''
   for (let i = 0; i < 40; i++) {
     const node = new SingleNode({ name: `cluster ${i}`, maxCursorOrigins: 8 }, 1000 + 60_000 * i)
@@ -216,7 +217,7 @@ test('a cursor that has been used with many clusters keeps at most maxCursorOrig
     t.strictSame(asked.texts, [i])
     cursor = asked.cursor
   }
-  t.equal(cursor.split('.').length, 3 + 8, 'version, time and check sum, and so many origins')
+  t.equal(cursor.split('.').length, 3 + 1, 'version, time and check sum, and one origin')
   t.end()
 })
 
@@ -224,7 +225,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   const node = new SingleNode({ maxCursorOrigins: 2 })
   node.publish(message('a', 1))
   const news = [5, 6].map((number) => nodeId(number))
-  const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1], marks: [] })
+  const cursor = formatCursor({ time: 5, origins: news, seqs: [1, 1] })
   const asked = node.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.delivery?.gap?.reason, 'unknown_cursor')
   t.strictSame(asked.texts, [1])

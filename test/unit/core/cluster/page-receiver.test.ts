@@ -303,10 +303,7 @@ test('uncommitted records take over what another node has decided: their ids, du
   const { staging, take, texts } = start()
   const { records } = part(0, 3)
   take([part(0, 3, { records: records.map(({ position, ...undecided }) => undecided) })])
-  t.equal(
-    staging.dropUnlessCommittedUpTo(origin, 0),
-    false,
-  )
+  t.equal(staging.dropUnlessCommittedUpTo(origin, 0), false)
   staging.move([[origin, 3]])
   t.equal(new Map(staging.logEnds()).get(origin), 3)
   t.equal(new Map(staging.logEnds(true)).get(origin), 0)
@@ -362,10 +359,7 @@ test('records that are committed as they arrive do not count as staged', (t) => 
   }
   t.strictSame(texts(), [1, 2, 3, 4])
   t.equal(node.gauge('staged_bytes'), 0)
-  t.equal(
-    staging.dropUnlessCommittedUpTo(origin, 0),
-    false,
-  )
+  t.equal(staging.dropUnlessCommittedUpTo(origin, 0), false)
   t.end()
 })
 

@@ -15,7 +15,13 @@ interface Fields {
   readonly hasMembers?: boolean
 }
 
-const standing = ({ history = older, accepted = history, ballot = 1, hasQuorum = false, hasMembers = true }: Fields): Standing => {
+const standing = ({
+  history = older,
+  accepted = history,
+  ballot = 1,
+  hasQuorum = false,
+  hasMembers = true,
+}: Fields): Standing => {
   const view = { ballot, proposer: nodeId(0) }
   const nodes = hasMembers ? [{ id: nodeId(0), name: 'a', isNew: false }] : []
   return { history, view, hasQuorum, roster: { history: accepted, view, nodes, hasLoss: false } }
@@ -28,8 +34,16 @@ const cases: [title: string, winner: Standing, loser: Standing][] = [
     standing({ history: younger, ballot: 2 }),
     standing({ accepted: younger, hasQuorum: true }),
   ],
-  ['a serving majority wins over an older history', standing({ history: younger, hasQuorum: true }), standing({ ballot: 9 })],
-  ['a history that has had members wins over an older one', standing({ history: younger }), standing({ hasMembers: false })],
+  [
+    'a serving majority wins over an older history',
+    standing({ history: younger, hasQuorum: true }),
+    standing({ ballot: 9 }),
+  ],
+  [
+    'a history that has had members wins over an older one',
+    standing({ history: younger }),
+    standing({ hasMembers: false }),
+  ],
   [
     'of two serving majorities, the older history wins',
     standing({ hasQuorum: true }),

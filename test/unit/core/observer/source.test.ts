@@ -161,7 +161,15 @@ test('an observer whose machine was suspended serves again only after it has cau
 test('an observer sends no pages to a joining member, and shows who refuses its connections', (t) => {
   const { net, a, observer } = start()
   net.until(() => observer.engine.ready)
-  const message = { type: 'fetch', transfer: 1, acked: 0, purpose: 'join', view: undefined, have: [], until: [] } as const
+  const message = {
+    type: 'fetch',
+    transfer: 1,
+    acked: 0,
+    purpose: 'join',
+    view: undefined,
+    have: [],
+    until: [],
+  } as const
   t.strictSame(observer.engine.step({ type: 'received', from: a.id, message }, observer.now), [])
   t.equal(observer.status.refusals, undefined)
   const refusals = [{ address: 'b:1', reason: 'another secret' }]
