@@ -31,7 +31,6 @@ x-environment: &environment
   CARILLON_LISTEN: 0.0.0.0:7400
   CARILLON_PEER_LISTEN: 0.0.0.0:7500
   CARILLON_JOIN: a:7500,b:7500,c:7500
-  CARILLON_QUORUM: '2'
   CARILLON_SECRET_FILE: /run/secrets/peer-secret
   # Keeps bans and last values while all nodes are stopped. Each node has its own volume.
   CARILLON_STATE_FILE: /var/lib/carillon/state

@@ -118,11 +118,11 @@ test('three nodes with Compose', async (t) => {
   await t.test('an invalid setting stops only the first node', async (t) => {
     const [, ...others] = await listContainers()
     await underLoad(t, cluster, async () => {
-      terminal.edit('compose.yaml', "QUORUM: '2'", "QUORUM: 'two'")
+      terminal.edit('compose.yaml', "PUBLISH_RATE: '50'", "PUBLISH_RATE: 'fifty'")
       await terminal.attempt(replaceNodes)
       t.strictSame((await listContainers()).slice(1), others)
-      t.match(await terminal.run('docker compose logs'), /CARILLON_QUORUM must be/)
-      terminal.edit('compose.yaml', "QUORUM: 'two'", "QUORUM: '2'")
+      t.match(await terminal.run('docker compose logs'), /CARILLON_PUBLISH_RATE must be/)
+      terminal.edit('compose.yaml', "PUBLISH_RATE: 'fifty'", "PUBLISH_RATE: '50'")
       await terminal.run(replaceNodes)
     })
   })

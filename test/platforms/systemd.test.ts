@@ -112,7 +112,7 @@ test('an installation over running nodes and a rolling restart lose nothing', as
 
 test('systemctl restart fails for a node that cannot start', async (t) => {
   for (const [problem, edit] of [
-    ['an unknown option', 's/^quorum/qourum/'],
+    ['an unknown option', 's/^peer-listen/peer-lisen/'],
     ['an address of another machine', `s/^listen = .*/listen = "${second}:7400"/`],
   ] as const) {
     await terminal.runOn(first, `sed -i.good '${edit}' ${configFile}`)
@@ -126,10 +126,10 @@ test('systemctl restart fails for a node that cannot start', async (t) => {
 test('a typo in all config files stops no node, and a wrong secret only one', async (t) => {
   await underLoad(t, await readCluster(), async () => {
     const before = await readPids()
-    await runEverywhere(`sed -i s/^quorum/qourum/ ${configFile}`)
-    t.match((await terminal.attempt(restartAll)).output, 'did you mean quorum?')
+    await runEverywhere(`sed -i s/^peer-listen/peer-lisen/ ${configFile}`)
+    t.match((await terminal.attempt(restartAll)).output, 'did you mean peer-listen?')
     t.strictSame(await readPids(), before)
-    await runEverywhere(`sed -i s/^qourum/quorum/ ${configFile}`)
+    await runEverywhere(`sed -i s/^peer-lisen/peer-listen/ ${configFile}`)
 
     await runEverywhere('openssl rand -base64 32 > /etc/carillon/secret')
     t.match((await terminal.attempt(restartAll)).output, 'is not ready')

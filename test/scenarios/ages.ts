@@ -5,6 +5,7 @@ import { message, SingleNode, textsOf } from '../support/single-node.js'
 import { readAll } from './channels.js'
 import { AgedCluster, awayForADay, expect } from './support/aged-cluster.js'
 import { scenario } from './support/scenario.js'
+import { cutOffObserver, reconnect } from './views.js'
 
 export const dayOfRestarts = scenario(
   'a subscriber that is away for a day of rolling restarts resumes a long-lived channel without a gap',
@@ -64,37 +65,57 @@ export const ruleIsNew = scenario(
 export const retiredNodeReturns = scenario(
   'the messages of a retired node that returns are read once, from any cursor',
   () => {
-    const cluster = new AgedCluster('ab', { deadNodeTimeoutMs: 5000 })
+    const cluster = new AgedCluster('abc', { deadNodeTimeoutMs: 5000 })
     const [a, b, early] = [cluster.node('a'), cluster.node('b'), cluster.tip()]
     cluster.publish('a', message('user:1', 1))
-    cluster.net.cut(a, b)
-    cluster.net.until(() => b.view === 'b')
+    cluster.net.lose = (from, to) => from === a || to === a
+    cluster.net.until(() => b.view === 'bc')
     cluster.publish('b', message('user:1', 2))
     cluster.forget('b', a)
     const between = cluster.tip('b')
+    cluster.net.lose = () => false
+    cluster.net.until(() => a.engine.ready && b.view === 'abc')
     cluster.publish('a', message('user:1', 3))
-    cluster.net.heal(a, b)
-    cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
-    cluster.publish('a', message('user:1', 4))
     cluster.net.pass(10)
     const reads = [early, between, cluster.tip()].map((cursor) => cluster.resume('ab', cursor, ['user:1']))
-    return expect(reads.join(), '1 2 3 4,3 4,')
+    return expect(reads.join(), '1 2 3,3,')
   },
 )
 
-/** The other side of a partition still needs the dead node in cursors. */
-export const noRetirementInPartition = scenario(
-  'a dead node is not retired during a partition, so a subscriber changes sides without a gap',
+export const absentMemberStaysInCursors = scenario(
+  'the log of a member that is only cut off is neither retired nor forgotten',
   () => {
-    const cluster = new AgedCluster('abc')
-    const [a, b, c] = [cluster.node('a'), cluster.node('b'), cluster.node('c')]
-    cluster.publish('a', message('user:1', 1))
-    for (const node of [a, b]) cluster.net.cut(node, c)
-    cluster.net.kill(a)
-    cluster.net.until(() => b.view === 'b' && c.view === 'c')
-    cluster.publish('b', message('other', 0))
-    cluster.net.pass(30_000)
-    return expect(cluster.resume('c', cluster.tip('b'), ['user:1']), '')
+    for (const channelRetention of [[], ['user:*=100:1h']]) {
+      const cluster = new AgedCluster('abc', { channelRetention })
+      const [{ net }, a] = [cluster, cluster.node('a')]
+      cluster.publish('a', message('other', 1))
+      net.lose = (from, to) => from === a || to === a
+      net.until(() => cluster.node('b').view === 'bc')
+      cluster.publish('b', message('other', 2))
+      net.pass(25_000)
+      if (!cluster.tip('b').includes(a.id)) return 'cursors leave out a node that may return'
+    }
+    return undefined
+  },
+)
+
+/** The cursor lies between two messages of the same Lamport time. The origin of the second one is then forgotten. */
+export const forgottenAfterTie = scenario(
+  'a cursor that has missed only the last message of a forgotten node gets a gap',
+  () => {
+    const cluster = new AgedCluster('ab', { channelRetention: ['user:*=100:20s'] })
+    const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
+    // The clock of b is one millisecond behind, and b must not receive a's message before it accepts its own.
+    cluster.net.delay = () => 2
+    cluster.node('a').publish(message('user:a', 0))
+    cluster.net.pass(1)
+    cluster.publish('b', message('user:b', 0))
+    cluster.net.pass(10)
+    const node = cluster.node(first)
+    const cursor = node.deliveries.get(node.poll('earliest', [`user:${first}`]))?.messages[0]?.id ?? ''
+    const { id } = cluster.restart(second, first)
+    cluster.net.until(() => !node.engine.channels[0]?.orderedLog.has(id))
+    return expect(cluster.resume(first, cursor, [`user:${second}`]), 'gap')
   },
 )
 
@@ -113,34 +134,6 @@ export const retiredNodeIsForgotten = scenario(
   },
 )
 
-/**
- * A cursor from one side of a partition is later than a message of the other side, and does not list its origin. That
- * origin dies, and the cluster is quiet for long. The origin is then forgotten, with or without being retired first.
- */
-export const forgottenAfterPartition = scenario(
-  'a cursor that missed a message during a partition gets a gap after its origin is forgotten',
-  () => {
-    const reads = [[], ['user:*=100:6s'], ['user:*=100:30s']].map((channelRetention) => {
-      const cluster = new AgedCluster('ab', { retentionMs: 5000, channelRetention })
-      const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
-      net.cut(a, b)
-      net.until(() => a.view === 'a' && b.view === 'b')
-      cluster.publish('a', message('user:1', 1))
-      net.pass(100)
-      cluster.publish('b', message('other', 2))
-      const cursor = cluster.tip('b')
-      net.heal(a, b)
-      net.until(() => a.view === 'ab' && b.view === 'ab')
-      net.kill(a)
-      net.pass(25_000)
-      cluster.publish('b', message('other', 3))
-      net.until(() => !b.engine.channels[0]?.orderedLog.has(a.id))
-      return cluster.resume('b', cursor, ['user:1'])
-    })
-    return expect(reads.join(), 'gap,gap,gap')
-  },
-)
-
 /** The nodes remove the channels of the flood, and a restarted node learns of that only by their common prefix. */
 export const floodOfChannelsSparesOthers = scenario(
   'a flood of channel names causes no gap on channels with another prefix',
@@ -154,40 +147,35 @@ export const floodOfChannelsSparesOthers = scenario(
   },
 )
 
-/** A subscriber waits on one side of a partition, while the other side removes its channel. */
+/** A subscriber waits at an observer that is cut off, while the member removes its channel. */
 export const removedChannelWakesSubscriber = scenario(
-  'a waiting subscriber gets a gap for a channel that the other side of a partition has removed',
+  'a waiting subscriber gets a gap for a channel that was removed while its observer was cut off',
   () => {
-    const cluster = new AgedCluster('ab', { maxChannels: 100, retentionMs: 300_000 })
-    const [a, b] = [cluster.node('a'), cluster.node('b')]
-    cluster.net.cut(a, b)
-    cluster.net.until(() => a.view === 'a' && b.view === 'b')
-    const subscriber = b.poll({ cursor: cluster.tip('b') }, ['job:0'], { waitMs: 600_000 })
+    const cluster = new AgedCluster('a', { maxChannels: 100, retentionMs: 300_000 })
+    const observer = cutOffObserver(cluster.node('a'), cluster.options)
+    const subscriber = observer.poll({ cursor: cluster.tip('o') }, ['job:0'], { waitMs: 600_000 })
     for (let i = 0; i < 300; i++, cluster.net.pass(20)) cluster.publish('a', message(`job:${i}`, i))
-    cluster.net.heal(a, b)
-    cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
-    return b.deliveries.get(subscriber)?.gap ? undefined : 'the waiting subscriber has no gap'
+    reconnect(observer, cluster.node('a'))
+    return observer.deliveries.get(subscriber)?.gap ? undefined : 'the waiting subscriber has no gap'
   },
 )
 
-/** Subscribers wait on one side of a partition, while a message of the other side expires. */
+/** Subscribers wait at an observer that is cut off, while a message expires at the member. */
 export const longPartitionSparesWaitingSubscriber = scenario(
   'after a long partition, only waiting subscribers of channels with expired messages get a gap',
   () => {
-    const cluster = new AgedCluster('ab')
-    const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
-    net.cut(a, b)
-    net.until(() => a.view === 'a' && b.view === 'b')
-    const from = { cursor: cluster.tip('b') }
+    const cluster = new AgedCluster('a')
+    const [{ net }, a] = [cluster, cluster.node('a')]
+    const observer = cutOffObserver(a, cluster.options)
+    const from = { cursor: cluster.tip('o') }
     const subscribers = [{ waitMs: 600_000 }, { isPush: true } as const].flatMap((terms) =>
-      [['user:1'], ['user:2'], ['user:2', 'other']].map((names) => b.poll(from, names, terms)),
+      [['user:1'], ['user:2'], ['user:2', 'other']].map((names) => observer.poll(from, names, terms)),
     )
     cluster.publish('a', message('other', 0), message('user:1', 1))
     net.pass(10_000)
-    net.heal(a, b)
-    net.until(() => a.view === 'ab' && b.view === 'ab')
+    reconnect(observer, a)
     const reads = subscribers.map((subscriber) => {
-      const delivery = b.deliveries.get(subscriber) ?? b.pushes.get(subscriber)
+      const delivery = observer.deliveries.get(subscriber) ?? observer.pushes.get(subscriber)
       return delivery?.gap ? 'gap' : delivery && textsOf(delivery)
     })
     return expect(reads.join(), '1,,gap,1,,gap')

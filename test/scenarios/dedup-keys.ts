@@ -20,7 +20,7 @@ export const useKeyAgain = scenario(
   'a key that is used again is delivered at a node with a longer retention time',
   () => {
     const net = new ScriptedNetwork()
-    const a = net.add('a', { retentionMs: 5000 })
+    const a = net.add('a', { retentionMs: 5000, quorum: 2 })
     const b = net.add('b', { retentionMs: 60_000, founder: false })
     net.link(a, b)
     net.until(() => b.view === 'ab' && b.engine.ready)

@@ -4,6 +4,7 @@ import type { From } from '../../src/core/step.js'
 import { message, textsOf } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'
+import { cutOffObserver } from './views.js'
 
 const expect = (got: string, wanted: string): string | undefined =>
   got === wanted ? undefined : `the subscriber read "${got}", and should have read "${wanted}"`
@@ -55,27 +56,15 @@ export const pagesAcrossCopies = scenario(
   },
 )
 
-/** One side replaces and deletes values. Later, the other side copies the old values forward. */
-export const copyMeetsNewerValue = scenario('a copied value never replaces a newer value or a deletion', () => {
-  const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
-  const [a, b] = [cluster.node('a'), cluster.node('b')]
-  cluster.publish('a', message('v:1', 'kept'), message('v:2', 'old'), message('v:3', 'old'))
-  cluster.net.cut(a, b)
-  cluster.publish('a', message('v:2', 'new'), deletion('v:3'))
-  cluster.net.pass(1000)
-  cluster.publish('b', message('other', 0))
-  cluster.forget('b', a)
-  cluster.net.heal(a, b)
-  cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
-  return expect(`${cluster.read('a')}, ${cluster.read('b')}`, 'kept new, kept new')
-})
-
 /** A machine is suspended until the deletion has been copied forward, or until even its tombstone has ended. */
 export const suspendedNodeHasDeletedValue = scenario(
   'a machine that resumes from suspension does not bring a deleted value back',
   () => {
     for (const age of ['30d', '15s']) {
-      const cluster = new LastValueCluster('abc', { deadNodeTimeoutMs: 5000, channelRetention: [`v:*=newest:${age}`] })
+      const cluster = new LastValueCluster('abcde', {
+        deadNodeTimeoutMs: 5000,
+        channelRetention: [`v:*=newest:${age}`],
+      })
       const { net } = cluster
       cluster.publish('c', message('v:1', 'old'))
       net.suspend(cluster.node('c'))
@@ -83,7 +72,7 @@ export const suspendedNodeHasDeletedValue = scenario(
       cluster.forget('b', cluster.restart('a', 'b'))
       net.pass(5000)
       net.resume(cluster.node('c'))
-      net.until(() => net.nodes.every(({ view, state }) => view === 'abc' && state === 'ready'))
+      net.until(() => net.nodes.every(({ view, state }) => view === 'abcde' && state === 'ready'))
       const fault = expect(cluster.read('a') + cluster.read('c'), '')
       if (fault) return fault
     }
@@ -104,44 +93,6 @@ export const nodeWithoutRule = scenario(
     const followed = cluster.read('b', { cursor })
     cluster.forget('b', cluster.restart('a', 'b'))
     return expect(`${followed}, ${cluster.read('a')}, ${cluster.read('b')}`, '1 2, 1 2, 1 2')
-  },
-)
-
-export const deletionMeetsOlderValue = scenario(
-  'a deletion wins over an older value from the other side of a partition',
-  () => {
-    const cluster = new LastValueCluster('ab')
-    const [a, b] = [cluster.node('a'), cluster.node('b')]
-    cluster.net.cut(a, b)
-    cluster.publish('a', message('v:1', 'old'))
-    cluster.publish('b', deletion('v:1'))
-    cluster.net.pass(10_000)
-    cluster.net.heal(a, b)
-    cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
-    return expect(cluster.read('a') + cluster.read('b'), '')
-  },
-)
-
-/**
- * A cursor from one side of a partition is later than a value of the other side, which is copied before it is read.
- */
-export const lateValueIsCarried = scenario(
-  'a subscriber gets a gap for a late value that is copied forward before it is read',
-  () => {
-    const cluster = new LastValueCluster('ab', { retentionMs: 300_000, maxCursorOrigins: 2 })
-    const { net } = cluster
-    const [a, b] = [cluster.node('a'), cluster.node('b')]
-    net.cut(a, b)
-    cluster.publish('a', message('v:1', 1))
-    cluster.publish('b', message('v:2', 2))
-    const { cursor } = cluster.page('b', 'now')
-    net.heal(a, b)
-    net.until(() => a.view === 'ab' && b.view === 'ab')
-    net.kill(a)
-    net.until(() => b.view === 'b')
-    cluster.publish('b', message('v:2', 3))
-    net.pass(1000)
-    return expect(cluster.read('b', { cursor }), 'gap 3')
   },
 )
 
@@ -166,49 +117,18 @@ const wander = (cluster: LastValueCluster, names: string): string => {
   return [...all, cluster.read(names.slice(-1), from)].join(' ')
 }
 
-/** A subscriber reads a page from a, then one from b, which has forgotten a during a partition, and returns to a. */
+/** A subscriber reads a page from an observer, then one from b, which has forgotten a since, and returns. */
 export const pagesAcrossForgottenOrigin = scenario(
   'a paged read starts again with a gap after a visit to a node that has forgotten an origin',
   () => {
-    const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
-    const [a, b] = [cluster.node('a'), cluster.node('b')]
+    const cluster = new LastValueCluster('abc', { deadNodeTimeoutMs: 5000 })
     cluster.publish('a', ...[1, 2, 3].map((n) => message(`v:${n}`, n)))
     cluster.publish('b', message('v:4', 4))
-    cluster.net.cut(a, b)
+    cutOffObserver(cluster.node('b'), cluster.options)
+    cluster.net.kill(cluster.node('a'))
     cluster.net.pass(15_000)
     cluster.publish('b', message('other', 0))
-    cluster.forget('b', a)
-    return expect(wander(cluster, 'aba'), '1 2 gap 1 2 3 4')
-  },
-)
-
-/**
- * During a partition, a copies a value that c has never had. A subscriber reads a page from a, then a later message
- * from c, and returns to a with a time beyond the place of the copied value. In one round, c has no last values at
- * all.
- */
-export const pagesAcrossUnknownCopy = scenario(
-  'a paged read gets a gap if a visit to another node has moved it past a copied value',
-  () => {
-    for (const hasValues of [true, false]) {
-      const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
-      const { net } = cluster
-      const [a, b] = [cluster.node('a'), cluster.node('b')]
-      const c = net.add('c', { ...cluster.options, founder: false, ...(!hasValues && { channelRetention: [] }) })
-      net.link(a, c)
-      net.until(() => c.engine.ready)
-      cluster.publish('a', message('other', 0))
-      for (const other of [a, b]) net.cut(c, other)
-      cluster.publish('a', message('v:1', 1))
-      cluster.publish('b', message('v:2', 2))
-      net.kill(b)
-      net.until(() => a.view === 'a')
-      cluster.publish('a', message('other', 0))
-      cluster.forget('a', b)
-      cluster.publish('c', message('v:3', 3), message('v:4', 4))
-      const fault = expect(wander(cluster, 'aca'), '1 3 gap')
-      if (fault) return fault
-    }
-    return undefined
+    cluster.forget('b', cluster.node('a'))
+    return expect(wander(cluster, 'obo'), '1 2 gap 1 2 3 4')
   },
 )

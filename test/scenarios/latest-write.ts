@@ -73,7 +73,7 @@ export const queuedWriteIsStale = scenario(
   },
 )
 
-/** A node with a clock that is two days ahead founds a cluster of its own, and then meets the others. */
+/** A node with a clock that is two days ahead begins a history of its own, and then meets the others. */
 export const wrongClockDeletesNothing = scenario(
   'a node whose clock is days ahead expires no value of the others',
   () => {
@@ -84,7 +84,7 @@ export const wrongClockDeletesNothing = scenario(
       cluster.publish('b', message('v:2', 'kept'))
       const endMs = net.ms + 80_000
       const observer = net.observe('o', [cluster.node('b')], options)
-      const c = net.add('c', { ...options, founder }, 2 * dayMs)
+      const c = net.add('c', { ...options, founder, quorum: 2 }, 2 * dayMs)
       net.pass(5000)
       net.link(c, cluster.node('a'))
       net.until(() => c.view === 'abc' && c.engine.ready && observer.engine.ready)

@@ -1,6 +1,4 @@
-// Scenarios of membership: which nodes belong to the cluster when nodes start, restart or cannot read each other's
-// frames.
-import { coreDefaults } from '../../src/core/options.js'
+// Scenarios of membership: which nodes belong to the cluster when nodes start or die.
 import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
@@ -12,12 +10,6 @@ type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const majority = { quorum: 2 }
 const joining = { ...majority, founder: false }
-
-const stopCleanly = (node: ScriptedNode): void => {
-  for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
-  node.net.pass(500)
-  node.net.kill(node)
-}
 
 /** New nodes reach each other 1.7 s before they reach the cluster. With three, they outnumber its members. */
 export const startTogether = scenario('new nodes that meet each other first join the cluster, and cause no gap', () => {
@@ -73,74 +65,5 @@ export const timeoutGivesNoMajority = scenario(
     net.step(a, { type: 'info', info: { ...noInfo, removed: dead.map(({ id }) => id) } })
     net.pass(5000)
     return d.engine.ready && d.texts().join() === 'kept' ? undefined : `d is ${d.state}, and has ${d.texts()}`
-  },
-)
-
-/** Stops a, which has no `--join`, and starts it again after b has accepted a further message. */
-const restartFirstNode = () => {
-  const net = new ScriptedNetwork()
-  const [old, b] = net.start(['a', 'b']) as Two
-  old.publish(message('a', 'read'))
-  net.pass(100)
-  const cursor = tipOf(old)
-  stopCleanly(old)
-  b.publish(message('a', 'unread'))
-  net.pass(10_000)
-  return { net, a: net.add('a'), b, cursor }
-}
-
-/** b finds the restarted first node after a second, but the two need longer than `bootstrapMs` for their view. */
-export const firstNodeRestarts = scenario(
-  'a restarted first node reports no gap while its cluster may still find it',
-  () => {
-    const { net, a, b, cursor } = restartFirstNode()
-    const viewMs = net.ms + 2 * coreDefaults.bootstrapMs
-    const early = read(a, cursor)
-    if (early.gap) return 'a gap is reported before the cluster can have found the node'
-    net.pass(1000)
-    net.lose = (_, __, { type }) => type === 'propose' && net.ms < viewMs
-    net.link(a, b)
-    net.pass(coreDefaults.bootstrapMs)
-    if (read(a, early.cursor).gap) return 'a gap is reported while the cluster admits the node'
-    net.pass(10_000)
-    const { texts, gap } = read(a, early.cursor)
-    return texts.length === 1 && !gap ? undefined : 'the message of the other node does not arrive without a gap'
-  },
-)
-
-/** The former cluster no longer exists. The restarted node stays alone, or is joined by a new node. */
-export const onlyNodeRestarts = scenario(
-  'a restarted node reports a gap once its former cluster can no longer find it',
-  () => {
-    for (const isJoined of [false, true]) {
-      const { net, a, cursor } = restartFirstNode()
-      const early = read(a, cursor)
-      if (isJoined) net.link(a, net.add('c', { founder: false }))
-      net.pass(2 * coreDefaults.bootstrapMs)
-      if (read(a, early.cursor).gap !== 'unknown_cursor') return 'the gap is never reported'
-    }
-    return undefined
-  },
-)
-
-/** Two members lose their link to a protocol error, and later get a working one. */
-export const incompatibleNodeYields = scenario(
-  "of two members that cannot read each other's frames, only the older one serves",
-  () => {
-    const net = new ScriptedNetwork()
-    const [a, b] = net.start(['a', 'b']) as Two
-    net.cut(a, b)
-    for (const [node, { id }] of [[a, b] as const, [b, a] as const]) {
-      const refusals = [{ address: 'peer:1', reason: 'a protocol error', incompatible: id }]
-      net.step(node, { type: 'dialled', refusals, isUndecided: false })
-      net.step(node, { type: 'unlinked', peer: id })
-    }
-    const [older, younger] = a.id < b.id ? [a, b] : [b, a]
-    net.pass(10_000)
-    if (younger.engine.ready) return 'the younger node serves alone'
-    if (!older.engine.ready) return 'the younger node stops the older one'
-    net.heal(a, b)
-    net.pass(5000)
-    return younger.engine.ready ? undefined : 'the younger node does not serve although it is a member again'
   },
 )

@@ -1,4 +1,4 @@
-// Scenarios in which a node copies more than its memory holds: it joins a larger node, or full partitions merge.
+// Scenarios in which a node copies more than its memory holds: it joins larger nodes, or catches up while full.
 
 import { overflowLimits } from '../../src/core/memory/presence-overflow.js'
 import { messageShare } from '../../src/core/memory/usage.js'
@@ -7,10 +7,9 @@ import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.
 import { message, textsOf } from '../support/single-node.js'
 import { membership } from './presence.js'
 import { scenario } from './support/scenario.js'
-import { read, tipOf } from './views.js'
+import { cutOffObserver, read, reconnect, tipOf } from './views.js'
 
 type Two = [ScriptedNode, ScriptedNode]
-type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
@@ -40,14 +39,15 @@ const clientBytesOf = (node: ScriptedNode): number => node.engine.measureMemory(
 
 /** Lets a small node join, and returns a fault if its channels ever take much more than they may. */
 const joinWithin = (large: ScriptedNode, maxBytes: number): [ScriptedNode, string | undefined] => {
-  const node = large.net.add('b', { ...small, founder: false })
+  large.net.pass(500)
+  const node = large.net.add('c', { ...small, founder: false })
   large.net.link(large, node)
   const peak = measurePeak([node], clientBytesOf, () => node.engine.ready)
   return [node, peak < 1.05 * maxBytes ? undefined : `the small node has held ${peak} bytes of channels`]
 }
 
 export const smallNodeCopiesChannels = scenario('a small node evicts channels while it copies them', () => {
-  const [large] = new ScriptedNetwork().start(['a']) as [ScriptedNode]
+  const [large] = new ScriptedNetwork().start(['a', 'b']) as Two
   const cursor = tipOf(large)
   for (const n of range(3000)) large.publish(message(`job:${n}`, n))
   const [node, fault] = joinWithin(large, maxChannelBytes)
@@ -56,7 +56,7 @@ export const smallNodeCopiesChannels = scenario('a small node evicts channels wh
 })
 
 export const smallNodeCopiesFloors = scenario('a small node evicts empty channels while it copies their floors', () => {
-  const [large] = new ScriptedNetwork().start(['a'], { retentionBytes: 2000 }) as [ScriptedNode]
+  const [large] = new ScriptedNetwork().start(['a', 'b'], { retentionBytes: 2000 }) as Two
   const cursor = tipOf(large)
   for (const n of range(3000)) large.publish(message(`job:${n}`, n))
   const [node, fault] = joinWithin(large, maxChannelBytes)
@@ -67,29 +67,15 @@ export const smallNodeCopiesFloors = scenario('a small node evicts empty channel
   return fault ?? (silent === undefined ? undefined : `job:${silent} has lost its message without a gap`)
 })
 
-/** Cuts all links between these nodes, lets `during` happen on the separate sides, and heals the links. */
-const partition = (nodes: readonly ScriptedNode[], during: () => void): void => {
-  const { net } = nodes[0] as ScriptedNode
-  for (const a of nodes) for (const b of nodes) net.cut(a, b)
-  net.until(() => nodes.every((node) => node.view === node.name))
-  during()
-  for (const a of nodes) for (const b of nodes) net.heal(a, b)
-}
-
-export const mergeEvictsAwaitedChannel = scenario(
-  'a waiting subscriber gets a gap if a merge evicts its whole channel',
+export const copyEvictsAwaitedChannel = scenario(
+  'a waiting subscriber gets a gap if its observer evicts its whole channel while catching up',
   () => {
-    const [a] = new ScriptedNetwork().start(['a']) as [ScriptedNode]
-    const node = a.net.add('c', { maxChannels: 100, founder: false })
-    a.net.link(a, node)
-    a.net.until(() => node.engine.ready)
-    let subscriber = {}
-    partition([a, node], () => {
-      subscriber = node.poll('now', ['job:0'], { waitMs: 60_000 })
-      for (const n of range(300)) a.publish(message(`job:${n}`, n))
-    })
-    a.net.until(() => node.view === 'ac')
-    return node.deliveries.get(subscriber)?.gap ? undefined : 'the subscriber has received no gap'
+    const a = new ScriptedNetwork().add('a')
+    const observer = cutOffObserver(a, { maxChannels: 100 })
+    const subscriber = observer.poll('now', ['job:0'], { waitMs: 60_000 })
+    for (const n of range(300)) a.publish(message(`job:${n}`, n))
+    reconnect(observer, a)
+    return observer.deliveries.get(subscriber)?.gap ? undefined : 'the subscriber has received no gap'
   },
 )
 
@@ -100,7 +86,7 @@ const enter = (node: ScriptedNode, n: number) =>
   node.poll('now', [`presence:${n}`], { isPush: true, memberships: [membership(`user-${n}`, `presence:${n}`)] })
 
 export const smallNodeCopiesRooms = scenario('a small node keeps only the rooms that fit', () => {
-  const [large] = new ScriptedNetwork().start(['a']) as [ScriptedNode]
+  const [large] = new ScriptedNetwork().start(['a', 'b']) as Two
   for (const n of range(500)) enter(large, n)
   large.net.pass(4000)
   const [node, fault] = joinWithin(large, overflowLimits.factor * maxChannelBytes)
@@ -112,7 +98,8 @@ export const smallNodeCopiesRooms = scenario('a small node keeps only the rooms 
 export const smallNodeDoesNotLead = scenario('a node that lacks rooms leaves their lists to the next oldest', () => {
   const net = new ScriptedNetwork()
   const options = { presenceTimeoutMs: 8000, retentionMs: 4000 }
-  const [node] = net.start(['a'], { ...options, maxMemory: small.maxMemory }) as [ScriptedNode]
+  const node = net.add('a', { ...options, quorum: 2, maxMemory: small.maxMemory })
+  net.pass(1)
   const large = net.add('b', { ...options, founder: false })
   net.link(node, large)
   net.until(() => large.engine.ready)
@@ -136,15 +123,18 @@ const limit = 1_000_000
 const padding = 'x'.repeat(2000)
 const full = { retentionBytes: limit, retentionCount: 10_000, stagingAllowanceBytes: 0, maxDeliveryBytes: limit }
 
-/** Publishes `share` times as much as the node retains, on the channel with its name. */
-const fill = (node: ScriptedNode, share = 1.1): void => {
-  for (const n of range((share * limit) / 2200)) node.publish(message(node.name, `${n}${padding}`))
+/** Publishes `share` times as much as a node retains. */
+const fill = (node: ScriptedNode, channel: string, share = 1.1): void => {
+  for (const n of range((share * limit) / 2200)) node.publish(message(channel, `${n}${padding}`))
 }
 
-const startSides = (): Three => new ScriptedNetwork().start(['a', 'b', 'c'], full) as Three
-
-const isMerged = (nodes: readonly ScriptedNode[]) => () =>
-  nodes.every((node) => node.engine.ready && node.view.length === nodes.length)
+/** Lets an observer catch up with a member that has filled its memory meanwhile. Returns the most that it has held. */
+const catchUp = (a: ScriptedNode, observer: ScriptedNode): number => {
+  fill(a, 'new')
+  a.net.offer(observer, a)
+  const endMs = a.net.ms + 1000
+  return measurePeak([observer], applyBudget, () => a.net.ms > endMs)
+}
 
 /** Like the node's budget, lowers the limit on retained messages by the memory that the core holds beside them. */
 const applyBudget = (node: ScriptedNode): number => {
@@ -155,110 +145,117 @@ const applyBudget = (node: ScriptedNode): number => {
   return heldBytes
 }
 
-const expectFull = (nodes: readonly ScriptedNode[]): string | undefined => {
-  const poor = nodes.find((node) => node.gauge('retained_bytes') < 0.9 * limit)
-  return poor && `${poor.name} retains only ${poor.gauge('retained_bytes')} bytes`
+const expectFull = (node: ScriptedNode): string | undefined =>
+  node.gauge('retained_bytes') < 0.9 * limit ? `the node retains only ${node.gauge('retained_bytes')} bytes` : undefined
+
+export const fullObserverCatchesUp = scenario('a full observer catches up within the limit', () => {
+  const a = new ScriptedNetwork().add('a', full)
+  fill(a, 'old')
+  const observer = cutOffObserver(a, full)
+  const peak = catchUp(a, observer)
+  return peak > 1.05 * limit ? `the node has held ${peak} bytes` : expectFull(observer)
+})
+
+export const emptyObserverCatchesUp = scenario('an empty observer takes all messages of a full member', () => {
+  const a = new ScriptedNetwork().add('a', full)
+  const observer = cutOffObserver(a, full)
+  catchUp(a, observer)
+  return expectFull(observer)
+})
+
+/**
+ * Lets a node join whose view change must copy a whole burst of messages. Returns that node, a cursor from before the
+ * burst, and the most bytes that the node has staged.
+ */
+const joinAfterBurst = (
+  burst: (member: ScriptedNode) => void,
+  shared: Partial<CoreOptions>,
+  own: Partial<CoreOptions>,
+) => {
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b'], { ...full, ...shared }) as Two
+  const cursor = tipOf(a)
+  const node = net.add('c', { ...full, ...shared, ...own, founder: false })
+  const seen = new Set<string>()
+  net.lose = (_from, _to, sent) => {
+    seen.add(sent.type)
+    if (sent.type === 'heartbeat' && sent.states[0]?.currentWith.length) seen.add('current')
+    return sent.type === 'page' && seen.has('current') && !seen.has('sync')
+  }
+  net.link(a, node)
+  net.until(() => seen.has('current'))
+  burst(a)
+  const peak = measurePeak(
+    [node],
+    (each) => each.gauge('staged_bytes'),
+    () => node.engine.ready,
+  )
+  return { node, cursor, peak }
 }
 
-export const fullSidesMerge = scenario('full sides merge within the limit, and stay full', () => {
-  const nodes = startSides()
-  partition(nodes, () => {
-    for (const node of nodes) fill(node)
-  })
-  const peak = measurePeak(nodes, applyBudget, isMerged(nodes))
-  return peak > 1.05 * limit ? `a node has held ${peak} bytes` : expectFull(nodes)
-})
-
-export const emptySideMerges = scenario('empty nodes take all history of a full side', () => {
-  const nodes = startSides()
-  const [a, b, c] = nodes
-  const { net } = a
-  for (const other of [a, b]) net.cut(c, other)
-  net.until(() => a.view === 'ab' && c.view === 'c')
-  fill(c)
-  for (const other of [a, b]) net.heal(c, other)
-  measurePeak(nodes, applyBudget, isMerged(nodes))
-  return expectFull(nodes)
-})
-
-/** Merges two full sides. `first` runs on side b before it is filled. */
-const mergeAfter = (first: (a: ScriptedNode, b: ScriptedNode) => void, options: Partial<CoreOptions> = {}): Two => {
-  const nodes = new ScriptedNetwork().start(['a', 'b'], { ...full, ...options }) as Two
-  const [a, b] = nodes
-  partition(nodes, () => {
-    first(a, b)
-    fill(a, 2)
-    fill(b, 0.9)
-  })
-  a.net.until(isMerged(nodes))
-  return nodes
+/** The burst begins with `first`, and is twice as large as the joining node's memory. */
+const joinAfter = (first: (member: ScriptedNode) => void, options: Partial<CoreOptions> = {}) => {
+  const burst = (member: ScriptedNode): void => {
+    first(member)
+    fill(member, 'b', 0.5)
+  }
+  return joinAfterBurst(burst, options, { retentionBytes: limit / 4 })
 }
 
 export const stagedEvictionGivesGap = scenario('a message that staging evicts gives a gap, to its channel only', () => {
-  let cursor = ''
-  const [a] = mergeAfter((a, b) => {
-    cursor = tipOf(a)
-    b.publish(message('early', 1))
-  })
-  if (!read(a, cursor, ['early']).gap) return 'the evicted message gives no gap'
-  return read(a, cursor, ['quiet']).gap ? 'a quiet channel has a gap' : undefined
+  const { node, cursor } = joinAfter((member) => member.publish(message('early', 1)))
+  if (!read(node, cursor, ['early']).gap) return 'the evicted message gives no gap'
+  return read(node, cursor, ['quiet']).gap ? 'a quiet channel has a gap' : undefined
 })
 
 export const stagedFloorsOverflow = scenario('floors that do not fit into staging give a gap to all channels', () => {
-  const net = new ScriptedNetwork()
-  const [a] = net.start(['a'], { maxMemory: small.maxMemory }) as [ScriptedNode]
-  const b = net.add('b', { retentionBytes: 2000, founder: false })
-  net.link(a, b)
-  net.until(() => b.engine.ready)
-  const cursor = tipOf(a)
-  partition([a, b], () => {
-    for (const n of range(1000)) b.publish(message(`job:${n}`, n))
-  })
-  net.until(isMerged([a, b]))
-  return read(a, cursor, ['quiet']).gap ? undefined : 'the node has buffered all floors, or dropped some'
+  const a = new ScriptedNetwork().add('a', { retentionBytes: 2000 })
+  const observer = cutOffObserver(a, { maxMemory: small.maxMemory })
+  const cursor = tipOf(observer)
+  for (const n of range(1000)) a.publish(message(`job:${n}`, n))
+  reconnect(observer, a)
+  return read(observer, cursor, ['quiet']).gap ? undefined : 'the node has buffered all floors, or dropped some'
 })
 
 export const stagingKeepsValues = scenario('staging evicts no last value', () => {
   const options = { channelRetention: ['value=newest:1d'] }
-  const [a] = mergeAfter((_, b) => b.publish(message('value', 1)), options)
-  const delivery = a.deliveries.get(a.poll({ last: 1 }, ['value']))
+  const { node } = joinAfter((member) => member.publish(message('value', 1)), options)
+  const delivery = node.deliveries.get(node.poll({ last: 1 }, ['value']))
   return delivery && textsOf(delivery).length === 1 ? undefined : 'the value is lost'
 })
 
 export const stagedValuesSpareMessages = scenario('staged last values do not displace staged messages', () => {
-  const publishValues = (_: ScriptedNode, b: ScriptedNode): void => {
-    for (const n of range(200)) b.publish(message(`value:${n}`, padding))
+  const publishValues = (member: ScriptedNode): void => {
+    for (const n of range(100)) member.publish(message(`value:${n}`, padding))
   }
-  const [a] = mergeAfter(publishValues, { channelRetention: ['value:*=newest:1d'] })
-  const { length } = a.texts('b')
-  return length > 200 ? undefined : `only ${length} messages of the other side are retained`
+  const { node } = joinAfter(publishValues, { channelRetention: ['value:*=newest:1d'] })
+  const { length } = node.texts('b')
+  return length > 100 ? undefined : `only ${length} messages of the burst are retained`
 })
 
-export const stagingYieldsToNewMessages = scenario('staging gives memory back while a merge is interrupted', () => {
-  const nodes = new ScriptedNetwork().start(['a', 'b'], full) as Two
-  const [a, b] = nodes
-  partition(nodes, () => {
-    for (const n of range(600)) a.publish(message('a', n))
-    fill(b)
-  })
-  // The link fails when most of the copy has arrived, so the views do not merge.
-  const { net } = a
-  const hasCopied = (): boolean => a.gauge('staged_bytes') > 0.7 * limit
-  net.lose = hasCopied
+export const stagingYieldsToLowerLimit = scenario('staging gives memory back while a copy is interrupted', () => {
+  const net = new ScriptedNetwork()
+  const a = net.add('a', full)
+  for (const n of range(600)) a.publish(message('a', n))
+  const observer = cutOffObserver(a, full)
+  fill(a, 'new', 0.8)
+  const hasCopied = (): boolean => observer.gauge('staged_bytes') > 0.6 * limit
+  net.lose = (_from, _to, { type }) => type === 'following'
+  net.offer(observer, a)
   net.until(hasCopied)
-  net.cut(a, b)
+  net.cut(a, observer)
 
-  for (const n of range(150)) a.publish(message('new', `${n}${padding}`))
+  net.step(observer, { type: 'retain', bytes: limit / 2 })
   net.pass(300)
-  const count = a.texts('a').length + a.texts('new').length
-  if (count < 750) return `the node retains only ${count} of its own messages`
-  const heldBytes = a.gauge('staged_bytes') + a.gauge('retained_bytes')
-  return heldBytes <= limit ? undefined : `the node holds ${heldBytes} bytes`
+  const { length } = observer.texts('a')
+  if (length < 600) return `the node retains only ${length} of its messages`
+  const heldBytes = observer.gauge('staged_bytes') + observer.gauge('retained_bytes')
+  return heldBytes <= limit / 2 ? undefined : `the node holds ${heldBytes} bytes`
 })
 
 export const stagingKeepsKeys = scenario('staging keeps the key of a message that it evicts', () => {
   const keyed = message('early', 1, { key: 'once' })
-  const [a] = mergeAfter((_, b) => b.publish(keyed))
+  const { node: a } = joinAfter((member) => member.publish(keyed))
   if (a.texts('early').length > 0) return 'the message was not evicted'
   const retry = a.publish(keyed)
   a.net.until(() => a.outcomes.has(retry))
@@ -266,27 +263,20 @@ export const stagingKeepsKeys = scenario('staging keeps the key of a message tha
   return outcome?.ok && outcome.duplicates[0] ? undefined : 'the retry is stored again'
 })
 
-/** Merges two sides whose logs are mostly dedup keys. Returns side a, and the most bytes that it has staged. */
-const mergeKeys = (options: Partial<CoreOptions>): [ScriptedNode, number] => {
-  const net = new ScriptedNetwork()
-  const [a] = net.start(['a'], { ...full, retentionBytes: 100_000, ...options }) as [ScriptedNode]
-  const b = net.add('b', { ...full, retentionBytes: 100_000, founder: false })
-  net.link(a, b)
-  net.until(() => b.engine.ready)
-  partition([a, b], () => {
-    for (const n of range(3000)) a.publish(message('a', n))
-    for (const n of range(2000)) b.publish(message('b', n, { key: `${n}` }))
-  })
-  return [a, measurePeak([a], (node) => node.gauge('staged_bytes'), isMerged([a, b]))]
+/** The burst leaves a log that is mostly dedup keys. */
+const joinAfterKeys = (options: Partial<CoreOptions>) => {
+  const burst = (member: ScriptedNode): void => {
+    for (const n of range(2000)) member.publish(message('b', n, { key: `${n}` }))
+  }
+  return joinAfterBurst(burst, { retentionBytes: 100_000 }, options)
 }
 
 export const stagedKeysSpareMessages = scenario('staged keys do not displace staged messages', () => {
-  const [a] = mergeKeys({})
-  const { length } = a.texts('b')
-  return length > 150 ? undefined : `only ${length} messages of the other side are retained`
+  const { length } = joinAfterKeys({}).node.texts('b')
+  return length > 150 ? undefined : `only ${length} messages of the burst are retained`
 })
 
 export const stagedKeysHaveLimit = scenario('staging evicts the keys beyond the quota of the node', () => {
-  const [, peak] = mergeKeys({ maxKeys: 100 })
-  return peak <= 100_000 ? undefined : `${peak} bytes were staged`
+  const { peak } = joinAfterKeys({ maxKeys: 100 })
+  return peak <= 150_000 ? undefined : `${peak} bytes were staged`
 })

@@ -37,17 +37,33 @@ export const sourceIsCutOff = scenario(
       net.pass(10)
       if (!isReached) net.cut(source, observer)
       net.pass(2 * suspectTimeoutMs + 1000)
-      if (sourceOf(observer) === source.name) return 'the observer stays on the smaller side'
+      if (sourceOf(observer) === source.name) return 'the observer stays with the minority'
       const outcomes = publishers.map((publisher) => observer.outcomes.get(publisher))
       if (!outcomes.every((outcome) => outcome && (outcome.ok || outcome.unknown)))
         return `the outcomes are ${JSON.stringify(outcomes)}`
       for (const other of others) net.heal(source, other)
       net.pass(5000)
-      if (observer.texts().length !== 2) return `the observer has ${JSON.stringify(observer.texts())}`
+      const confirmed = outcomes.filter((outcome) => outcome?.ok)
+      if (observer.texts().length !== confirmed.length) return `the observer has ${JSON.stringify(observer.texts())}`
     }
     return undefined
   },
 )
+
+/** The source stores a forwarded message, but its link breaks before the outcome arrives. */
+export const outcomeIsLost = scenario('an observer forwards a message without a key to only one member', () => {
+  const net = new ScriptedNetwork()
+  const members = net.start(['a', 'b', 'c'])
+  const observer = net.observe('o', members)
+  net.pass(2000)
+  const source = members.find(({ name }) => name === sourceOf(observer)) as ScriptedNode
+  net.lose = (from, to) => from === source && to === observer
+  observer.publish(message('a', 1))
+  net.pass(50)
+  net.reject(source, observer)
+  net.pass(2000)
+  return expectAll([observer.texts().join(), '1'])
+})
 
 /** A chain of five observers, whose first two also form a ring, is cut off from the member. */
 export const observersLoseMembers = scenario('observers that reach only each other are not ready', () => {
@@ -112,8 +128,7 @@ export const restartBeforeFirstCursorMoves = scenario(
     net.lose = () => false
     const [again] = net.start(['a']) as Three
     net.offer(observer, again)
-    // A node that has just started reports the gap only when its former cluster can no longer find it.
-    net.pass(coreDefaults.bootstrapMs)
+    net.pass(1000)
     const polls = [again, observer].flatMap((node) =>
       cursors.map((cursor) => ({ node, subscriber: node.poll({ cursor }, ['a'], { waitMs: 30_000 }) })),
     )
@@ -125,7 +140,6 @@ export const restartBeforeFirstCursorMoves = scenario(
     net.kill(again)
     net.pass(10_000)
     const [third] = net.start(['a']) as Three
-    net.pass(coreDefaults.bootstrapMs)
     return read(third, cursor).gap ? undefined : 'the second restart is not reported'
   },
 )
@@ -161,18 +175,19 @@ export const observerMissesRestart = scenario(
   () => {
     const net = new ScriptedNetwork()
     const options = { retentionMs: 1000 }
-    const [a, b] = net.start(['a', 'b'], options) as Three
+    const [a, b] = net.start(['a', 'b', 'c'], options) as Three
     const observer = net.observe('o', [b], options)
     b.publish(message('a', 'old'))
     net.pass(10_000)
     net.kill(b)
-    net.until(() => a.view === 'a')
+    net.until(() => a.view === 'ac')
     a.publish(message('b', 'later'))
     // After this, only the observer's lag keeps the next view change from forgetting the dead node.
     net.pass(3 * options.retentionMs + 100)
     net.link(a, net.add('b', { ...options, founder: false }))
     for (; observer.engine.ready; net.pass(100))
-      if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
+      if (read(observer, tipOf(a)).gap || (observer.engine.ready && observer.refusals.size > 0))
+        return 'a gap or a refusal where nothing is missing'
     net.pass(2 * maxObserverLagMs)
     return tipOf(a).includes(b.id) ? 'the dead node is never forgotten' : undefined
   },
@@ -187,12 +202,12 @@ export const observerMissesQuietRestart = scenario(
   () => {
     const net = new ScriptedNetwork()
     const options = { retentionMs: 1000 }
-    const [a, b] = net.start(['a', 'b'], options) as Three
+    const [a, b] = net.start(['a', 'b', 'c'], options) as Three
     const observer = net.observe('o', [b], options)
     b.publish(message('a', 'old'))
     net.pass(10_000)
     net.kill(b)
-    net.until(() => a.view === 'a')
+    net.until(() => a.view === 'ac')
     net.link(a, net.add('b', { ...options, founder: false }))
     for (; observer.engine.ready; net.pass(100))
       if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
@@ -203,7 +218,7 @@ export const observerMissesQuietRestart = scenario(
 const majority = { quorum: 2 }
 
 export const memberIsCutOff = scenario(
-  'with a quorum, a member that is cut off acknowledges nothing, and its observer leaves it',
+  'a member that is cut off acknowledges nothing, and its observer leaves it',
   () => {
     const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
@@ -211,7 +226,7 @@ export const memberIsCutOff = scenario(
     net.pass(1000)
     net.offer(observer, b)
     isolate(net, c, [a, b])
-    const alone = [c.publish(message('a', 'alone')), c.publish(message('a', 'local'), { ack: 'local' })]
+    const alone = c.publish(message('a', 'alone'))
     net.pass(suspectTimeoutMs + 1500)
     a.publish(message('a', 'majority'))
     net.pass(1000)
@@ -222,12 +237,11 @@ export const memberIsCutOff = scenario(
     for (const other of [a, b]) net.heal(c, other)
     net.until(() => c.engine.ready)
     net.pass(1000)
-    if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false))
-      return 'the partitioned member has acknowledged a publish'
+    if (c.outcomes.get(alone)?.ok !== false) return 'the partitioned member has acknowledged a publish'
     const after = [a, b, c, observer].map((node) => node.deliveries.get(node.poll({ cursor }, ['a'])))
     return after.every((delivery) => delivery && !delivery.gap && delivery.messages.length === 0)
       ? undefined
-      : 'a late message or a gap follows the partition'
+      : 'a dropped message or a gap follows the partition'
   },
 )
 
@@ -252,15 +266,13 @@ export const memberReturnsDuringPublish = scenario(
   },
 )
 
-/**
- * An operator removes a node that is only partitioned. Its messages are delivered late when it returns, but none is
- * lost.
- */
+/** An operator removes a node that is only partitioned. It gives up its history when it returns. */
 export const emptyNodeCompletesMajority = scenario(
-  'no acknowledged message is lost if an operator removes a node that is only cut off',
+  'every subscriber gets a gap if an operator removes a node that is only cut off',
   () => {
     const net = new ScriptedNetwork()
     const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+    const cursors = [tipOf(a)]
     isolate(net, c, [a, b])
     net.pass(suspectTimeoutMs + 1500)
     // b acknowledges a message that a holds, and cannot commit before its own.
@@ -268,17 +280,20 @@ export const emptyNodeCompletesMajority = scenario(
     a.publish(message('a', 'first'))
     const publisher = b.publish(message('a', 'second'))
     net.until(() => b.outcomes.has(publisher))
+    cursors.push(tipOf(a), tipOf(b))
     net.kill(b)
     const empty = net.add('b', { ...majority, founder: false })
     net.cut(empty, a)
     net.link(empty, c)
+    net.pass(suspectTimeoutMs)
     net.step(c, { type: 'info', info: { ...noInfo, removed: [a.id] } })
     net.until(() => c.engine.ready)
     c.publish(message('a', 'third'))
     for (const other of [empty, c]) net.heal(a, other)
     net.until(() => a.engine.ready && a.view === 'abc')
     net.pass(100)
-    return c.texts().length === 3 ? undefined : `an acknowledged message is lost: ${JSON.stringify(c.texts())}`
+    const reads = [a, empty, c].flatMap((node) => cursors.map((cursor) => read(node, cursor)))
+    return expectAll(...reads.map(({ gap, texts }) => [`${gap} ${texts}`, 'data_lost third'] as const))
   },
 )
 
@@ -332,16 +347,16 @@ export const observerOfMissingMember = scenario(
     net.offer(observer, a)
     net.reject(observer, b)
     net.pass(2000)
-    // The observer loses a, and finds b on the other side of a partition that a has not noticed yet.
+    // The observer loses a, and finds b, which is cut off from a.
     net.cut(a, b)
     net.reject(observer, a)
     net.offer(observer, b)
     net.pass(10_000)
-    const during = `${observer.engine.ready} ${absentAt(a)}`
+    const during = absentAt(a)
     net.kill(b)
     net.link(a, net.add('b', { founder: false }))
     net.pass(6000)
-    return expectAll([during, 'true o'], [absentAt(a), ''])
+    return expectAll([during, 'o'], [absentAt(a), ''])
   },
 )
 

@@ -299,21 +299,3 @@ export const viewChanges = scenario('the member list is published again after a 
   net.pass(8000)
   return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
 })
-
-/** The first node, which has no `--join`, restarts and gets a member before its former cluster has found it. */
-export const founderRestarts = scenario(
-  'a restarted first node publishes no member list before its cluster has found it',
-  () => {
-    const net = new ScriptedNetwork()
-    const [old, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
-    b.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
-    net.pass(12_000)
-    net.kill(old)
-    net.until(() => b.view === 'b')
-    const a = net.add('a')
-    a.poll('now', [room], { isPush: true, memberships: [membership('bob')] })
-    net.pass(1900)
-    const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
-    return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
-  },
-)

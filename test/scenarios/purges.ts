@@ -8,7 +8,7 @@ import { purgeRewriteMs } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { ScriptedNode } from '../support/scripted-network.js'
 import { message } from '../support/single-node.js'
-import { awaitReady, fileOf, journalOf, startFrom } from './state-file.js'
+import { awaitReady, fileOf, journalOf, startFrom, startPairFrom } from './state-file.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { describe, expectAll, now, pagesOf, purge, read, send, toNames } from './support/purge-cluster.js'
 import { scenario } from './support/scenario.js'
@@ -71,13 +71,13 @@ export const evictionAfterPurge = scenario('an eviction after a purge is reporte
 export const purgeSparesOtherChannels = scenario(
   'a purge spares presence rooms, and the other channels of a shared message',
   () => {
-    const { cluster, net, a } = begin('a', { retentionMs: 1000, channelRetention: ['long=9:1h'] })
+    const { cluster, net, a } = begin('ab', { retentionMs: 1000, channelRetention: ['long=9:1h'] })
     send(a, [message(joinNames(['brief', 'long']), 'shared'), message('presence:room', 'list')])
     purge(a, ['brief', 'p*'])
     const list = read(a, ['presence:room'])
     const [shared] = pagesOf(a, ['brief', 'long']).flatMap(({ messages }) => messages)
     net.pass(3000)
-    const late = startFrom(cluster, 'b', undefined)
+    const late = startFrom(cluster, 'c', undefined)
     awaitReady(cluster)
     return expectAll(
       [list, 'list'],
@@ -85,20 +85,6 @@ export const purgeSparesOtherChannels = scenario(
       [read(late, ['brief'], { last: 1 }), ''],
       [read(late, ['long'], { last: 1 }), 'shared'],
     )
-  },
-)
-
-/** The message is confirmed at a, and takes a while to reach b, whose Lamport time is behind. */
-export const purgeCoversLocalAck = scenario(
-  'a purge covers messages that another node has acknowledged locally',
-  () => {
-    const { net, a, b } = begin('ab')
-    net.delay = () => 50
-    const burst = Array.from({ length: 10 }, () => message('u', 'secret'))
-    a.publish(burst, { ack: 'local' })
-    purge(b, ['u'])
-    net.pass(200)
-    return expectAll([read(a, ['u']), 'purged'])
   },
 )
 
@@ -116,56 +102,14 @@ export const retriesUndoNoPurge = scenario(
   },
 )
 
-export const purgeOutlastsMerge = scenario(
-  'a purge removes the earlier messages of the other side of a partition',
-  () => {
-    const { net, a, b } = begin('ab')
-    net.cut(a, b)
-    net.until(() => a.view === 'a' && b.view === 'b')
-    publish(b, 'u', 'v:1', 'other')
-    net.pass(50)
-    purge(a, ['u', 'v:1'])
-    const start = now(a)
-    net.pass(50)
-    send(b, [message('u', 'later')])
-    net.heal(a, b)
-    net.until(() => a.view === 'ab' && b.view === 'ab')
-    return expectAll(
-      [read(a, ['u', 'v:1'], start), 'purged later'],
-      [read(a, ['other'], start), 'other'],
-      [read(b, ['*'], { last: 9 }).replace('purged ', ''), 'other later'],
-    )
-  },
-)
-
-/** Node b has purged its message itself, so a learns of it only from a floor. */
-export const lateFloorIsPurged = scenario(
-  'a message that the other side of a partition has purged is reported as purged',
-  () => {
-    const { net, a, b } = begin('ab')
-    net.cut(a, b)
-    net.until(() => a.view === 'a' && b.view === 'b')
-    publish(b, 'u')
-    purge(b, ['u'])
-    net.pass(50)
-    purge(a, ['u'])
-    publish(a, 'other')
-    const start = now(a)
-    net.heal(a, b)
-    net.until(() => a.view === 'ab' && b.view === 'ab')
-    return expectAll([read(a, ['u'], start), 'purged'])
-  },
-)
-
 export const observerRemembersPurge = scenario(
-  'an observer applies a purge to what it copies from a member that missed the purge',
+  'an observer applies a purge to what it copies from a cluster that missed the purge',
   () => {
-    const { net, a, b } = begin('ab')
-    publish(a, 'u', 'other')
+    const { net, a } = begin('a')
+    const b = net.add('b')
+    publish(b, 'u', 'other')
     const observer = net.observe('o', [a])
     net.until(() => observer.engine.ready)
-    net.cut(a, b)
-    net.until(() => a.view === 'a' && b.view === 'b')
     purge(a, ['u'])
     publish(b, 'new')
     net.pass(500)
@@ -212,7 +156,7 @@ export const purgeOutlastsStaleFile = scenario(
       [stale, fresh],
     ].flatMap(([first, second]) => {
       for (const node of net.nodes.splice(0)) net.kill(node)
-      const node = startFrom(cluster, 'b', first)
+      const node = startPairFrom(cluster, 'b', first)
       awaitReady(cluster)
       const start = now(node)
       const late = startFrom(cluster, 'c', second)
@@ -305,11 +249,11 @@ export const repeatedPurgeDelaysNoExpiry = scenario('repeated purges do not keep
 export const newChannelStartsWhole = scenario(
   'a channel that is created after the purge of its pattern has no gap',
   () => {
-    const { cluster, a } = begin('a')
+    const { cluster, a } = begin('ab')
     publish(a, 'r:1:old')
     purge(a, ['r:1:*'])
     publish(a, 'r:1:new')
-    const late = startFrom(cluster, 'b', fileOf(a))
+    const late = startFrom(cluster, 'c', fileOf(a))
     awaitReady(cluster)
     return expectAll(...[a, late].map((node) => [read(node, ['r:1:new']), 'r:1:new'] as const))
   },
@@ -336,7 +280,7 @@ export const markerCoversUnseenValue = scenario(
     publish(a, 'v:1', 'v:2')
     const stale = fileOf(a)
     net.kill(a)
-    const b = startFrom(cluster, 'b', undefined)
+    const b = startPairFrom(cluster, 'b', undefined)
     awaitReady(cluster)
     purge(b, ['v:1'])
     net.pass(3000)
@@ -356,7 +300,8 @@ const removeRule = (age = '30d') => {
   const stale = fileOf(a)
   net.kill(a)
   const start = (name: string, file?: Buffer): ScriptedNode => {
-    const node = startFrom(cluster, name, file, withoutRules)
+    const isFirst = net.nodes.every(({ up }) => !up)
+    const node = (isFirst ? startPairFrom : startFrom)(cluster, name, file, withoutRules)
     awaitReady(cluster)
     return node
   }
@@ -375,7 +320,7 @@ export const markerOutlivesFormerRule = scenario(
     purge(b, ['v:1', 'u'])
     net.pass(3000)
     const fresh = fileOf(b)
-    net.kill(b)
+    for (const node of net.nodes) net.kill(node)
     net.pass(3000)
     const c = start('c', fresh)
     const markers = c.engine.purgesOf('main')?.count
@@ -396,7 +341,7 @@ export const fileRevealsFormerRule = scenario(
     publish(a, 'v:2', 'v:3')
     const late = fileOf(a)
     net.kill(a)
-    const b = startFrom(cluster, 'b', early, withoutRules)
+    const b = startPairFrom(cluster, 'b', early, withoutRules)
     awaitReady(cluster)
     purge(b, ['v:2'])
     net.pass(8000)
@@ -418,7 +363,7 @@ export const sameRulesProlongNoMarker = scenario('a restart with the same rules 
   a.engine.channels[0]?.lastValues.extendMarker({ tenant: 'main', channel: 'extended' }, 0, a.now.wall + 3_600_000)
   const file = fileOf(a)
   net.kill(a)
-  const b = startFrom(cluster, 'b', file)
+  const b = startFrom(cluster, 'b', file, { founder: true })
   awaitReady(cluster)
   purge(b, ['u'])
   net.pass(3000)
@@ -436,7 +381,7 @@ export const extendedMarkerSpreads = scenario(
     const committed = b.status.counters['committed']
     net.kill(c)
     start('d', stale)
-    return expectAll([valuesAt(b), ''], [committed, 3])
+    return expectAll([valuesAt(b), ''], [committed, 2])
   },
 )
 
@@ -453,9 +398,8 @@ export const extendedMarkerIsSaved = scenario('a marker that is extended after i
 export const markerFollowsLongestRule = scenario(
   'a marker lasts for the longest rule of any member, and its extension causes no gap',
   () => {
-    const { cluster, net, a } = begin('a', { channelRetention: [], retentionMs: 6000 })
-    const longer = { channelRetention: ['long=9:1h'] }
-    const b = startFrom(cluster, 'b', undefined, longer)
+    const { cluster, net, b } = begin('xb', { channelRetention: ['long=9:1h'], retentionMs: 6000 })
+    const a = startFrom(cluster, 'a', undefined, { channelRetention: [] })
     awaitReady(cluster)
     const start = now(b)
     send(b, [message(joinNames(['brief', 'long']), 'shared')])
@@ -463,7 +407,7 @@ export const markerFollowsLongestRule = scenario(
     net.pass(8000)
     const other = read(b, ['long'], start)
     net.kill(a)
-    const late = startFrom(cluster, 'c', undefined, longer)
+    const late = startFrom(cluster, 'c', undefined)
     awaitReady(cluster)
     return expectAll([read(late, ['brief'], { last: 1 }), ''], [other, 'shared'])
   },
@@ -485,13 +429,16 @@ export const fileAppliesOwnMarkers = scenario(
       Array.from(journal.save())
       net.kill(a)
 
-      const first = startFrom(cluster, 'b', undefined, { founder: true }, aheadMs)
+      const first = startFrom(cluster, 'b', undefined, { founder: true, quorum: 2 }, aheadMs)
+      // A third node lets the first one serve before the file arrives. Its wall clock is right.
+      startFrom(cluster, 'd', undefined)
+      awaitReady(cluster)
       net.delay = () => 200
       const second = startFrom(cluster, 'c', disk.content)
       const seen = new Set<string>()
       net.until(() => {
         seen.add(valuesAt(first))
-        return second.engine.ready
+        return first.engine.ready && second.engine.ready
       })
       return [[...seen].join(''), 'v:2'] as const
     })

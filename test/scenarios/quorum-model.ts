@@ -51,7 +51,7 @@ class Model {
     if (former?.state === 'running') former.state = 'crashed'
     const id = createNodeId(1000 * (this.#byId.size + 1), () => 0)
     const view = { ballot: 0, proposer: id }
-    const roster = { founder: id, view, nodes: [], hasLoss: false }
+    const roster = { history: id, view, nodes: [], hasLoss: false }
     const minimum = Math.max(2, computeMajority(this.prng.integer(2, 6)))
     const node: ModelNode = { id, name, state: 'running', minimum, view, members: [], promised: view, roster, held: 0 }
     this.#nodes.set(name, node)
@@ -82,8 +82,8 @@ class Model {
     this.#isFounded = true
 
     const view = { ballot: 1 + Math.max(...members.map(({ promised }) => promised.ballot)), proposer: proposer.id }
-    const held = quorum.roster.hasLoss ? this.#confirmed : Math.max(...members.map((node) => node.held))
-    const roster = { ...quorum.roster, view }
+    const held = quorum.hasLoss ? this.#confirmed : Math.max(...members.map((node) => node.held))
+    const roster = { history: proposer.roster.history, view, nodes: quorum.nodes, hasLoss: quorum.hasLoss }
     for (const node of members) node.promised = view
     const synced = prng.chance(0.6) ? members : members.filter(() => prng.chance(0.7))
     for (const node of synced) Object.assign(node, { roster, held })

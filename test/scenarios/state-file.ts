@@ -4,7 +4,7 @@ import type { CoreOptions } from '../../src/core/options.js'
 import { type journalLimits, StateJournal } from '../../src/server/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { ScriptedNode } from '../support/scripted-network.js'
-import { message } from '../support/single-node.js'
+import { message, textsOf } from '../support/single-node.js'
 import { LastValueCluster } from './support/last-value-cluster.js'
 import { scenario } from './support/scenario.js'
 
@@ -51,18 +51,27 @@ export const startFrom = (
   return node
 }
 
+/** Starts a cluster of two, whose second node has no file and a name in capitals. Returns the first node. */
+export const startPairFrom: typeof startFrom = (cluster, name, file, options, aheadMs) => {
+  const node = startFrom(cluster, name, file, options, aheadMs)
+  cluster.net.pass(1)
+  startFrom(cluster, name.toUpperCase(), undefined, options, aheadMs)
+  return node
+}
+
 export const awaitReady = ({ net }: LastValueCluster): void =>
   net.until(() => net.nodes.every(({ up, engine }) => !up || engine.ready))
 
 export const membersRestoreInTurn = scenario('members with the same state file restore each value only once', () => {
   const { cluster, net, file } = stoppedCluster(1200)
   net.delay = () => 80
-  const nodes = [...'abc'].map((name) => startFrom(cluster, name, file))
+  const nodes = [...'abc'].map((name) => startFrom(cluster, name, file, { quorum: 3 }))
   awaitReady(cluster)
-  return expect(nodes.map(({ status }) => status.counters['committed']).join(), '1200,1200,1200')
+  const committed = Math.max(...nodes.map(({ status }) => status.counters['committed'] ?? 0))
+  return expect(committed, 1200) ?? expect(cluster.read('c', { last: 1 }, 1000).split(' ').length, 1200)
 })
 
-/** The restarted node has `--join` or not. In both cases it appends nothing, and subscribers notice nothing. */
+/** The restarted node has begun a history of its own or not. In both cases it appends nothing, and subscribers notice nothing. */
 export const restartAppendsNothing = scenario(
   'a member that restarts beside running members appends nothing from its state file',
   () => {
@@ -72,7 +81,7 @@ export const restartAppendsNothing = scenario(
       awaitReady(cluster)
       const { cursor } = cluster.page('a', 'now')
       net.kill(b)
-      const again = net.add('b', { ...cluster.options, founder })
+      const again = net.add('b', { ...cluster.options, founder, quorum: 2 })
       journalOf(again, new MemoryDisk()).load(file)
       net.pass(1000)
       net.link(a, again)
@@ -90,7 +99,7 @@ export const lateFileGivesGap = scenario(
   'subscribers get a gap if a state file restores values behind their cursors',
   () => {
     const { cluster, net, file } = stoppedCluster(2)
-    net.observe('o', [startFrom(cluster, 'a', undefined)], cluster.options)
+    net.observe('o', [startPairFrom(cluster, 'a', undefined)], cluster.options)
     awaitReady(cluster)
     cluster.publish('a', message('v:1', 'new'))
     const { cursor } = cluster.page('a', 'now')
@@ -108,13 +117,38 @@ export const lateFileGivesGap = scenario(
   },
 )
 
+/** A paged read begins at a member, continues at an observer that lacks the restored values, and returns. */
+export const pagesAcrossUnknownCopy = scenario(
+  'a paged read gets a gap if a visit to another node has moved it past a restored value',
+  () => {
+    const { cluster, net, file } = stoppedCluster(2)
+    const a = startPairFrom(cluster, 'a', undefined)
+    awaitReady(cluster)
+    cluster.publish('a', message('v:3', 3), message('v:4', 4))
+    const observer = net.observe('o', [a], { ...cluster.options, maxObserverLagMs: 60_000 })
+    const b = net.add('b', { ...cluster.options, founder: false })
+    journalOf(b, new MemoryDisk()).load(file)
+    net.link(b, a)
+    // The observer learns of the new member, but not of its copies.
+    net.delay = (from) => (from === b ? 100 : 0)
+    net.until(() => a.view.includes('b'))
+    net.pass(50)
+    net.reject(a, observer)
+    awaitReady(cluster)
+    const first = cluster.page('a', { last: 1 }, 1)
+    const second = cluster.page('o', { cursor: first.cursor }, 1)
+    const rest = cluster.read('a', { cursor: second.cursor })
+    return expect([...textsOf(first), ...textsOf(second), rest].join(' '), '0 3 gap 4')
+  },
+)
+
 /** The acknowledgements of c reach b later than the frame that says that a has finished. */
 export const readyAfterLastCopy = scenario('a node is ready only when it has committed every restored value', () => {
   const { cluster, net, file } = stoppedCluster(2)
   net.delay = (from, to) => (from.name === 'c' && to.name === 'b' ? 200 : 0)
-  startFrom(cluster, 'a', file)
-  const b = startFrom(cluster, 'b', undefined)
-  startFrom(cluster, 'c', undefined)
+  startFrom(cluster, 'a', file, { quorum: 3 })
+  const b = startFrom(cluster, 'b', undefined, { quorum: 3 })
+  startFrom(cluster, 'c', undefined, { quorum: 3 })
   net.until(() => b.engine.ready)
   return expect(cluster.read('b'), '0 1')
 })
@@ -138,7 +172,7 @@ export const ttlRunsWhileStopped = scenario('the TTL of a saved value runs while
   cluster.publish('x', message('v:1', 'short', { ttlMs: 60_000 }), message('v:2', 'long', { ttlMs: 600_000 }))
   const file = fileOf(cluster.node('x'))
   cluster.net.kill(cluster.node('x'))
-  startFrom(cluster, 'a', file, {}, 120_000)
+  startPairFrom(cluster, 'a', file, {}, 120_000)
   awaitReady(cluster)
   return expect(cluster.read('a'), 'long')
 })
@@ -150,7 +184,7 @@ export const firstClockIsAhead = scenario(
     const { cluster, net, file } = stoppedCluster(2, { channelRetention: ['v:*=newest:30s'] })
     const endMs = net.ms + 30_000
     startFrom(cluster, 'a', file, {}, 2 * dayMs)
-    awaitReady(cluster)
+    net.pass(3000)
     startFrom(cluster, 'b', file)
     net.pass(endMs - 1000 - net.ms)
     const beforeEnd = [cluster.read('a'), cluster.read('b')]
@@ -166,16 +200,16 @@ export const firstClockIsAhead = scenario(
 export const expiredValueStaysAway = scenario(
   "a state file restores no expired value, even if its node's clock is wrong",
   () => {
-    for (const [others, aheadMs] of [
-      ['ab', 0],
-      ['a', -dayMs],
+    for (const [start, aheadMs] of [
+      [startPairFrom, 0],
+      [startFrom, -dayMs],
     ] as const) {
-      const { cluster, file } = stoppedCluster(1, { channelRetention: ['v:*=newest:1d'] })
-      for (const name of others) startFrom(cluster, name, undefined, {}, 2 * dayMs)
-      awaitReady(cluster)
+      const { cluster, net, file } = stoppedCluster(1, { channelRetention: ['v:*=newest:1d'] })
+      start(cluster, 'a', undefined, {}, 2 * dayMs)
+      net.pass(3000)
       startFrom(cluster, 'c', file, {}, aheadMs)
       awaitReady(cluster)
-      if (cluster.read('c') !== '') return `the value has returned to ${others}`
+      if (cluster.read('c') !== '') return `the value has returned with a clock that is ${aheadMs} ms ahead`
     }
     return undefined
   },

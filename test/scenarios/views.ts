@@ -2,9 +2,14 @@
 
 import { parseCursor } from '../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../src/core/log/hybrid-logical-clock.js'
+import type { CoreOptions } from '../../src/core/options.js'
+import { noInfo } from '../../src/core/status.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, textsOf } from '../support/single-node.js'
 import { scenario } from './support/scenario.js'
+
+type Two = [ScriptedNode, ScriptedNode]
+type Three = [...Two, ScriptedNode]
 
 const publishEveryMs = 300
 
@@ -80,6 +85,23 @@ export const read = (node: ScriptedNode, cursor: string, channels = ['a']) => {
 
 export const tipOf = (node: ScriptedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
 
+/** Starts an observer of `source`, and cuts it off. It serves for two more minutes. */
+export const cutOffObserver = (source: ScriptedNode, options: Partial<CoreOptions> = {}): ScriptedNode => {
+  const { net } = source
+  const observer = net.observe('o', [source], { ...options, maxObserverLagMs: 120_000 })
+  net.until(() => observer.engine.ready)
+  net.pass(100)
+  net.reject(source, observer)
+  net.pass(10)
+  return observer
+}
+
+/** Reconnects an observer, and waits until it has copied everything. */
+export const reconnect = (observer: ScriptedNode, source: ScriptedNode): void => {
+  observer.net.offer(observer, source)
+  observer.net.pass(1000)
+}
+
 const retentionMs = 1000
 
 /** Here a silent node counts as dead almost immediately, so that the others forget it. */
@@ -118,93 +140,14 @@ export const silentNodeReturns = scenario(
   },
 )
 
-/** A subscriber has read everything. It changes sides after a partition that was longer than messages are retained. */
-export const partitionOutlastsMessages = scenario(
-  'a partition that outlasts all messages causes no gap for a subscriber that has read them',
-  () => {
-    const net = new ScriptedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [ScriptedNode, ScriptedNode, ScriptedNode]
-    for (const node of [a, b, c]) node.publish(message('a', 'before'))
-    net.pass(50)
-    for (const node of [b, c]) net.cut(a, node)
-    net.until(() => a.view === 'a' && b.view === 'bc')
-    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
-    const { gap } = read(b, tipOf(a))
-    return gap ? `a gap (${gap}) where nothing is missing` : undefined
-  },
-)
-
-/**
- * A node publishes for the first time on the other side of a long partition, and crashes there. With
- * `otherSidePublishes`, the rest of that side keeps publishing. With `isForgetful`, each side soon considers the other
- * dead.
- */
-const otherSide = (otherSidePublishes: boolean, isForgetful: boolean): string | undefined => {
-  const net = new ScriptedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], isForgetful ? forgetful : { retentionMs }) as [
-    ScriptedNode,
-    ScriptedNode,
-    ScriptedNode,
-  ]
-  for (const node of [b, c]) net.cut(a, node)
-  net.until(() => a.view === 'a' && b.view === 'bc')
-  c.publish(message('a', 'lost'))
-  net.pass(50)
-  net.kill(c)
-  const end = net.ms + 2 * forgottenMs
-  for (; net.ms < end; net.pass(500))
-    for (const node of otherSidePublishes ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
-  if (otherSidePublishes && isForgetful && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
-  const cursor = tipOf(a)
-  if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides receives no gap'
-  net.heal(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) if (read(node, cursor).gap === undefined) return `no gap at ${node.name} after healing`
-  return undefined
-}
-
-export const otherSideForgets = scenario(
-  'messages of a node that died on the other side of a long partition are reported as a gap',
-  () => otherSide(false, false) ?? otherSide(false, true) ?? otherSide(true, true),
-)
-
-/** A subscriber changes between the sides of a partition, of which one has a new node. */
-export const subscriberHops = scenario(
-  'a subscriber that changes between the sides of a partition receives no false gap',
-  () => {
-    const net = new ScriptedNetwork()
-    const [a, b, c] = net.start(['a', 'b', 'c']) as [ScriptedNode, ScriptedNode, ScriptedNode]
-    for (const node of [a, b, c]) node.publish(message('a', 'before'))
-    net.pass(50)
-    let cursor = tipOf(a)
-    for (const node of [b, c]) net.cut(a, node)
-    net.until(() => a.view === 'a' && b.view === 'bc')
-    net.pass(10_000)
-    net.kill(c)
-    const again = net.add('c', { founder: false })
-    net.link(b, again)
-    net.until(() => again.engine.ready)
-    let gaps = 0
-    for (let i = 0; i < 20; i++) {
-      const side = i % 2 ? a : again
-      side.publish(message('a', i))
-      net.pass(2000)
-      const { cursor: next, gap } = read(side, cursor)
-      cursor = next
-      if (gap) gaps++
-    }
-    return gaps > 0 ? `${gaps} gaps, and nothing is missing` : undefined
-  },
-)
-
 /** A machine is suspended until the others have forgotten a node that died `beforeMs` earlier. */
 const suspendAfter = (beforeMs: number): string | undefined => {
   const net = new ScriptedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [ScriptedNode, ScriptedNode, ScriptedNode]
+  const [a, b, c] = net.start([...'abcde'], forgetful) as Three
   c.publish(message('a', 'old'))
   net.pass(50)
   net.kill(c)
-  net.until(() => a.view === 'ab')
+  net.until(() => a.view === 'abde')
   net.pass(beforeMs)
   net.suspend(a)
   for (const end = net.ms + 2 * forgottenMs; net.ms < end; net.pass(500)) b.publish(message('b', 'elsewhere'))
@@ -217,7 +160,7 @@ const suspendAfter = (beforeMs: number): string | undefined => {
       const { texts, gap } = read(node, cursor)
       if (texts.length > 0 || gap) return `${when} ${node.name} delivers ${texts}, gap ${gap}`
     }
-    net.until(() => a.view === 'ab' && b.view === 'ab')
+    net.until(() => a.view === 'abde' && b.view === 'abde')
     net.pass(1000)
   }
   return b.deliveries.has(waiting) ? 'a waiting subscriber receives old messages again' : undefined
@@ -229,27 +172,23 @@ export const machineIsSuspended = scenario(
   () => suspendAfter(0) ?? suspendAfter(6000),
 )
 
-/** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
+/** A subscriber waits at an observer that is behind. The members have forgotten a node that has published since. */
 export const subscriberWaitsAhead = scenario(
-  'a subscriber that waits at a new node receives no gap when the node joins others',
+  'a subscriber that waits ahead of its observer receives no gap when the observer catches up',
   () => {
     const net = new ScriptedNetwork()
-    const [a, b] = net.start(['a', 'b'], { retentionMs, maxObserverLagMs: 1000 }) as [ScriptedNode, ScriptedNode]
+    const [a, b] = net.start(['a', 'b', 'c'], { ...forgetful, maxObserverLagMs: 1000 }) as Three
+    const observer = cutOffObserver(a, forgetful)
     b.publish(message('a', 'old'))
     net.pass(50)
     net.kill(b)
-    net.until(() => a.view === 'a')
-    for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
-    const c = net.add('c', { retentionMs, bootstrapMs: 0 })
-    const first = read(c, tipOf(a))
-    if (!first.gap) return 'a subscriber from another cluster receives no gap'
-    const waiting = c.poll({ cursor: first.cursor }, ['a'], { waitMs: 60_000 })
-    net.link(a, c)
-    net.until(() => a.view === 'ac' && c.view === 'ac')
+    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
     if (tipOf(a).includes(b.id)) return 'the dead node is never forgotten'
+    const waiting = observer.poll({ cursor: tipOf(a) }, ['a'], { waitMs: 60_000 })
+    reconnect(observer, a)
     a.publish(message('a', 'new'))
-    net.until(() => c.deliveries.has(waiting))
-    const delivery = c.deliveries.get(waiting)
+    net.until(() => observer.deliveries.has(waiting))
+    const delivery = observer.deliveries.get(waiting)
     return delivery?.gap ? `a gap (${delivery.gap.reason}) where nothing is missing` : undefined
   },
 )
@@ -257,16 +196,16 @@ export const subscriberWaitsAhead = scenario(
 /** A node dies that never published. All later messages are retained. */
 export const silentNodeDies = scenario('a node that dies without a message leaves no gap', () => {
   const net = new ScriptedNetwork()
-  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b', 'c'], { retentionMs }) as Three
   a.publish(message('a', 'before'))
   net.pass(50)
   net.kill(b)
-  net.until(() => a.view === 'a')
+  net.until(() => a.view === 'ac')
   net.pass(6000)
   const cursor = tipOf(a)
   a.publish(message('a', 'after'))
-  net.link(a, net.add('c', { founder: false, retentionMs }))
-  net.until(() => a.view === 'ac')
+  net.link(a, net.add('d', { founder: false, retentionMs }))
+  net.until(() => a.view === 'acd')
   const { gap, texts } = read(a, cursor)
   return gap || texts.join() !== 'after' ? `reads ${texts}, gap ${gap}` : undefined
 })
@@ -284,15 +223,9 @@ const publishOne = (net: ScriptedNetwork, node: ScriptedNode): boolean => {
 }
 
 /** Crashes a node. Its next incarnation joins through `neighbour`, and publishes a message. */
-const crashAndRejoin = (
-  net: ScriptedNetwork,
-  before: ScriptedNode,
-  neighbour: ScriptedNode,
-  apart: readonly ScriptedNode[] = [],
-): ScriptedNode => {
+const crashAndRejoin = (net: ScriptedNetwork, before: ScriptedNode, neighbour: ScriptedNode): ScriptedNode => {
   net.kill(before)
-  const node = net.add(before.name, { founder: false, maxCursorOrigins })
-  for (const other of apart) net.cut(node, other)
+  const node = net.add(before.name, { founder: false, quorum: neighbour.status.quorum ?? 2, maxCursorOrigins })
   net.link(neighbour, node)
   net.until(() => node.engine.ready && neighbour.view.includes(node.name))
   net.until(() => publishOne(net, node))
@@ -321,7 +254,7 @@ export const crashesOften = scenario('every node accepts publishes, however ofte
 
 /**
  * A subscriber stops before or after the last message of a node that is then forgotten early. It resumes at an old
- * member, and at one that was restarted without `--join` in between.
+ * member, and at one that was restarted in between.
  */
 export const readerStopsAtForgottenEnd = scenario(
   'a subscriber that has read all of a node that is forgotten early gets no gap',
@@ -337,7 +270,7 @@ export const readerStopsAtForgottenEnd = scenario(
       publishOne(net, a)
       if (restarts !== Math.floor(maxCursorOrigins / 3) - 1) continue
       net.kill(c)
-      c = net.add('c', { founder: true, maxCursorOrigins })
+      c = net.add('c', { founder: false, maxCursorOrigins })
       net.link(a, c)
       net.until(() => c.view === 'abc' && c.engine.ready)
       publishOne(net, a)
@@ -372,43 +305,26 @@ export const lateIncarnationMeetsCursor = scenario(
   },
 )
 
-/**
- * A node crashes repeatedly on each side of a partition. Afterwards, the subscribers of both sides resume, and must
- * receive all messages or a gap.
- */
+/** A node crashes repeatedly while a member is cut off. Cursors from before and after must give all messages or a gap. */
 export const crashOftenInPartition = scenario(
-  'nodes accept their own cursors, however often nodes died on both sides of a partition',
+  'nodes accept their own cursors, however often a node died while a member was cut off',
   () => {
     const net = new ScriptedNetwork()
-    const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { maxCursorOrigins }) as [
-      ScriptedNode,
-      ScriptedNode,
-      ScriptedNode,
-      ScriptedNode,
-    ]
-    for (const one of [a, b]) for (const other of [c, d]) net.cut(one, other)
-    net.until(() => a.view === 'ab' && c.view === 'cd')
-    const before = tipOf(a)
-    let [left, right] = [b, d]
-    for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
-      left = crashAndRejoin(net, left, a, [c, right])
-      right = crashAndRejoin(net, right, c, [a, left])
-    }
-    const cursors = [before, tipOf(a), tipOf(c)]
-    for (const one of [a, left]) for (const other of [c, right]) net.heal(one, other)
-    const nodes = [a, left, c, right]
-    net.until(() => nodes.every((node) => node.view === 'abcd'))
-    for (const settled of [false, true]) {
-      for (const node of nodes) {
-        if (!publishOne(net, node)) return `${node.name} accepts no publishes`
-        for (const cursor of [...cursors, tipOf(node)]) {
-          const { cursor: next, gap, texts } = read(node, cursor)
-          if (next === '' || read(node, next).cursor === '') return `${node.name} refuses a cursor of its own`
-          if (cursors.includes(cursor) && !gap && texts.length < incarnationCount / 2)
-            return `${node.name} delivers ${texts.length} messages and reports no gap${settled ? ', later' : ''}`
-        }
-      }
-      busy(net, 20_000)
+    let [a, b, away] = net.start([...'abcde'], { maxCursorOrigins }) as Three
+    const before = tipOf(away)
+    net.lose = (from, to) => from === away || to === away
+    net.until(() => a.view === 'abde')
+    for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) b = crashAndRejoin(net, b, a)
+    const after = tipOf(a)
+    net.lose = () => false
+    net.until(() => away.engine.ready && a.view === 'abcde')
+    for (const node of [a, b, away]) {
+      if (!publishOne(net, node)) return `${node.name} accepts no publishes`
+      const { cursor, gap, texts } = read(node, before)
+      if (read(node, cursor).cursor === '') return `${node.name} refuses a cursor of its own`
+      if (!gap && texts.length < incarnationCount / 2)
+        return `${node.name} delivers ${texts.length} messages, and no gap`
+      if (read(node, after).gap) return `${node.name} reports a gap where nothing is missing`
     }
     return undefined
   },
@@ -431,26 +347,32 @@ export const wrongClock = scenario(
   },
 )
 
-/** A node starts, and the first frames of the other node arrive late, because the link is slow or a machine is busy. */
-export const peerRespondsLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
+/** Starts a cluster of a and b, and the new nodes c and d, which reach only each other. c is the older one. */
+const startBeside = () => {
   const net = new ScriptedNetwork()
-  const [a] = net.start(['a']) as [ScriptedNode]
-  const b = net.add('b', { founder: false })
+  const [a] = net.start(['a', 'b']) as Two
+  const c = net.add('c', { founder: false })
+  net.pass(1)
+  net.link(c, net.add('d', { founder: false }))
+  return { net, a, c }
+}
+
+/** Nodes start, and the first frames of the cluster arrive late, because the link is slow or a machine is busy. */
+export const peerRespondsLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
+  const { net, a, c } = startBeside()
   net.pass(1900)
-  net.lose = (from) => from === a
-  net.link(a, b)
+  net.lose = (from) => 'ab'.includes(from.name)
+  net.link(a, c)
   net.pass(1000)
-  if (b.engine.ready) return 'a node founds a second cluster before it has received a frame from its linked peer'
+  if (c.engine.ready) return 'a node founds a second cluster before it has received a frame from its linked peer'
   net.lose = () => false
-  net.until(() => a.view === 'ab' && b.engine.ready)
+  net.until(() => a.view === 'abcd' && c.engine.ready)
   return undefined
 })
 
-/** A node starts, and the only other node refuses it, for example because of another secret. */
+/** A node starts, and a member refuses it, for example because of another secret. */
 export const nodeIsRefused = scenario('a node that another one refuses founds no cluster of its own', () => {
-  const net = new ScriptedNetwork()
-  const [a] = net.start(['a']) as [ScriptedNode]
-  const c = net.add('c', { founder: false })
+  const { net, a, c } = startBeside()
   const refusals = [{ address: 'a:1', reason: 'bad_secret' }]
   net.step(c, { type: 'dialled', refusals: [], isUndecided: true })
   net.pass(10_000)
@@ -460,7 +382,7 @@ export const nodeIsRefused = scenario('a node that another one refuses founds no
   if (c.engine.ready) return 'a node founds a second cluster'
   net.step(c, { type: 'dialled', refusals: [], isUndecided: false })
   net.link(a, c)
-  net.until(() => a.view === 'ac' && c.engine.ready)
+  net.until(() => a.view === 'abcd' && c.engine.ready)
   return undefined
 })
 
@@ -488,43 +410,40 @@ export const oldestNodeJoins = scenario('a new node whose clock is behind does n
 })
 
 /** A node with wrong options starts before the others. */
-export const firstNodeIsRefused = scenario('a node that started first stops serving when the others refuse it', () => {
-  const net = new ScriptedNetwork()
-  const c = net.add('c', { founder: false })
-  const refuse = (): void => {
-    net.step(c, { type: 'dialled', refusals: [{ address: 'a:1', reason: 'bad_secret' }], isUndecided: false })
-    net.pass(1000)
-  }
-  net.until(() => c.engine.ready)
-  c.publish(message('a', 'early'))
-  const subscriber = c.poll('now', ['a'], { waitMs: 60_000 })
-  refuse()
-  if (c.engine.ready || !c.deliveries.has(subscriber)) return 'a refused node serves alone'
-  const a = net.add('a', { founder: false })
-  net.link(a, c)
-  net.until(() => a.engine.ready && c.engine.ready)
-  if (a.texts().join() !== 'early') return 'its messages are lost'
-  net.kill(a)
-  refuse()
-  return c.engine.ready ? undefined : 'a new node with wrong options stops the last member'
-})
+export const firstNodeIsRefused = scenario(
+  'a cluster of one stops serving when others refuse it, but no larger one',
+  () => {
+    const net = new ScriptedNetwork()
+    const refuse = (node: ScriptedNode): void => {
+      net.step(node, { type: 'dialled', refusals: [{ address: 'x:1', reason: 'bad_secret' }], isUndecided: false })
+      net.pass(1000)
+    }
+    const c = net.add('c')
+    const subscriber = c.poll('now', ['a'], { waitMs: 60_000 })
+    refuse(c)
+    if (c.engine.ready || !c.deliveries.has(subscriber)) return 'a refused node serves alone'
+    const [a] = net.start(['a', 'b']) as Two
+    refuse(a)
+    return a.engine.ready ? undefined : 'a new node with wrong options stops a member'
+  },
+)
 
-/** The only member counts a new node as a replica, and dies before that node learns of their view. */
+/** The members count a new node as a replica, and die before that node learns of their view. */
 export const memberDiesAtInstall = scenario('a new node keeps the messages that it has confirmed', () => {
   for (const aheadMs of [0, -60_000]) {
     const net = new ScriptedNetwork()
-    const [a] = net.start(['a']) as [ScriptedNode]
-    a.publish(message('a', 'kept'))
+    const members = net.start(['a', 'b']) as Two
+    members[0].publish(message('a', 'kept'))
     net.pass(50)
-    const b = net.add('b', { founder: false })
-    net.lose = (from) => from === a && a.view === 'ab'
-    net.link(a, b)
-    net.until(() => a.view === 'ab')
-    net.kill(a)
-    const c = net.add('c', { founder: false }, aheadMs)
-    net.link(b, c)
-    net.until(() => [b, c].every((node) => node.state === 'ready' && node.view === 'bc'))
-    for (const node of [b, c]) if (node.texts().join() !== 'kept') return `${node.name} has lost the message`
+    const c = net.add('c', { founder: false })
+    net.lose = (from, to) => members.includes(from) && to === c && from.view === 'abc'
+    net.link(members[0], c)
+    net.until(() => members.some(({ view }) => view === 'abc'))
+    for (const member of members) net.kill(member)
+    const nodes = [c, ...members.map(({ name }) => net.add(name, { founder: false }, aheadMs))]
+    for (const node of nodes) net.link(c, node)
+    net.pass(10_000)
+    for (const node of nodes) if (node.texts().join() !== 'kept') return `${node.name} has lost the message`
   }
   return undefined
 })
@@ -580,6 +499,7 @@ export const joinWhileForgetting = scenario(
     dead.publish(message('a', 0))
     net.pass(20)
     net.kill(dead)
+    net.step(a, { type: 'info', info: { ...noInfo, removed: [dead.id] } })
     net.until(() => a.view === 'ab')
     const joining = net.add('j', { ...options, founder: false })
     // The new node is held back until the dead origin is due, and then misses the start of the view that forgets it.
@@ -605,13 +525,13 @@ export const joinWhileForgetting = scenario(
   },
 )
 
-/** One of two members keeps acknowledging records, but with a growing delay. */
+/** One of three members keeps acknowledging records, but with a growing delay. */
 export const memberFallsBehind = scenario('a member that acknowledges ever later is excluded', () => {
   const net = new ScriptedNetwork()
-  const [a] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const [a, b] = net.start(['a', 'b', 'c']) as Three
   const startMs = net.ms
-  net.delay = (from) => (from === a ? net.ms - startMs : 0)
-  for (let ms = 0; ms < 10_000 && a.view !== 'a'; ms += 100) {
+  net.delay = (from, to) => (from === a && to === b ? net.ms - startMs : 0)
+  for (let ms = 0; ms < 10_000 && a.view !== 'ac'; ms += 100) {
     a.publish(message('a', ms))
     net.pass(100)
   }
@@ -643,7 +563,7 @@ export const messageBeforeClock = scenario(
   "a first message that overtakes the news of the cluster's clock is accepted",
   () => {
     const net = new ScriptedNetwork()
-    const nodes = [0, 0.001, 5, 5].map((hours, i) => net.add(`n${i}`, { founder: false }, hours * 3_600_000))
+    const nodes = [0, 0.001, 5, 5].map((hours, i) => net.add(`n${i}`, { founder: false, quorum: 4 }, hours * 3_600_000))
     const [first, behind] = nodes as [ScriptedNode, ScriptedNode]
     for (const node of nodes) net.link(first, node)
     net.lose = (from, _, sent) => from.engine.ready && sent.type === 'heartbeat'
@@ -666,6 +586,7 @@ export const oldestFallsBehind = scenario('the oldest member is excluded if it a
     publisher.publish(message('a', ms))
     net.pass(100)
   }
+  if (publisher.reports.some(({ event }) => event === 'not_ready')) return 'the publishing member has stopped serving'
   const healthy = [publisher.name, other.name].sort().join('')
   return publisher.view === healthy ? undefined : `the publishing member has the view ${publisher.view}, not ${healthy}`
 })

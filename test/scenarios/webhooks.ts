@@ -171,6 +171,7 @@ export const webhookLateAfterMigration = scenario('a late first batch of a forme
   former.cluster.pass(60)
   former.cluster.add('d', former.a)
   former.cluster.pass(20)
+  former.cluster.stop(former.c)
   former.cluster.add('e', former.a)
   const late = holdNextBatch(former.cluster)
 

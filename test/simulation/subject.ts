@@ -3,9 +3,8 @@
 import * as ages from '../scenarios/ages.js'
 import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
-import * as copiedIds from '../scenarios/copied-ids.js'
 import { retryAfterExpiry, retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
-import * as firstView from '../scenarios/first-view.js'
+import * as histories from '../scenarios/histories.js'
 import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
@@ -40,8 +39,7 @@ export const scenarios = {
   ...quorumModel,
   ...stalls,
   ...orphans,
-  ...copiedIds,
-  ...firstView,
+  ...histories,
   ...latest,
   ...membership,
   ...stateFile,

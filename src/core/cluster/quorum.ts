@@ -4,8 +4,8 @@
 // Two majorities always share a node, and that node carries the acknowledged messages from one view into the next. A
 // restarted node has lost its in-memory state, so it cannot carry those messages. As in the recovery protocol of
 // Viewstamped Replication (Liskov and Cowling, 2012, section 4.3), it therefore gets a vote only after a quorum has
-// admitted it to a view. All voters belong to one history. `ViewChange` checks the quorum twice: before it proposes a view, using the states from gossip,
-// and again when all members have responded.
+// admitted it to a view. All voters belong to one history. `ViewChange` checks the quorum twice: before it proposes a
+// view, using the states from gossip, and again when all members have responded.
 import type { NodeId } from '../log/node-id.js'
 import { compareViews, type NamedNode, type Roster, type RosterNode, type ViewId } from '../peer-messages.js'
 

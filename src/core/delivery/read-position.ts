@@ -340,11 +340,11 @@ export class ReadPosition {
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   advancePast(entry: Entry): string {
-    // Usually the message's own id serves as the subscriber's cursor. The id of an old last value may not, because it
-    // can name nodes whose logs have since been discarded.
+    // The message's own id serves as the subscriber's cursor, unless that would forget records that are unknown here.
+    // The id of an old last value may not, because it can name nodes whose logs have since been discarded.
     const isAtId = this.advanceTo(orderPositionOf(entry))
-    const isOldValue = entry.lastValue && this.reported
-    return isAtId && !isOldValue ? formatId(entry) : this.format()
+    const hasOwnId = entry.lastValue ? isAtId && !this.reported : isAtId || !this.#coversUnknownRecords
+    return hasOwnId ? formatId(entry) : this.format()
   }
 
   /**

@@ -9,8 +9,8 @@ import type { Entry, Run } from './record-store.js'
 
 /**
  * A parsed cursor. Its text is `1.<time>`, then `.<id><seq>` for each origin in ascending order, then `.` and a
- * checksum, with numbers in base 64. Without the checksum, a truncated cursor would name an earlier position. After a gap, `..` and the position `reported` may follow. A cursor
- * contains no secret.
+ * checksum, with numbers in base 64. Without the checksum, a truncated cursor would name an earlier position. After a
+ * gap, `..` and the position `reported` may follow. A cursor contains no secret.
  */
 export interface Cursor extends Position {
   /**

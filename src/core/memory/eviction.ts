@@ -100,7 +100,7 @@ const reportMs = 60_000
 const shrinkShare = 0.5
 
 /** If retained and staged messages do not fit together, each may use this fraction of their common limit. */
-const mergeShare = 0.5
+const stagingShare = 0.5
 
 export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
@@ -169,12 +169,12 @@ export class Eviction implements Retained {
   }
 
   get #maxRetainedBytes(): number {
-    return Math.max(this.maxBytes * mergeShare, this.maxBytes - this.stagedBytes)
+    return Math.max(this.maxBytes * stagingShare, this.maxBytes - this.stagedBytes)
   }
 
   /** The limit on `stagedBytes`. */
   get maxStagedBytes(): number {
-    return Math.max(this.maxBytes * mergeShare, this.maxBytes - this.total.bytes)
+    return Math.max(this.maxBytes * stagingShare, this.maxBytes - this.total.bytes)
   }
 
   /** True if there are more channels than a limit allows. Only those that other nodes have accepted can cause that. */

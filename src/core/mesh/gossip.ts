@@ -180,12 +180,6 @@ export class Clocks {
     clock.advanceClock(clock.time / ticksPerMs, now.ms)
   }
 
-  /** The highest current reading among the cluster's clock and the wall clocks of all live nodes. */
-  get latestMs(): number {
-    const { clock, now } = this.mesh
-    return Math.max(clock.clockMs(now.ms), now.wall + Math.max(0, ...this.#differences))
-  }
-
   /**
    * This machine's wall-clock time, corrected if that clock is behind. If a majority of the live nodes has a later
    * time, the result is the latest time that a majority has reached.

@@ -62,9 +62,9 @@ export class History {
     return this.roster.history !== this.mesh.self
   }
 
-  /** Returns the id of a history that begins now. Ids sort by age. */
+  /** Returns the id of a history that begins now. Ids sort by age. Rounding up keeps it apart from this node's id. */
   createId(): HistoryId {
-    return createNodeId(Math.floor(this.mesh.clockMs), this.mesh.random)
+    return createNodeId(Math.floor(this.mesh.clockMs) + 1, this.mesh.random)
   }
 
   /** Begins a history. A cluster of one needs no view change to become its only member. */

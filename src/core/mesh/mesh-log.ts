@@ -138,7 +138,16 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { history, viewChange } = this
     // A stopping node reports the last view that it has accepted, because other nodes may have installed that view.
     const view = this.isLeaving ? history.accepted : viewChange.view.id
-    return { history: history.id, roster: history.roster, view, hasQuorum: viewChange.hasQuorum }
+    // A node notices only after a timeout that its majority is gone, which may have founded another cluster by then.
+    const hasQuorum = viewChange.hasQuorum && this.#recentMembers.length >= history.quorum
+    return { history: history.id, roster: history.roster, view, hasQuorum }
+  }
+
+  /** The members that this node has heard from so recently that they cannot have restarted and founded a cluster. */
+  get #recentMembers(): NodeId[] {
+    const { viewChange, detector, options, now, self } = this
+    const sinceMs = now.ms - options.bootstrapMs
+    return viewChange.view.members.filter((id) => id === self || (detector.get(id)?.aliveMs ?? 0) > sinceMs)
   }
 
   get isLeaving(): boolean {
@@ -175,10 +184,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   protected get isCurrent(): boolean {
-    const { viewChange, detector, options, now, self } = this
-    const isHeard = (id: NodeId): boolean =>
-      id === self || now.ms - (detector.get(id)?.aliveMs ?? 0) < options.bootstrapMs
-    return !viewChange.frozen && viewChange.view.members.every(isHeard)
+    const { frozen, view } = this.viewChange
+    return !frozen && this.#recentMembers.length === view.members.length
   }
 
   protected get acknowledgedEnds(): readonly LogEnd[] {
@@ -566,7 +573,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   get hasLeft(): boolean {
-    return !this.detector.listAlive(this.now.ms).some(({ state }) => state.members.includes(this.self))
+    const countsOnThisNode = ({ state }: PeerState): boolean => state.hasQuorum && state.members.includes(this.self)
+    return !this.detector.listAlive(this.now.ms).some(countsOnThisNode)
   }
 
   /** Puts a new view into effect: commits the records that `sync` has agreed on, and resumes the queued publishes. */

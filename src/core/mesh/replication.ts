@@ -16,7 +16,7 @@ import { MatrixClock } from './matrix-clock.js'
 import type { OwnLog } from './own-log.js'
 import { Replicator } from './replicator.js'
 
-type ReplicationContext = MemberContext & { readonly own: OwnLog; readonly clocks: { readonly latestMs: number } }
+type ReplicationContext = MemberContext & { readonly own: OwnLog }
 
 /**
  * Replicates records among the members of one view. Members send each other their new records and report how far they
@@ -105,11 +105,7 @@ export class Replication {
       time = lastTimeOf(block)
     }
 
-    const { clock } = this.mesh
-    // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
-    // The first messages of a new cluster can arrive before this node knows the cluster's clock.
-    const isAdmitted = clock.isPlausible(time, nowMs) || clock.isPlausible(time, nowMs, this.mesh.clocks.latestMs)
-    return isAdmitted ? undefined : 'a clock that is hours ahead'
+    return this.mesh.clock.isPlausible(time, nowMs) ? undefined : 'a clock that is hours ahead'
   }
 
   /**

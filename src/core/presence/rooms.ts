@@ -250,8 +250,8 @@ export class Rooms {
   }
 
   /**
-   * Marks the member lists of all rooms to be published again. This is needed after a network partition, when
-   * subscribers have only their own side's list: the other side's lists arrive out of order, and are not delivered.
+   * Marks the member lists of all rooms to be published again. This is needed after a view change, which may have
+   * dropped the latest lists.
    */
   #repeatAll(nowMs: number): void {
     for (const room of this.#rooms.values()) {

@@ -237,7 +237,7 @@ export class Channels extends ChannelRegistry {
       this.#finishEviction()
     }
 
-    // A message that arrives late may be covered by a purge that was committed before it arrived.
+    // A restored value, or a message of another history, may be covered by a purge that is already known.
     const { time } = lastValue?.original ?? run[0]
     if (time <= this.purges.latest) this.#purgeNew(run)
 
@@ -694,9 +694,8 @@ export class Channels extends ChannelRegistry {
    * Evicts a channel's expired messages, oldest first. Returns false if the step's work budget runs out before the
    * channel is done.
    *
-   * Two kinds of message outlive their time to live, because after a network partition they must still override older
-   * messages from the other side. A presence message is retained for `lifetimeMs`, and a last value until its own
-   * expiry time.
+   * Two kinds of message outlive their time to live, because they must still override older copies that are
+   * appended later. A presence message is retained for `lifetimeMs`, and a last value until its own expiry time.
    */
   #dropExpired({ ring, retention }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {

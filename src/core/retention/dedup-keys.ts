@@ -6,8 +6,7 @@
 // committed record that carries it, which is called a dedup record. A dedup record stays in the log after its payload
 // is evicted, so joining nodes receive it too. An idempotency key needs one dedup record. A producer needs only a few,
 // because each dedup record covers a whole range of sequence numbers that are known to be stored. A simple high-water
-// mark would not work: if a message was lost in transit, or was stored only on the other side of a partition, its retry
-// would be dropped as a duplicate.
+// mark would not work: if a message was lost in transit, its retry would be dropped as a duplicate.
 //
 // A duplicate is not stored, and its publisher receives the id of the original message. Duplicates are detected in two
 // steps:

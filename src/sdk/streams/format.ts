@@ -153,7 +153,7 @@ export class Sequence {
     const { writer, seq, chunks, end } = message
     this.#writer ??= writer
     if (writer !== this.#writer) return undefined
-    // Ignore a duplicate. Both sides of a network partition may have accepted a retried message.
+    // Ignore a duplicate. A retried message is stored again if its dedup key has expired or was lost.
     if (seq < this.#next) return undefined
 
     if (seq !== this.#next) {

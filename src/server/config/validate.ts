@@ -3,6 +3,7 @@
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
 
 import { parseRetentionRule } from '../../core/channels/retention-rules.js'
+import { computeMaxMembers } from '../../core/cluster/quorum.js'
 import { refuseOption } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -334,6 +335,9 @@ const refuseContradictions = (options: Options): void => {
     refuse('observe', 'has no effect with jetstream (--jetstream): every node follows the streams there')
   if (options.quorum > 1 && jetstream !== '')
     refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
+  const joinCount = new Set(join).size
+  if (options.quorum > 0 && joinCount > computeMaxMembers(options.quorum))
+    refuse('quorum', `is too low for the ${joinCount} addresses of join (--join): remove it, so that a majority counts`)
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   const isMeshMember = jetstream === '' && observe.length === 0

@@ -118,14 +118,13 @@ class Guest {
       if (!recovered && channel === this.channel) this.#startOver(wasRecovering, streamPosition?.epoch ?? '')
       sinceMs = at
     })
-    subscription.on('publication', ({ data, tags }) => {
+    subscription.on('publication', ({ data }) => {
       const text = textOf(data)
       const { message_id: id, n: message } = JSON.parse(text)
       const sum = computeChecksum(text.replace(`"message_id":"${id}",`, ''))
       // The JSON build of the SDK parses the payload, so its exact bytes cannot be checked.
       const exactSum = this.encoding === 'json' ? computeChecksum(this.context.texts.get(message) ?? '') : sum
-      const late = tags?.['late'] === 'true'
-      this.lines.push({ type: 'deliver', ...this.#at, message, id, channel, sum: exactSum, ...(late && { late }) })
+      this.lines.push({ type: 'deliver', ...this.#at, message, id, channel, sum: exactSum })
       sinceMs = this.#at.at
       if (message !== nameFinalMessage(channel)) return
       this.isDone = true
@@ -195,7 +194,7 @@ export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds }: Plan):
   t.strictSame(found, [], 'the SDK has lost, repeated and reordered nothing')
   const { periods } = new HistoryIndex(lines)
   const hasCause = ({ sinceMs, atMs }: Failure): boolean =>
-    !periods.isConnected(sinceMs, atMs) || periods.totalOutages.some(({ from, to }) => from <= atMs && to >= sinceMs)
+    periods.totalOutages.some(({ from, to }) => from <= atMs && to >= sinceMs)
   t.strictSame(
     failures.filter((each) => !hasCause(each)),
     [],

@@ -1,5 +1,6 @@
 // A cluster in virtual time whose channels `v:*` have last values, and whose dead origins are soon forgotten.
 import { patternName } from '../../../src/core/channels/names.js'
+import { computeMajority } from '../../../src/core/cluster/quorum.js'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
@@ -10,9 +11,11 @@ import { message, textsOf } from '../../support/single-node.js'
 export class LastValueCluster {
   readonly net = new ScriptedNetwork()
   readonly options: Partial<CoreOptions>
+  readonly #minimum: number
 
   constructor(names: string, options: Partial<CoreOptions> = {}) {
     this.options = { channelRetention: ['v:*=newest:30d'], retentionMs: 1000, maxObserverLagMs: 1500, ...options }
+    this.#minimum = computeMajority(names.length)
     this.net.start([...names], this.options)
   }
 
@@ -34,7 +37,7 @@ export class LastValueCluster {
     const old = this.node(name)
     net.kill(old)
     net.nodes.splice(net.nodes.indexOf(old), 1)
-    const node = net.add(name, { ...this.options, ...options, founder: false })
+    const node = net.add(name, { ...this.options, ...options, quorum: this.#minimum, founder: false })
     for (const other of net.nodes) if (other.isSuspended) net.cut(node, other)
     net.link(node, this.node(via))
     net.until(() => node.engine.ready && node.view === this.node(via).view)

@@ -35,9 +35,10 @@ export class WebhookCluster {
 
   add(name: string, via?: ScriptedNode, aheadMs = 0): ScriptedNode {
     this.net.pass(1)
-    const node = this.net.add(name, { ...tracking, founder: !via }, aheadMs)
+    const node = this.net.add(name, { ...tracking, founder: !via, quorum: 2 }, aheadMs)
     this.feeds.set(node, new WebhookFeed(trackerOf(node)))
-    if (via) this.net.link(via, node)
+    if (!via) return node
+    this.net.link(via, node)
     this.net.until(() => node.engine.ready)
     return node
   }

@@ -82,6 +82,8 @@ export class CursorChain {
   #horizon = 0
   /** What the node had already evicted when this chain began without a cursor. Any later eviction needs a gap. */
   #evictedAtStart: ReadonlySet<Attempt> = new Set()
+  #seenBeforeLastChange: readonly Attempt[] = []
+  readonly #repeatable = new Set<Attempt>()
   /** Messages that were skipped as duplicates. Another attempt with the same dedup key must be delivered instead. */
   readonly #skippedDuplicates: Attempt[] = []
   /** Messages that were reported as a gap, because the node had evicted them or belonged to another history. */
@@ -150,6 +152,9 @@ export class CursorChain {
 
   /** After this kind of gap, the cursor leaves out what it has read in another history, whose order no longer counts. */
   #changeHistory(vector: Vector): void {
+    // A subscriber that goes to another history and back may receive messages again. It has had two gaps by then.
+    for (const attempt of this.#seenBeforeLastChange) this.#repeatable.add(attempt)
+    this.#seenBeforeLastChange = [...this.seen]
     this.#last = undefined
     for (const [origin, seq] of this.#vector) this.#vector.set(origin, Math.min(seq, vector.get(origin) ?? 0))
   }
@@ -158,7 +163,8 @@ export class CursorChain {
   #checkId(attempt: Attempt, id: string): void {
     const [messageId] = id.split('..')
     attempt.id ??= messageId
-    if (attempt.id !== messageId) this.#fail('id mismatch', `receives ${attempt} as ${id}, and another as ${attempt.id}`)
+    if (attempt.id !== messageId)
+      this.#fail('id mismatch', `receives ${attempt} as ${id}, and another as ${attempt.id}`)
   }
 
   #recordEvicted(vector: Vector, retained: ReadonlySet<Attempt>): void {
@@ -221,9 +227,12 @@ export class CursorChain {
     attempt.seen = true
     if (attempt.refused) this.#fail('phantom', `receives ${attempt}, which was refused`)
     if (origin === undefined) this.#fail('phantom', `receives ${attempt}, which no node has accepted`)
-    if (this.seen.has(attempt)) this.#fail('duplicated', `receives ${attempt} twice`)
-    if (seq <= (this.#vector.get(origin) ?? 0)) this.#fail('behind cursor', `receives ${attempt}, which its cursor covers`)
-    if (this.#last && precedes(attempt, this.#last)) this.#fail('out of order', `receives ${attempt} after ${this.#last}`)
+    if (this.seen.has(attempt) && !this.#repeatable.delete(attempt))
+      this.#fail('duplicated', `receives ${attempt} twice`)
+    if (seq <= (this.#vector.get(origin) ?? 0))
+      this.#fail('behind cursor', `receives ${attempt}, which its cursor covers`)
+    if (this.#last && precedes(attempt, this.#last))
+      this.#fail('out of order', `receives ${attempt} after ${this.#last}`)
     this.#last = attempt
     if (this.#hasStart && !gap) this.#checkCauses(attempt)
     this.#checkStoredOnce(attempt)
@@ -351,10 +360,7 @@ export class CursorChain {
   checkRetainedDelivered(retained: readonly Attempt[], earliest: boolean): void {
     for (const attempt of retained) {
       if (!this.#channels.has(attempt.payload.channel) || this.seen.has(attempt)) continue
-      if (
-        this.#hasSeenRival(attempt) ||
-        (this.#evicted.has(attempt) && this.#facts.mayHaveLostSince(attempt.sentMs))
-      )
+      if (this.#hasSeenRival(attempt) || (this.#evicted.has(attempt) && this.#facts.mayHaveLostSince(attempt.sentMs)))
         continue
       if (earliest || (this.#hasStart && !this.#isBeforeStart(attempt)))
         this.#fail('unreported gap', `never received ${attempt}, which is retained`)

@@ -3,7 +3,7 @@
 
 import { ticksPerMs } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
-import { type PeerMessage, viewText } from '../../../src/core/peer-messages.js'
+import { type PeerMessage, type Sync, viewText } from '../../../src/core/peer-messages.js'
 import type { Effect } from '../../../src/core/step.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import { maxDrift, type World } from '../world/world.js'
@@ -42,6 +42,8 @@ export class Views {
   readonly #ready = new Set<Incarnation>()
   /** The running nodes that have been in a view, and so have the cluster's messages. */
   readonly #holders = new Set<Incarnation>()
+  /** The names in the roster of the latest proposed view. They include dead nodes that nobody has removed. */
+  #roster: readonly string[] = []
   readonly #discarders = new Set<NodeId>()
   /** The hosts that have been members, and have not been retired since. */
   readonly #memberHosts = new Set<Host>()
@@ -79,11 +81,15 @@ export class Views {
   #checkMajority({ host }: Incarnation): void {
     const hasMemory = ({ incarnation }: Host): boolean =>
       incarnation !== undefined && this.#holders.has(incarnation) && !incarnation.leaving
-    const hosts = this.#world.hosts.filter((each) => this.#memberHosts.has(each) || (!each.isObserver && !each.abandoned))
+    const hosts = this.#world.hosts.filter(
+      (each) => this.#memberHosts.has(each) || (!each.isObserver && !each.abandoned),
+    )
     const empty = hosts.filter((each) => !hasMemory(each))
     const minimum = Math.min(...hosts.map((each) => each.minimum))
     // A replaced machine proves nothing about its old state, so half of the members suffice for a loss.
-    const isHalfReplaced = 2 * empty.length >= hosts.length && empty.some((each) => each.isReplacement)
+    const replaced = this.#roster.filter((name) => !this.#world.hosts.some((each) => each.name === name))
+    const remembering = hosts.length - empty.length
+    const isHalfReplaced = replaced.length > 0 && 2 * remembering <= this.#roster.length
     if (this.#memberHosts.size === 0 || (empty.length < minimum && !isHalfReplaced)) return
 
     for (const id of this.#dead) this.formerMembers.add(id)
@@ -174,11 +180,15 @@ export class Views {
   #onFrame(message: PeerMessage): void {
     if (message.type === 'relay') this.#onFrame(message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
-    else if (message.type === 'sync' && message.roster.hasLoss) {
-      if (!this.#isRecovering)
-        throw new Violation('quorum', 'a view reports a loss, although a majority still has its state')
-      this.#allowGapsBefore(message.horizon)
-    }
+    else if (message.type === 'sync') this.#onSync(message)
+  }
+
+  #onSync({ roster, horizon }: Sync): void {
+    this.#roster = roster.nodes.map(({ name }) => name)
+    if (!roster.hasLoss) return
+    if (!this.#isRecovering)
+      throw new Violation('quorum', 'a view reports a loss, although a majority still has its state')
+    this.#allowGapsBefore(horizon)
   }
 
   /**
@@ -199,7 +209,8 @@ export class Views {
     const ids = this.#proposed.get(view.id) ?? [incarnation.id]
     if (ids.length !== view.members.length)
       throw new Violation('wrong view', `${view.id} was proposed with ${ids}, but has ${view.members}`)
-    if (ids.length < (this.#world.settings.core.quorum ?? 1)) throw new Violation('quorum', `${incarnation.host.name} installs a view of ${ids}`)
+    if (ids.length < (this.#world.settings.core.quorum ?? 1))
+      throw new Violation('quorum', `${incarnation.host.name} installs a view of ${ids}`)
     this.connectivity.checkNewView(incarnation, ids)
     this.#views.set(incarnation, { text: view.id, members: ids })
     this.#history.push({ atMs: this.#world.nowMs, incarnation, members: ids })

@@ -1,5 +1,6 @@
 // A client that resumes by Centrifugo's epoch and offset instead of a cursor. It runs the server's real recovery code.
 
+import { barrierMs } from '../../../src/core/cluster/read-barrier.js'
 import type { Delivery } from '../../../src/core/step.js'
 import {
   type Backlog,
@@ -95,7 +96,7 @@ export class CentrifugoClient {
     new Request(this.#run.world, {
       host,
       waitLimitMs: 5000,
-      deadlineMs: 1000,
+      deadlineMs: barrierMs * (1 + barrierRetries),
       lossRate: 0,
       input: (subscriber) => ({ ...poll, subscriber: Object.assign(subscriber, { needsBarrier, barrierRetries }) }),
       onEmitted: (by, settled) => {

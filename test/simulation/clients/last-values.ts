@@ -87,6 +87,9 @@ export class LastValue {
     const poll: Subscribe = { type: 'subscribe', subscriber: {}, tenant, channels, from, limit, waitMs: 0 }
     const [effect] = incarnation.engine.step(poll, incarnation.now(this.run.world.nowMs))
     if (effect?.type === 'deferred') return this.#poll(incarnation, channels, from, limit)
+    // A node that is out of contact refuses a cursor from another history. The reader keeps that cursor.
+    const isOutdated = effect?.type === 'refuse' && effect.code === 'not_ready' && this.run.views.mayHaveLostSince(0)
+    if (isOutdated && typeof from === 'object' && 'cursor' in from) return { messages: [], cursor: from.cursor }
     return effect?.type === 'page' ? effect.delivery : fail(incarnation, `a poll receives ${JSON.stringify(effect)}`)
   }
 

@@ -16,12 +16,6 @@ export const channelsMutants: Mutants = {
     caughtBy: 'stateIsReplaced',
   },
 
-  /** A purge writes its markers twice, so that they follow messages with `ack: local`. */
-  purgeTwice: {
-    file: 'core/channels/purges.ts',
-    edits: [["['first', 'second'].map(", "['first'].map("]],
-    caughtBy: 'purgeCoversLocalAck',
-  },
   /** A retried purge removes no later messages. */
   purgeKeys: {
     file: 'core/channels/purges.ts',

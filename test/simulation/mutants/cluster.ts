@@ -37,8 +37,10 @@ export const clusterMutants: Mutants = {
   },
   /** R10: no timeout takes a node off the roster. */
   noTimeoutInRoster: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['hasDeparted: (id) => detector.hasDeparted(id)', 'hasDeparted: (id) => detector.isDead(id, this.#nowMs)']],
+    file: 'core/mesh/history.ts',
+    edits: [
+      ['hasDeparted: (id) => detector.hasDeparted(id)', 'hasDeparted: (id) => detector.isDead(id, this.mesh.now.ms)'],
+    ],
     caughtBy: 'timeoutGivesNoMajority',
   },
 
@@ -53,19 +55,13 @@ export const clusterMutants: Mutants = {
   recovery: {
     file: 'core/cluster/quorum.ts',
     edits: [['const hasLatestMessages = isHandedOver ||', 'const hasLatestMessages = true ||']],
-    caughtBy: ['majorityrestarts', 7, 'stale read'],
+    caughtBy: 'restartedNodeWaits',
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
   awaitAbsent: {
     file: 'core/cluster/quorum.ts',
     edits: [['isMajority && hasLatestMessages ?', 'isMajority ?']],
     caughtBy: 'restartedNodeWaits',
-  },
-  /** R11: clusters that were founded separately report a gap when they meet. */
-  foreignRoster: {
-    file: 'core/cluster/quorum.ts',
-    edits: [[' || isForeignTo(main, voter)', '']],
-    caughtBy: 'equalFoundersMeet',
   },
   /** R11: a node that leaves gracefully hands its vote over, so a planned restart needs no third node. */
   handOver: {
@@ -78,6 +74,12 @@ export const clusterMutants: Mutants = {
     file: 'core/cluster/quorum.ts',
     edits: [['votes === others && isHalfEnough', 'false']],
     caughtBy: 'evenClustersRecover',
+  },
+  /** R11: half of the votes suffice only if a node of the other half has restarted. */
+  halfNeedsRestart: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['hasRestarted && others <', 'others <']],
+    caughtBy: 'halfIsRemoved',
   },
   /** R10: a view needs a majority of the previous members. */
   majorityOfRoster: {
@@ -115,7 +117,7 @@ export const clusterMutants: Mutants = {
   retirementsCopied: {
     file: 'core/cluster/staging.ts',
     edits: [['origin.retirement ??= retirement', '']],
-    caughtBy: ['agesmajority', 1440021, 'last value'],
+    caughtBy: ['ages', 1, 'last value'],
   },
 
   /** R8: all members forget an origin together, and do not deliver its old messages again if it returns. */
@@ -131,19 +133,19 @@ export const clusterMutants: Mutants = {
   forgetWhole: {
     file: 'core/cluster/tombstones.ts',
     edits: [['!detector.mayLiveOutside(proposed, nowMs)', 'true']],
-    caughtBy: 'partitionOutlastsMessages',
+    caughtBy: 'absentMemberStaysInCursors',
   },
   /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
   forgetLast: {
     file: 'core/cluster/tombstones.ts',
     edits: [['later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs', 'true']],
-    caughtBy: 'otherSideForgets',
+    caughtBy: 'observerMissesQuietRestart',
   },
-  /** R8: the other side of a partition receives a gap for an origin that was forgotten early. */
+  /** R8: a cursor with the Lamport time of a forgotten message, but before it, receives a gap. */
   proxyFloorNeeded: {
     file: 'core/cluster/tombstones.ts',
     edits: [['if (member) member.floors.addProxy(id, later.seq)', '']],
-    caughtBy: 'crashOftenInPartition',
+    caughtBy: 'forgottenAfterTie',
   },
   /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
@@ -156,12 +158,6 @@ export const clusterMutants: Mutants = {
     file: 'core/cluster/tombstones.ts',
     edits: [['[...end.after].some(([member, seq]) => reached(member) > seq)', 'false']],
     caughtBy: 'machineIsSuspended',
-  },
-  /** An origin is forgotten only after a later message, because observers forget it later than members. */
-  forgetAfterMessage: {
-    file: 'core/cluster/tombstones.ts',
-    edits: [['origin.received === 0 && !mayBeUnseen', '!mayBeUnseen']],
-    caughtBy: 'observerMissesQuietRestart',
   },
   /** An origin is not forgotten while an observer may serve that has not learned of its end. */
   forgetAfterLag: {
@@ -199,20 +195,20 @@ export const clusterMutants: Mutants = {
   agePartition: {
     file: 'core/cluster/tombstones.ts',
     edits: [['!this.rules.hasLongLived || detector.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
-    caughtBy: 'noRetirementInPartition',
+    caughtBy: 'absentMemberStaysInCursors',
   },
   /** A retired origin leaves a floor when it is forgotten. */
   ageForgottenFloor: {
     file: 'core/cluster/tombstones.ts',
     edits: [['const member = seq > 0 &&', 'const member = !origin?.retirement && seq > 0 &&']],
-    caughtBy: 'forgottenAfterPartition',
+    caughtBy: 'forgottenAfterTie',
   },
 
   /** Staging evicts the records beyond its share. */
   stagingEvicts: {
     file: 'core/cluster/staging.ts',
     edits: [['this.#chargedBytes > eviction.maxStagedBytes', 'false']],
-    caughtBy: 'fullSidesMerge',
+    caughtBy: 'fullObserverCatchesUp',
   },
   /** A message that staging evicts raises the floor of its channel. */
   stagedEvictionFloor: {
@@ -247,7 +243,7 @@ export const clusterMutants: Mutants = {
   /** Staged keys do not displace staged messages. */
   stagedKeysAreApart: {
     file: 'core/cluster/staging.ts',
-    edits: [['this.#messageBytes + this.#movedBytes', 'this.bytes + this.#movedBytes']],
+    edits: [['this.#messageBytes - this', 'this.bytes - this']],
     caughtBy: 'stagedKeysSpareMessages',
   },
   /** Staging evicts the keys beyond the node's quota. */

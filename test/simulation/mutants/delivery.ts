@@ -144,35 +144,23 @@ export const deliveryMutants: Mutants = {
     caughtBy: 'repeatedPurgeDelaysNoExpiry',
   },
 
-  /** R7: an unknown origin is a gap only for cursors that share no origin with this node. */
-  commonHistory: {
+  /** R7: a cursor drops what it has read in another history. */
+  leaveHistory: {
     file: 'core/delivery/read-position.ts',
-    edits: [['isRelated ||= mark !== gapReported', '']],
-    caughtBy: 'subscriberHops',
+    edits: [['    this.unknownOrigins = []\n    this.reported', '    this.reported']],
+    caughtBy: 'oneIdAfterRestart',
   },
-  /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
-  keepReported: {
+  /** R7: a cursor from a discarded history changes no id. */
+  ownId: {
     file: 'core/delivery/read-position.ts',
-    edits: [["originStatus === 'beyond')", "originStatus === 'beyond' && mark !== gapReported)"]],
-    caughtBy: ['swarm', 2, 'bad cursor'],
-  },
-  /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
-  gapAfterVisit: {
-    file: 'core/delivery/read-position.ts',
-    edits: [['isRelated ||= mark !== gapReported', 'isRelated = true']],
-    caughtBy: ['majorityrestarts', 2439, 'quorum'],
+    edits: [['isAtId || !this.#coversUnknownRecords', 'isAtId']],
+    caughtBy: 'oneIdAfterRestart',
   },
   /** Each cursor names a node of its cluster. */
   cursorNamesCluster: {
     file: 'core/delivery/read-position.ts',
-    edits: [['entries.push([oldest, 0, none])', '{}']],
+    edits: [['entries.push([oldest, 0])', '{}']],
     caughtBy: 'restartBeforeFirstCursorMoves',
-  },
-  /** A pending gap stays pending at an observer that still knows the former cluster. */
-  gapStaysDue: {
-    file: 'core/delivery/read-position.ts',
-    edits: [['cursor.marks.includes(gapPending)', 'false']],
-    caughtBy: 'cursorVisitsOldObserver',
   },
   /** An expired message is skipped. */
   skipExpired: {
@@ -183,7 +171,7 @@ export const deliveryMutants: Mutants = {
   /** The copy of a last value is not delivered as a new message. */
   lastValueOnce: {
     file: 'core/delivery/read-position.ts',
-    edits: [['return this.#isBefore(lastValue.original)', 'return true']],
+    edits: [['return !lastValue?.original || this.#isBefore(lastValue.original)', 'return true']],
     caughtBy: ['lasting', 5, 'last value'],
   },
   /** A cursor between two values of the same Lamport time knows which of them it has passed. */
@@ -207,18 +195,18 @@ export const deliveryMutants: Mutants = {
     edits: [["if ('reported' in cursor) reading.reported = cursor.reported", '']],
     caughtBy: 'busyBesideQuiet',
   },
-  /** A late list is not delivered. */
-  skipLateLists: {
-    file: 'core/delivery/read-position.ts',
-    edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
-    caughtBy: ['presencesplits', 4, 'wrong member list'],
-  },
 
   /** A push subscriber receives no new messages while it reads the ones that it has missed. */
   catchUpFirst: {
     file: 'core/delivery/subscribers.ts',
     edits: [['if (subscription.isBehind) continue', '']],
     caughtBy: ['swarm', 58, 'causality'],
+  },
+  /** R7: a node that is out of contact refuses a cursor that may come from a later history. */
+  outdatedRefuses: {
+    file: 'core/delivery/subscribers.ts',
+    edits: [['start.mayBeOfLaterHistory && ', 'false && ']],
+    caughtBy: 'outdatedObserverRefuses',
   },
   /** A poll whose search stops responds immediately. */
   searchResponds: {

@@ -49,13 +49,13 @@ export const engineMutants: Mutants = {
   stagedCountsAsRetained: {
     file: 'core/engine.ts',
     edits: [['eviction.total.bytes + eviction.stagedBytes', 'eviction.total.bytes']],
-    caughtBy: 'fullSidesMerge',
+    caughtBy: 'emptyObserverCatchesUp',
   },
   /** Staging also evicts while no page arrives. */
   sweepEvictsStaged: {
     file: 'core/engine.ts',
     edits: [['this.#log.staging?.evictToLimit()', '']],
-    caughtBy: 'stagingYieldsToNewMessages',
+    caughtBy: 'stagingYieldsToLowerLimit',
   },
   /** A stopping node shortens no lease. */
   stopKeepsLeases: {

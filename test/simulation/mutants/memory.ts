@@ -19,19 +19,13 @@ export const memoryMutants: Mutants = {
   stagedSharesLimit: {
     file: 'core/memory/eviction.ts',
     edits: [['this.maxBytes - this.stagedBytes', 'this.maxBytes']],
-    caughtBy: 'fullSidesMerge',
+    caughtBy: 'fullObserverCatchesUp',
   },
   /** Staging may use the memory that retained messages leave free. */
   stagingUsesFreeMemory: {
     file: 'core/memory/eviction.ts',
     edits: [[', this.maxBytes - this.total.bytes)', ')']],
-    caughtBy: 'emptySideMerges',
-  },
-  /** Staging leaves half of the limit to the messages that the node accepts meanwhile. */
-  retainedKeepHalf: {
-    file: 'core/memory/eviction.ts',
-    edits: [['mergeShare, this.maxBytes - this.stagedBytes', '0, this.maxBytes - this.stagedBytes']],
-    caughtBy: 'stagingYieldsToNewMessages',
+    caughtBy: 'emptyObserverCatchesUp',
   },
   /** Excess channels are evicted whatever the work budget says. */
   excessChannelsIgnoreBudget: {

@@ -58,109 +58,30 @@ export const meshMutants: Mutants = {
     caughtBy: 'absentObserversAreBounded',
   },
 
-  /** R6: fetched records stay out of the log until the whole target is here. */
-  staging: {
+  /** R14: a member drops its records before it copies those of another history. */
+  discardForeign: {
     file: 'core/mesh/catch-up.ts',
-    edits: [
-      ["if (result === 'broken') this.check()", 'staging.move(page.parts.map(({ origin, to }) => [origin, to]))'],
-    ],
-    caughtBy: 'idsOfLaterViewAreDropped',
+    edits: [['if (isForeign) this.mesh.discardHistory()', '']],
+    caughtBy: 'servingMajorityWins',
   },
-  /** R6: records that a node holds take over no ids or evictions from a sender outside the new view. */
-  foreignCopiesDropped: {
+  /** R14: a member's heartbeat from before the view makes no node discard that view's history. */
+  outdatedHeartbeats: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['if (staging.hasCopiesUpTo(id, to)) this.#dropIf(id, isForeign)', '']],
-    caughtBy: 'evictionsOfAbsentSenderAreDropped',
+    edits: [[' && !isOutdated(peer)', '']],
+    caughtBy: ['centrifugosplits', 3, 'quorum'],
   },
-  /** R6: a node takes over no id that covers more than the new view holds. */
-  laterIdsDropped: {
+  /** A member that finds a node ahead of it stops serving, and copies. */
+  copyWhenBehind: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['if (staging.hasPositionBeyond(', 'if (false && staging.hasPositionBeyond(']],
-    caughtBy: 'idsOfLaterViewAreDropped',
+    edits: [['isCaughtUp && !outranks(best.state, standing)', 'isCaughtUp']],
+    caughtBy: ['partitions', 1, 'stuck'],
   },
-  /** A node without `--join` does not go on alone with the copy of a cluster that it can reach. */
-  founderJoinsWithCopy: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (holdsCopy && survivor) return survivor', '']],
-    caughtBy: 'founderJoinsAfterFailedView',
-  },
-  /** Such a node keeps serving if it has copied nothing. */
-  founderNeedsCopy: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['id !== self && received > 0', 'received > 0']],
-    caughtBy: 'founderWithoutCopyServes',
-  },
-  /** Such a node does not wait for a cluster that has fallen silent. */
-  founderNeedsSurvivor: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['compareViews(state.view, viewChange.promised) > 0', 'true']],
-    caughtBy: 'founderOutlivesSilentCluster',
-  },
-  /** R6: a node does not wait for a transfer from itself. */
-  noTransferFromSelf: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (peer === self) continue', '']],
-    caughtBy: 'ownRecordsNeedNoTransfer',
-  },
-  /** R6: a joining node drops what it has copied if no member of the new view has committed it. */
+
+  /** R14: a node drops its partial copy before it founds a cluster. */
   dropOrphans: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (this.#heldTarget) return', 'return']],
-    caughtBy: 'orphansAreDropped',
-  },
-  /** A node reports the gap for records that no node can supply only once. */
-  lossOnce: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['this.#announced.add(peer.state)', '']],
-    caughtBy: 'lossIsAnnouncedOnce',
-  },
-  /** A page that announces more records is evidence of them, like a heartbeat. */
-  unfinishedCopy: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['id === this.#unfinished || ', '']],
-    caughtBy: 'laggingMemberSurvives',
-  },
-  /** A serving node reports no loss for records that may still arrive after a network partition. */
-  silenceIsNoLoss: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['viewChange.hasLeftView ? detector.reachable', 'true ? detector.reachable']],
-    caughtBy: 'otherSideDiesUncopied',
-  },
-  /** A view has lost nothing as long as one of its members survives. */
-  survivorHoldsAll: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (state.members.some(survives)) return false', '']],
-    caughtBy: 'unsentRecordIsNoLoss',
-  },
-  /** A node that catches up waits for a closed link to be restored. */
-  awaitClosedLink: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['now.ms - leader.lastReceivedMs < options.suspectTimeoutMs', 'false']],
-    caughtBy: 'laggingMemberGoesOn',
-  },
-  /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
-  keepTarget: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (this.#heldTarget) return', '']],
-    caughtBy: 'memberDiesAtInstall',
-  },
-  /** A member that lags behind a greater view is not ready. */
-  laggingIsUnready: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['isStuck || isGraceOver ? betterPeer : undefined', 'undefined']],
-    caughtBy: ['weak', 27, 'stale weak node'],
-  },
-  /** A node without `--join` that loses its links while it copies causes no gap, because it waits for its leader. */
-  founderAwaitsLeader: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['if (isCaughtUp && viewChange.view.id.ballot === 0) return true', '']],
-    caughtBy: 'founderCopyIsInterrupted',
-  },
-  /** R11: a restarted node without `--join` does not count as a separately founded cluster. */
-  leaderNeedsRoster: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [['state.ready && mayLead(state)', 'state.ready']],
-    caughtBy: 'staleMemberMeetsFounder',
+    file: 'core/mesh/mesh-log.ts',
+    edits: [['    this.discardHistory()\n    this.clocks.start()', '    this.clocks.start()']],
+    caughtBy: 'founderDropsOrphans',
   },
 
   /** A starting node also waits for the files of the other members. */
@@ -169,17 +90,23 @@ export const meshMutants: Mutants = {
     edits: [['this.#restorer === undefined', '!this.isRestoring']],
     caughtBy: ['statefiles', 5, 'state file'],
   },
-  /** A node without `--join` and without a file has not served while it lacks a quorum. */
+  /** A node without a file has not served while it lacks a quorum. */
   stateFileQuorum: {
     file: 'core/mesh/durable-state.ts',
-    edits: [['this.#hasQuorum && ', '']],
-    caughtBy: ['statefilesmajority', 12, 'state file'],
+    edits: [['this.mesh.viewChange.hasQuorum && ', '']],
+    caughtBy: ['statefiles', 12, 'state file'],
   },
   /** A starting node waits until it has committed what another member has restored. */
   stateFileInFlight: {
     file: 'core/mesh/durable-state.ts',
     edits: [[' && !this.#hasUncommittedCopies', '']],
     caughtBy: 'readyAfterLastCopy',
+  },
+  /** R14: a member serves nobody until the values of its discarded history are committed. */
+  keptValuesFirst: {
+    file: 'core/mesh/durable-state.ts',
+    edits: [['.flat().reverse())\n    this.#hasServed = false', '.flat().reverse())']],
+    caughtBy: 'discardedValuesReturn',
   },
   /** Nothing is saved before the file is restored. */
   stateFilePartial: {
@@ -272,41 +199,65 @@ export const meshMutants: Mutants = {
     caughtBy: ['hours', 60, 'protocol error'],
   },
 
-  /** R8: a node without `--join` learns where dead origins end, like any node that joins. */
-  founderLearnsEnds: {
-    file: 'core/mesh/install-view.ts',
-    edits: [[' || mesh.viewChange.installs === 1', '']],
-    caughtBy: 'readerStopsAtForgottenEnd',
+  /** R14: the history of a serving majority stays. */
+  servingWins: {
+    file: 'core/mesh/history.ts',
+    edits: [['if (a.hasQuorum !== b.hasQuorum) return a.hasQuorum', '']],
+    caughtBy: 'servingMajorityWins',
   },
+  /** R14: a history that has had members outranks one that has not. */
+  membersWin: {
+    file: 'core/mesh/history.ts',
+    edits: [['hasMembers(a.roster) !== hasMembers(b.roster)', 'false']],
+    caughtBy: 'membersOutrankFounder',
+  },
+  /** R14: otherwise the older history stays. */
+  olderWins: {
+    file: 'core/mesh/history.ts',
+    edits: [['a.history < b.history', 'a.history > b.history']],
+    caughtBy: 'olderMajorityWins',
+  },
+  /** R14: a member that has discarded its history owes all subscribers a gap. */
+  discardOwesGap: {
+    file: 'core/mesh/history.ts',
+    edits: [['this.roster.hasLoss || hasMembers(this.roster)', 'false']],
+    caughtBy: 'servingMajorityWins',
+  },
+  /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
+  keepTarget: {
+    file: 'core/mesh/history.ts',
+    edits: [
+      [
+        'return this.roster.history !== this.mesh.self',
+        'return this.roster.history !== this.mesh.self && (this.accepted.ballot === 0 || this.mesh.viewChange.installs > 0)',
+      ],
+    ],
+    caughtBy: 'memberDiesAtInstall',
+  },
+
   /** R8: a joining node learns where dead origins end, or it would report false gaps. */
   learnEnds: {
     file: 'core/mesh/install-view.ts',
-    edits: [['tombstones.learnEnds([], ends)', '{}']],
+    edits: [['tombstones.learnEnds([], sync.ends)', '{}']],
     caughtBy: 'lateIncarnationMeetsCursor',
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
     file: 'core/mesh/install-view.ts',
-    edits: [['if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)', '']],
+    edits: [['  forget(mesh, sync, target)\n', '']],
     caughtBy: 'joinWhileForgetting',
   },
-  /** R10: what a node has accepted while it was partitioned is not delivered late. */
+  /** R10: what a node has accepted while it was partitioned is never delivered. */
   dropClosed: {
-    file: 'core/mesh/install-view.ts',
-    edits: [['dropClosed(orderedLog, sync, decision))', 'decision)']],
+    file: 'core/mesh/proposal.ts',
+    edits: [['sameView(accepted, latest) ? held : seq', 'held']],
     caughtBy: 'memberIsCutOff',
   },
-  /** R10: the holes of a closed log are passed after all messages of the view change, so these have one id. */
-  holesComeLast: {
+  /** R10: a returning member does not use the numbers of its dropped records again. */
+  freshNumbers: {
     file: 'core/mesh/install-view.ts',
-    edits: [['merge(mesh, trimmedDecisions)', 'merge(mesh, decisions)']],
-    caughtBy: ['majority', 27, 'id mismatch'],
-  },
-  /** Records that the previous view has committed get their ids without the holes that another view has left. */
-  holesOfMembersOnly: {
-    file: 'core/mesh/install-view.ts',
-    edits: [['commit(entry, ofMembers)', 'commit(entry)']],
-    caughtBy: 'droppedRecordMeetsOldView',
+    edits: [['of sync.starts)', 'of sync.starts.slice(0, 0))']],
+    caughtBy: ['partitions', 1, 'log order'],
   },
 
   /** R3: a report of a member counts only once this node holds the member's own log up to it. */
@@ -322,44 +273,11 @@ export const meshMutants: Mutants = {
     edits: [['members.find((id) => !lacksRooms(id)) ?? members[0]', 'members[0]']],
     caughtBy: 'smallNodeDoesNotLead',
   },
-  /** R4: a node accepts nothing between its STATE message and the new view. */
-  freeze: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [
-      ['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true'],
-      ['viewChange.pausedTooLong || viewChange.frozen', 'viewChange.pausedTooLong'],
-    ],
-    caughtBy: ['crashes', 8, 'bad view start'],
-  },
   /** R4: publishes during a view change wait for the new view. */
   queueWhileFrozen: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true']],
     caughtBy: ['crashes', 8, 'bad view start'],
-  },
-  /** A node that knows of records that nobody can supply reports a gap. */
-  knownLoss: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [['if (this.catchUp.detectLoss())', 'if (false)']],
-    caughtBy: 'laggingMemberSurvives',
-  },
-  /** A member that outlives the others while it is paused reports a gap. */
-  lossInPause: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [['if (this.catchUp.detectLossInPause())', 'if (false)']],
-    caughtBy: 'pausedMemberSurvives',
-  },
-  /** The cursors of a dead cluster also get a gap if the node with the copy founds the next cluster. */
-  gapAfterFounding: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [['if (orderedLog.origins.some(isOrphan)) viewChange.announceLoss()', '']],
-    caughtBy: 'orphansFoundCluster',
-  },
-  /** The records of a founder's own view do not count as an incomplete copy from a dead cluster. */
-  ownViewIsNoOrphan: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [['received > 0 && !viewChange.view.members.includes(id)', 'received > 0']],
-    caughtBy: ['dense', 24, 'false gap'],
   },
   /** A node is not ready before it has restored its file. */
   stateFileReady: {
@@ -367,23 +285,23 @@ export const meshMutants: Mutants = {
     edits: [['super.refusal ?? this.durable.refusal', 'super.refusal']],
     caughtBy: ['statefiles', 2, 'state file'],
   },
-  /** A node without `--join` waits for its cluster before it restores. */
-  stateFileFounder: {
+  /** R14: the last values of a discarded history are restored. */
+  keepValues: {
     file: 'core/mesh/mesh-log.ts',
-    edits: [[' && !this.expectsCluster', '']],
-    caughtBy: 'restartAppendsNothing',
+    edits: [['this.durable.keepValues()', '']],
+    caughtBy: 'discardedValuesReturn',
+  },
+  /** R14: a member claims a serving majority only if it has heard from one recently. */
+  recentQuorum: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [[' && this.#recentMembers.length >= history.quorum', '']],
+    caughtBy: 'servingMajorityWins',
   },
   /** The presence leader waits while no record is committed. */
   presenceLeaderWaits: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['!this.orderedLog.origins.some(isWaiting)', 'true']],
     caughtBy: 'reloadDuringFailure',
-  },
-  /** A founder that has just restarted announces nothing. */
-  founderWaits: {
-    file: 'core/mesh/mesh-log.ts',
-    edits: [['this.now.ms < this.#startedMs + this.options.bootstrapMs', 'false']],
-    caughtBy: 'founderRestarts',
   },
   /** The source of an observer records immediately that the observer has stopped. */
   goodbyeNoted: {
@@ -392,12 +310,6 @@ export const meshMutants: Mutants = {
     caughtBy: 'stoppedObserverHasLeft',
   },
 
-  /** R2: a publish succeeds once all members hold the message. */
-  ackAll: {
-    file: 'core/mesh/own-log.ts',
-    edits: [["ack === 'local' && this.mesh.minimum === 1", 'true']],
-    caughtBy: ['crashes', 1, 'log order'],
-  },
   /** A batch is delivered once all members hold all of it. */
   wholeBatches: {
     file: 'core/mesh/own-log.ts',
@@ -423,26 +335,24 @@ export const meshMutants: Mutants = {
   /** R6: the target of a view is the most that any member holds, not what the proposer holds. */
   targetOfAll: {
     file: 'core/mesh/proposal.ts',
-    edits: [
-      ['{ have, committed }] of this.states', '{ have, committed }] of [...this.states].filter(([id]) => id === self)'],
-    ],
+    edits: [['forgotten }] of this.states', 'forgotten }] of [...this.states].filter(([id]) => id === self)']],
     caughtBy: ['crashes', 1, 'bad view start'],
   },
   /** A loss concerns only the cursors from before it. The checker must not let the node choose the extent. */
   lossExtent: {
     file: 'core/mesh/proposal.ts',
     edits: [['roster.hasLoss ? time + 1 : 0', 'roster.hasLoss ? time + 60_000 * 1024 : 0']],
-    caughtBy: ['majorityrestarts', 2, 'horizon ahead'],
+    caughtBy: ['restarts', 2, 'horizon ahead'],
   },
   /** A node is proposed for a view only when it is current. */
   admitCurrent: {
     file: 'core/mesh/proposal.ts',
-    edits: [['return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)', 'return true']],
+    edits: [['state.currentWith.some((id) => sources.includes(id))', 'true']],
     alsoIn: [
       {
         file: 'core/mesh/view-change.ts',
         edits: [
-          [' || !currentWith.includes(leader.id)', ''],
+          ['!this.mesh.catchUp.currentWith.some((id) => members.includes(id))', 'false'],
           ['const isSlow = serves', 'const isSlow = false'],
         ],
       },
@@ -461,77 +371,25 @@ export const meshMutants: Mutants = {
     edits: [['roster.hasLoss ? time + 1 : 0', '0']],
     caughtBy: 'holderDiesToo',
   },
-  /** A node without `--join` is ready from its start, but does not vouch for the logs that it has copied. */
-  founderDoesNotVouch: {
-    file: 'core/mesh/proposal.ts',
-    edits: [['ready && hasBeenInView(view)', 'ready']],
-    caughtBy: 'founderKeepsOrphans',
-  },
-  /** A joining node that loses its links for a moment causes no gap. */
-  orphansAwaitFounder: {
-    file: 'core/mesh/proposal.ts',
-    edits: [['if (!states.some(({ ready }) => ready)) return false', '']],
-    caughtBy: 'copyIsInterrupted',
-  },
-  /** R10: records stay if a view that the majority does not know may have acknowledged them. */
-  keepOtherViews: {
-    file: 'core/mesh/proposal.ts',
-    edits: [['compareViews(view, earlierClosing.view) <= 0', 'true']],
-    caughtBy: 'emptyNodeCompletesMajority',
-  },
 
   /** A node founds a cluster only if no other node responds, not even to refuse it. */
   oneCluster: {
     file: 'core/mesh/readiness.ts',
     edits: [[' && this.#isAlone', '']],
-    caughtBy: ['names', 7, 'second cluster'],
+    caughtBy: 'nodeIsRefused',
   },
   /** A node that has always been alone stops serving when others start and refuse it. */
   refusedLater: {
     file: 'core/mesh/readiness.ts',
-    edits: [[' : !this.#hadPeer))', ' : false))']],
+    edits: [['!this.#hadPeer && ', 'false && ']],
     caughtBy: 'firstNodeIsRefused',
-  },
-  /** A node that has just started reports no gap before its former cluster can have found it. */
-  expectWhileNew: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['this.#isNew || detector.listAlive', 'detector.listAlive']],
-    caughtBy: 'firstNodeRestarts',
-  },
-  /** A node that has just started reports no gap while it waits for its first view with a ready node. */
-  expectUntilAdmitted: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['this.#isNew || detector.listAlive(now.ms).some(({ state }) => state.ready)', 'this.#isNew']],
-    caughtBy: 'firstNodeRestarts',
-  },
-  /** A node that has just started reports the gap once it has joined a cluster that does not know the cursor either. */
-  expectNoMore: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['if (this.#hadPeer || options.address', 'if (options.address']],
-    caughtBy: 'onlyNodeRestarts',
-  },
-  /** A node that cannot read the frames of an older one does not serve alone. */
-  incompatibleYields: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['incompatible ? incompatible < self :', 'incompatible ? false :']],
-    caughtBy: 'incompatibleNodeYields',
-  },
-  /** Of two nodes that cannot read each other's frames, the older one keeps serving. */
-  olderServes: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['incompatible ? incompatible < self :', 'incompatible ? true :']],
-    caughtBy: 'incompatibleNodeYields',
-  },
-  /** A node that works with other members serves in spite of a protocol error. */
-  linkedServes: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['if (viewChange.view.members.some((id) => detector.get(id)?.linked)) return false', '']],
-    caughtBy: 'incompatibleNodeYields',
   },
   /** A node that reaches too few members is not ready. */
   minorityUnready: {
-    file: 'core/mesh/readiness.ts',
-    edits: [['viewChange.tooFew === undefined && length', 'length']],
+    file: 'core/mesh/view-change.ts',
+    edits: [
+      ['      this.wait()\n      return\n    }\n\n    this.#attempts++', '      return\n    }\n\n    this.#attempts++'],
+    ],
     caughtBy: 'memberIsCutOff',
   },
 
@@ -553,12 +411,6 @@ export const meshMutants: Mutants = {
     ],
     caughtBy: ['messages', 8, 'out of order'],
   },
-  /** R1: the first messages of a new cluster are accepted before its clock is known here. */
-  admitEarlyMessages: {
-    file: 'core/mesh/replication.ts',
-    edits: [[' || clock.isPlausible(time, nowMs, this.mesh.latestMs)', '']],
-    caughtBy: 'messageBeforeClock',
-  },
 
   /** A member that confirms records, but ever later, is excluded. */
   excludeStragglers: {
@@ -567,80 +419,39 @@ export const meshMutants: Mutants = {
     caughtBy: 'memberFallsBehind',
   },
 
-  /**
-   * A member that is left alone has lost nothing. The checker must not accept the node's own report as a justification.
-   */
+  /** A crash of a minority loses nothing. The checker must not accept a node's own report as a justification. */
   loneSurvivor: {
     file: 'core/mesh/view-change.ts',
     edits: [
       [
-        'roster.hasLoss || proposal.hasOrphans',
-        'roster.hasLoss || proposal.hasOrphans || (proposal.members.length === 1 && this.view.members.length > 1)',
+        'view: proposal.id, nodes, hasLoss }',
+        'view: proposal.id, nodes, hasLoss: nodes.length > proposal.members.length }',
       ],
     ],
-    caughtBy: ['crashes', 5, 'false gap'],
+    caughtBy: ['crashes', 5, 'quorum'],
   },
   /** The members agree to exclude a slow member even if it is older than the proposer. */
   excludeOldest: {
     file: 'core/mesh/view-change.ts',
-    edits: [['(id < from && !isLate)', 'id < from']],
+    edits: [['id < from && !isLate', 'id < from']],
     caughtBy: 'oldestFallsBehind',
   },
-  /** R9: a joining node takes no member away from the others, even if its clock makes it look the oldest. */
-  joinWhole: {
+  /** A node that copies proposes no view. */
+  joinersProposeNothing: {
     file: 'core/mesh/view-change.ts',
-    edits: [
-      ['else if (this.mesh.catchUp.leader)', 'else if (this.mesh.catchUp.leader && this.#wantedMembers.length < 2)'],
-      ['const isJoining = ', 'const isJoining = false && '],
-    ],
-    alsoIn: [
-      {
-        file: 'core/mesh/proposal.ts',
-        edits: [['peer.state.isLagging ? peer.id : viewText(peer.state.view)', 'peer.id']],
-      },
-    ],
-    caughtBy: 'oldestNodeJoins',
+    edits: [["if (name === 'normal' || (name === 'waiting' && this.mesh.isCaughtUp))", "if (name !== 'leaving')"]],
+    caughtBy: ['weak', 1, 'stuck'],
   },
   /** No view has fewer members than `quorum`. */
   majorityViews: {
     file: 'core/mesh/view-change.ts',
-    edits: [['members.length < mesh.minimum', 'false']],
-    caughtBy: ['majority', 46, 'quorum'],
-  },
-  /** The cursors of a dead cluster get a gap, even if a joining node brings an incomplete copy of its messages. */
-  gapAfterOrphans: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['roster.hasLoss || proposal.hasOrphans', 'roster.hasLoss']],
-    caughtBy: 'orphansJoinNewMajority',
-  },
-  /** A node that has announced its leaving proposes no view, not even to report a gap. */
-  leaverAnnouncesNothing: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['if (!this.isOut) this.#propose(this.#wantedMembers)', 'this.#propose(this.#wantedMembers)']],
-    caughtBy: 'leavingHolderProposesNothing',
-  },
-  /** R11: a member that copies from a separately founded cluster owes the gap, even if that cluster dies meanwhile. */
-  gapAfterForeignCopy: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })', 'false']],
-    caughtBy: 'memberCopiesOrphans',
-  },
-  /** R11: joining nodes form no view among themselves, which would count as another cluster. */
-  noViewOfJoiners: {
-    file: 'core/mesh/view-change.ts',
-    edits: [['minimum > 1 && !isCaughtUp', 'false && !isCaughtUp']],
-    caughtBy: 'startTogether',
-  },
-  /** R11: a frozen node may propose the first view of a cluster. */
-  frozenFounder: {
-    file: 'core/mesh/view-change.ts',
-    edits: [[' && !readiness.mayBootstrap', '']],
-    caughtBy: 'frozenNodeFounds',
+    edits: [['members.length < minimum || ', '']],
+    caughtBy: ['partitions', 46, 'quorum'],
   },
   /** The lease for revocations needs the same quorum as a view. */
   leaseQuorum: {
     file: 'core/mesh/quorum-lease.ts',
-    edits: [['[viewChange.quorum - 2]', '[this.mesh.minimum - 2]']],
+    edits: [['[history.quorum - 2]', '[this.mesh.minimum - 2]']],
     caughtBy: 'leaseNeedsMajority',
   },
   /** R13: a member is left out after its second stall. */
@@ -685,20 +496,22 @@ export const meshMutants: Mutants = {
     edits: [['this.stalls.clear()', '']],
     caughtBy: 'pausingNodesKeepEachOther',
   },
-  /** R10: a node that has lost the majority is ready again only in a new view. */
-  readyInNewView: {
+  /** R14: a view that may lack acknowledged messages begins a new history. */
+  forkHasOwnId: {
     file: 'core/mesh/view-change.ts',
-    edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
-    caughtBy: 'readyOnlyInNewView',
+    edits: [['isFork || isContested', 'false']],
+    caughtBy: 'observerOutlivesMajority',
   },
-  /** R10: a node without a majority excludes nobody for being stalled, and readmits those that it has excluded. */
-  noExclusionWithoutMajority: {
-    file: 'core/mesh/view-change.ts',
-    edits: [
-      ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
-      ['isExcluded(this.#nowMs) && this.tooFew === undefined', 'isExcluded(this.#nowMs)'],
-      ['wasAway && !differs ? 0 : ', ''],
-    ],
-    caughtBy: ['majority', 10754, 'stuck'],
+  /** R6: a member commits what another member of its view has committed. */
+  commitDecided: {
+    file: 'core/mesh/view-sync.ts',
+    edits: [['replication.commitUpTo(decided)', '{}']],
+    caughtBy: ['crashes', 1, 'needless exclusion'],
+  },
+  /** R10: a member drops the records beyond the target of its view. */
+  truncateTails: {
+    file: 'core/mesh/view-sync.ts',
+    edits: [['origin.truncate(target.get(origin.id) ?? 0)', '{}']],
+    caughtBy: ['partitions', 1, 'phantom'],
   },
 }

@@ -19,7 +19,7 @@ export const observerMutants: Mutants = {
   forwardOnce: {
     file: 'core/observer/forwards.ts',
     edits: [['this.#end(name, pending, inDoubt)\n', 'pending.sentTo = undefined\n']],
-    caughtBy: 'sourceIsCutOff',
+    caughtBy: 'outcomeIsLost',
   },
 
   /** An observer delivers copied records only when all of them have arrived. */
@@ -40,11 +40,11 @@ export const observerMutants: Mutants = {
     edits: [['sentMs - behindMs', 'this.now.ms - behindMs']],
     caughtBy: 'linkIsSlow',
   },
-  /** An observer moves to the larger side of a partition. */
-  followLargerSide: {
+  /** An observer moves to a better source. */
+  followBetterSource: {
     file: 'core/observer/observer-log.ts',
     edits: [['return wasBetter && isBetter', 'return false']],
-    caughtBy: 'sourceIsCutOff',
+    caughtBy: 'observerPrefersMembers',
   },
   /** An observer leaves a source through which it reaches no member. */
   leaveSilentSource: {
@@ -52,11 +52,11 @@ export const observerMutants: Mutants = {
     edits: [['if (this.id) return this.#lastHeartbeatMs', 'if (this.id) return Infinity']],
     caughtBy: 'sourceFallsSilent',
   },
-  /** An observer drops all that it has when its source belongs to another cluster. */
+  /** R14: an observer drops all that it has when its source has another history. */
   startOver: {
     file: 'core/observer/observer-log.ts',
-    edits: [['this.log.isForeignTo(following)', 'false']],
-    caughtBy: 'restartBeforeFirstCursorMoves',
+    edits: [['if (isForeign) {', 'if (false) {']],
+    caughtBy: 'observerOutlivesMajority',
   },
   /** An observer says that it stops. */
   observerSaysGoodbye: {

@@ -49,7 +49,7 @@ export const retentionMutants: Mutants = {
   dropAwaitsWake: {
     file: 'core/retention/channels.ts',
     edits: [['return channel.lastChangedRound === this.#round\n', 'return false\n']],
-    caughtBy: 'mergeEvictsAwaitedChannel',
+    caughtBy: 'copyEvictsAwaitedChannel',
   },
   /** A node far beyond its memory keeps no further presence records. */
   presenceOverflows: {
@@ -97,13 +97,7 @@ export const retentionMutants: Mutants = {
   lastValuePlace: {
     file: 'core/retention/channels.ts',
     edits: [[' || byOrderPosition(a, b)', '']],
-    caughtBy: 'copyMeetsNewerValue',
-  },
-  /** A cursor that lacks a carried original gets a gap. */
-  lastValueGap: {
-    file: 'core/retention/channels.ts',
-    edits: [['compareOrderPositions(entry, orderPositionOf(latest)) === 0', 'false']],
-    caughtBy: 'lateValueIsCarried',
+    caughtBy: 'discardedValuesAreOlder',
   },
   /** A cursor that lacks an old value gets a gap. */
   lastValueOld: {
@@ -117,7 +111,7 @@ export const retentionMutants: Mutants = {
     edits: [
       ['entry.lastValue ? this.orderedLog.expiryOf', 'entry.lastValue && endMs > nowMs ? this.orderedLog.expiryOf'],
     ],
-    caughtBy: 'deletionMeetsOlderValue',
+    caughtBy: 'discardedValuesAreOlder',
   },
   /** A long-lived channel keeps its floors for the longest age. */
   ageLongFloor: {
@@ -135,7 +129,7 @@ export const retentionMutants: Mutants = {
   purgeEarlier: {
     file: 'core/retention/channels.ts',
     edits: [['if (orderPositionOf(entry).time >= marker.time) return true', '']],
-    caughtBy: 'purgeOutlastsMerge',
+    caughtBy: 'purgesOutlastHistories',
   },
   /** The purge of a channel spares channels with longer names. */
   purgeExact: {
@@ -159,13 +153,7 @@ export const retentionMutants: Mutants = {
   purgeLateCopies: {
     file: 'core/retention/channels.ts',
     edits: [['if (!entry.isRetained) continue\n      for (const channel', 'continue\n      for (const channel']],
-    caughtBy: 'purgeOutlastsMerge',
-  },
-  /** The gap for a message that arrives after its purge has the reason `purged`. */
-  purgeReasonLate: {
-    file: 'core/retention/channels.ts',
-    edits: [['if (marker) marker.missedBefore =', 'if (marker && false) marker.missedBefore =']],
-    caughtBy: 'purgeOutlastsMerge',
+    caughtBy: 'observerRemembersPurge',
   },
   /** A purged value with a time to live gives a gap. */
   purgeValueGap: {

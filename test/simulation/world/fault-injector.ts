@@ -113,9 +113,9 @@ export class FaultInjector {
 
   #replace(host: Host, forMs: number): void {
     const world = this.#world
-    world.crash(host, { silent: true, lost: true })
     this.#replacedNames.add(host.name)
     host.name += "'"
+    world.crash(host, { silent: true, lost: true })
     this.#undoAfter(forMs, () => world.start(host))
   }
 
@@ -244,8 +244,7 @@ export class FaultInjector {
     const members = world.hosts.filter(({ isObserver, abandoned }) => !isObserver && !abandoned)
     const minimum = Math.max(...members.map((host) => host.minimum), computeMajority(members.length))
     const down = members.filter(({ incarnation }) => !incarnation)
-    for (const host of down.slice(0, Math.min(abandon, members.length - minimum)))
-      host.abandoned = true
+    for (const host of down.slice(0, Math.min(abandon, members.length - minimum))) host.abandoned = true
     for (const undo of [...this.#undo]) undo()
     for (const host of world.hosts) {
       if (host.incarnation) host.incarnation.effectsLeft = Number.POSITIVE_INFINITY

@@ -64,11 +64,6 @@ export class Host {
     this.address = `n${index}:7500`
   }
 
-  /** True if the machine has taken the place of one that has failed for good. */
-  get isReplacement(): boolean {
-    return this.name !== `n${this.index}`
-  }
-
   wall(trueMs: number): number {
     return Math.floor(epochMs + trueMs + this.skewMs)
   }

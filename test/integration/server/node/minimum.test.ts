@@ -85,8 +85,16 @@ test('a cluster of one tells a new member what to set, and grows by a reload', a
 
 test('nodes with --quorum 1 and --join refuse to serve separately', async (t) => {
   const join = [await freeAddress(), await freeAddress()]
-  const nodes = await Promise.all(join.map((peerListen, i) => start(t, `${i}`, { peerListen, join, quorum: 1 })))
+  const nodes = await Promise.all(
+    join.map((peerListen, i) => start(t, `${i}`, { peerListen, join: join.toSpliced(i, 1), quorum: 1 })),
+  )
   for (const node of nodes) await t.resolves(says(node, 'remove --quorum 1'))
+})
+
+test('a node does not start with a --quorum that is too low for its --join', async (t) => {
+  const join = [1, 2, 3, 4, 5].map((port) => `127.0.0.1:${port}`)
+  await t.rejects(start(t, 'a', { join, quorum: 2 }), /quorum is too low for the 5 addresses/)
+  await t.rejects(start(t, 'a', { join: join.slice(3), quorum: 1 }), /quorum is too low for the 2 addresses/)
 })
 
 test('a fifth node waits until every member has a higher minimum', async (t) => {

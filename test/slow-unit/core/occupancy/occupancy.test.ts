@@ -163,8 +163,9 @@ const stop = (...nodes: ScriptedNode[]): void => {
   })
 }
 
+// Two members lose their quorum in each restart. With a long delay, that counts as an outage.
 for (const names of ['ab', 'abc'])
-  for (const delayMs of [0, 30, 200])
+  for (const delayMs of names === 'ab' ? [0, 30] : [0, 30, 200])
     test(`rolling restarts of ${names.length} members, with a delay of ${delayMs} ms, leave nobody unknown`, (t) => {
       const net = new ScriptedNetwork()
       const members = net.start([...names], tracking)

@@ -41,8 +41,7 @@ test('maxUnacknowledgedBytes limits publishes that wait for a JetStream stream, 
   const now = { ms: 1, wall: wallMs }
   const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
   engine.step({ type: 'log', event: { type: 'connected' } }, now)
-  const publish = () =>
-    engine.step({ type: 'publish', publisher: {}, messages: [first], minReplicas: 1 }, now)
+  const publish = () => engine.step({ type: 'publish', publisher: {}, messages: [first], minReplicas: 1 }, now)
   t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
   t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
   t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
