@@ -193,6 +193,43 @@ export const subscriberWaitsAhead = scenario(
   },
 )
 
+/** c crashes. The younger member has committed one more of its records than the proposer, and holds a further one. */
+export const tailOfDeadNodeIsKept = scenario(
+  'a new view has every record that any member holds, and no member stops serving for it',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']).sort((x, y) => (x.id < y.id ? -1 : 1)) as Three
+    net.lose = (from, to, { type }) => from === b && to === a && type === 'batch'
+    c.publish(message('a', 1))
+    net.until(() => b.texts().length === 1)
+    net.cut(a, c)
+    c.publish(message('a', 2))
+    net.pass(5)
+    net.kill(c)
+    net.reject(a, c)
+    net.until(() => a.view.length === 2 && b.view.length === 2)
+    if (a.reports.some(({ event }) => event === 'not_ready')) return 'the proposer has stopped serving'
+    return `${a.texts()} ${b.texts()}` === '1,2 1,2' ? undefined : `the members have ${a.texts()} and ${b.texts()}`
+  },
+)
+
+export const cursorVisitsLaggingObserver = scenario(
+  'a visit to a node that does not know a new member repeats none of its messages',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a] = net.start(['a', 'b']) as Two
+    publishOne(net, a)
+    const observer = cutOffObserver(a)
+    const c = net.add('c', { founder: false })
+    net.link(a, c)
+    net.until(() => c.engine.ready && publishOne(net, c))
+    net.pass(10)
+    const { cursor } = read(observer, tipOf(a))
+    const { texts, gap } = read(a, cursor)
+    return cursor === '' || gap || texts.length > 0 ? `the subscriber reads ${texts}, gap ${gap}` : undefined
+  },
+)
+
 /** A node dies that never published. All later messages are retained. */
 export const silentNodeDies = scenario('a node that dies without a message leaves no gap', () => {
   const net = new ScriptedNetwork()

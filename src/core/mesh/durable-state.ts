@@ -92,7 +92,7 @@ export class DurableState implements SavedState {
    */
   get refusal(): Refusal | undefined {
     if (this.#hasServed) return undefined
-    this.#hasServed = this.mesh.viewChange.hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
+    this.#hasServed = this.#restorer === undefined && !this.#hasUncommittedCopies
     return this.#hasServed ? undefined : restoring
   }
 

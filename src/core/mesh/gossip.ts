@@ -170,14 +170,10 @@ export class Clocks {
     else clock.setClock(clocks.clusterMs, now.ms)
   }
 
-  /**
-   * Starts the cluster's clock when this node is the first to become ready. The clock begins at the median of all wall
-   * clocks, or at the time of the newest record that this node holds if that is later.
-   */
+  /** Starts the cluster's clock at the median of all wall clocks. The first view moves it past every known record. */
   start(): void {
     const { clock, now } = this.mesh
     clock.setClock(now.wall + medianOf([0, ...this.#differences]), now.ms)
-    clock.advanceClock(clock.time / ticksPerMs, now.ms)
   }
 
   /**

@@ -102,6 +102,13 @@ export class Views {
     return this.#recoveredMs > ms
   }
 
+  /** True if a later message may sort before one of this time. A single node orders them by its clock (rule R1). */
+  mayHaveReorderedSince(ms: number): boolean {
+    const { hosts, observers, faults } = this.#world.settings
+    const hasOneClock = hosts === 1 && observers === 0 && !faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
+    return this.mayHaveLostSince(ms) && !hasOneClock
+  }
+
   /** True if each running member of these views has discarded its records, in order to adopt another history. */
   mayBeDiscarded(views: readonly (readonly NodeId[])[]): boolean {
     const running = this.#world.members.filter(({ id }) => views.some((members) => members.includes(id)))

@@ -325,7 +325,7 @@ export class Publisher {
    * Checks that this job is ordered after the publisher's previous acknowledged message, unless the history has changed.
    */
   #checkOrder({ after, storedAs, payloads }: Job): void {
-    if (!after || this.#run.views.mayHaveLostSince(after.sentMs)) return
+    if (!after || this.#run.views.mayHaveReorderedSince(after.sentMs)) return
     // The id of a duplicate stands for an older message, perhaps of another publisher.
     for (const attempt of storedAs)
       if (attempt && payloads.includes(attempt.payload) && precedes(attempt, after))

@@ -1,5 +1,5 @@
 // The mutants of `src/core/cluster`, sorted by file.
-// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
+// Each comment states the rule that the mutant breaks. R1 to R14 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const clusterMutants: Mutants = {
@@ -111,13 +111,6 @@ export const clusterMutants: Mutants = {
     file: 'core/cluster/read-barrier.ts',
     edits: [['if (read.sinceMs < pingedMs) read.ends', 'read.ends']],
     caughtBy: 'earlierPongDoesNotCount',
-  },
-
-  /** A copy that outlives its cluster knows which origins its ids leave out. */
-  retirementsCopied: {
-    file: 'core/cluster/staging.ts',
-    edits: [['origin.retirement ??= retirement', '']],
-    caughtBy: ['ages', 1, 'last value'],
   },
 
   /** R8: all members forget an origin together, and do not deliver its old messages again if it returns. */

@@ -1,5 +1,5 @@
 // The mutants of `src/core/delivery`, sorted by file.
-// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
+// Each comment states the rule that the mutant breaks. R1 to R14 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const deliveryMutants: Mutants = {
@@ -28,7 +28,7 @@ export const deliveryMutants: Mutants = {
         'if (cursor) return Object.assign(this.at(cursor, createCursorQuery(isLongLived, request)), { unknownOrigins: [] })',
       ],
     ],
-    caughtBy: ['crashes', 1, 'bad cursor'],
+    caughtBy: 'cursorVisitsLaggingObserver',
   },
   /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
   aheadIsRead: {
@@ -86,7 +86,7 @@ export const deliveryMutants: Mutants = {
   directOrder: {
     file: 'core/delivery/direct-push.ts',
     edits: [['each.lastChangedRound !== channel.lastChangedRound', 'true']],
-    caughtBy: ['swarm', 1, 'direct push'],
+    caughtBy: ['swarm', 3, 'direct push'],
   },
   /** The direct push leaves out a channel that has evicted a new message in the same step. */
   directGap: {
@@ -225,6 +225,6 @@ export const deliveryMutants: Mutants = {
   mergeOnce: {
     file: 'core/delivery/unread.ts',
     edits: [['if (previous?.is(earliest.entry)) chargeSkip', 'if (false) chargeSkip']],
-    caughtBy: ['features', 1, 'multi-channel message'],
+    caughtBy: ['features', 3, 'multi-channel message'],
   },
 }

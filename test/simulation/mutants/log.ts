@@ -1,5 +1,5 @@
 // The mutants of `src/core/log`, sorted by file.
-// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
+// Each comment states the rule that the mutant breaks. R1 to R14 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const logMutants: Mutants = {
@@ -7,7 +7,7 @@ export const logMutants: Mutants = {
   wallFloor: {
     file: 'core/log/hybrid-logical-clock.ts',
     edits: [['Math.max(this.#time + 1, Math.floor(this.clockMs(nowMs)) * ticksPerMs)', 'this.#time + 1']],
-    caughtBy: ['blackout', 1, 'publisher order'],
+    caughtBy: ['blackout', 3, 'publisher order'],
   },
 
   /** R8: the heaviest publisher is evicted first, at every node. */
@@ -26,6 +26,6 @@ export const logMutants: Mutants = {
   rangesTravel: {
     file: 'core/log/record-store.ts',
     edits: [['const coversRange = dedupKey !== undefined && since < number', 'const coversRange = false']],
-    caughtBy: ['producers', 1, 'wrong deduplication'],
+    caughtBy: ['producers', 17, 'wrong deduplication'],
   },
 }

@@ -1,5 +1,5 @@
 // The mutants of `src/core/mesh`, sorted by file.
-// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
+// Each comment states the rule that the mutant breaks. R1 to R14 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const meshMutants: Mutants = {
@@ -88,13 +88,7 @@ export const meshMutants: Mutants = {
   stateFileOfOthers: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.#restorer === undefined', '!this.isRestoring']],
-    caughtBy: ['statefiles', 5, 'state file'],
-  },
-  /** A node without a file has not served while it lacks a quorum. */
-  stateFileQuorum: {
-    file: 'core/mesh/durable-state.ts',
-    edits: [['this.mesh.viewChange.hasQuorum && ', '']],
-    caughtBy: ['statefiles', 12, 'state file'],
+    caughtBy: ['statefiles', 7, 'state file'],
   },
   /** A starting node waits until it has committed what another member has restored. */
   stateFileInFlight: {
@@ -112,13 +106,13 @@ export const meshMutants: Mutants = {
   stateFilePartial: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.mesh.isCaughtUp && !this.isRestoring', 'this.mesh.isCaughtUp']],
-    caughtBy: ['statefiles', 2, 'state file'],
+    caughtBy: ['statefiles', 7, 'state file'],
   },
   /** New values are ordered after restored ones, even if the clock has gone back. */
   stateFileClock: {
     file: 'core/mesh/durable-state.ts',
     edits: [['clock.witness(lastValue.original.time)', '']],
-    caughtBy: ['statefiles', 10, 'state file'],
+    caughtBy: ['statefiles', 11, 'state file'],
   },
   /** Members restore one after the other. */
   stateFileTurns: {
@@ -191,12 +185,6 @@ export const meshMutants: Mutants = {
     file: 'core/mesh/gossip.ts',
     edits: [['    if (!ready) return\n', '    return\n']],
     caughtBy: 'wrongClock',
-  },
-  /** R1: the clock of a new cluster starts after the messages that it took over from the old one. */
-  clockAfterMessages: {
-    file: 'core/mesh/gossip.ts',
-    edits: [['clock.advanceClock(clock.time / ticksPerMs, now.ms)', '']],
-    caughtBy: ['hours', 60, 'protocol error'],
   },
 
   /** R14: the history of a serving majority stays. */
@@ -277,13 +265,13 @@ export const meshMutants: Mutants = {
   queueWhileFrozen: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['isOpen: () => !this.viewChange.frozen', 'isOpen: () => true']],
-    caughtBy: ['crashes', 8, 'bad view start'],
+    caughtBy: ['crashes', 10, 'log order'],
   },
   /** A node is not ready before it has restored its file. */
   stateFileReady: {
     file: 'core/mesh/mesh-log.ts',
     edits: [['super.refusal ?? this.durable.refusal', 'super.refusal']],
-    caughtBy: ['statefiles', 2, 'state file'],
+    caughtBy: ['statefiles', 3, 'state file'],
   },
   /** R14: the last values of a discarded history are restored. */
   keepValues: {
@@ -336,13 +324,13 @@ export const meshMutants: Mutants = {
   targetOfAll: {
     file: 'core/mesh/proposal.ts',
     edits: [['forgotten }] of this.states', 'forgotten }] of [...this.states].filter(([id]) => id === self)']],
-    caughtBy: ['crashes', 1, 'bad view start'],
+    caughtBy: 'tailOfDeadNodeIsKept',
   },
   /** A loss concerns only the cursors from before it. The checker must not let the node choose the extent. */
   lossExtent: {
     file: 'core/mesh/proposal.ts',
     edits: [['roster.hasLoss ? time + 1 : 0', 'roster.hasLoss ? time + 60_000 * 1024 : 0']],
-    caughtBy: ['restarts', 2, 'horizon ahead'],
+    caughtBy: ['restarts', 5, 'horizon ahead'],
   },
   /** A node is proposed for a view only when it is current. */
   admitCurrent: {
@@ -409,7 +397,7 @@ export const meshMutants: Mutants = {
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 8, 'out of order'],
+    caughtBy: ['messages', 8, 'commit order'],
   },
 
   /** A member that confirms records, but ever later, is excluded. */
@@ -428,7 +416,7 @@ export const meshMutants: Mutants = {
         'view: proposal.id, nodes, hasLoss: nodes.length > proposal.members.length }',
       ],
     ],
-    caughtBy: ['crashes', 5, 'quorum'],
+    caughtBy: ['crashes', 2, 'quorum'],
   },
   /** The members agree to exclude a slow member even if it is older than the proposer. */
   excludeOldest: {
@@ -446,7 +434,7 @@ export const meshMutants: Mutants = {
   majorityViews: {
     file: 'core/mesh/view-change.ts',
     edits: [['members.length < minimum || ', '']],
-    caughtBy: ['partitions', 46, 'quorum'],
+    caughtBy: ['resizes', 4, 'quorum'],
   },
   /** The lease for revocations needs the same quorum as a view. */
   leaseQuorum: {
@@ -506,12 +494,12 @@ export const meshMutants: Mutants = {
   commitDecided: {
     file: 'core/mesh/view-sync.ts',
     edits: [['replication.commitUpTo(decided)', '{}']],
-    caughtBy: ['crashes', 1, 'needless exclusion'],
+    caughtBy: 'tailOfDeadNodeIsKept',
   },
   /** R10: a member drops the records beyond the target of its view. */
   truncateTails: {
     file: 'core/mesh/view-sync.ts',
     edits: [['origin.truncate(target.get(origin.id) ?? 0)', '{}']],
-    caughtBy: ['partitions', 1, 'phantom'],
+    caughtBy: ['cuts', 3, 'causality'],
   },
 }

@@ -59,7 +59,7 @@ export const presenceMutants: Mutants = {
   outagesDoNotAddUpInClusters: {
     file: 'core/presence/rooms.ts',
     edits: [['fromMs <= endMs && nowMs < untilMs', 'nowMs < untilMs + this.options.presenceGraceMs']],
-    caughtBy: ['ghosts', 4, 'stale member'],
+    caughtBy: ['ghosts', 6, 'stale member'],
   },
   /** A leave waits a moment for the first lease of another tab. */
   handover: {

@@ -1,5 +1,5 @@
 // The mutants of `src/core/retention`, sorted by file.
-// Each comment states the rule that the mutant breaks. R1 to R11 are defined in src/core/mesh/README.md.
+// Each comment states the rule that the mutant breaks. R1 to R14 are defined in src/core/mesh/README.md.
 import type { Mutants } from './mutant.js'
 
 export const retentionMutants: Mutants = {
@@ -13,7 +13,7 @@ export const retentionMutants: Mutants = {
   patternLearns: {
     file: 'core/retention/channel-map.ts',
     edits: [['for (const pattern of patterns) this.#link(pattern, channel)', '']],
-    caughtBy: ['features', 1, 'causality'],
+    caughtBy: ['features', 1, 'pattern mismatch'],
   },
   /** No pattern matches a marker. */
   markersHidden: {
@@ -61,7 +61,7 @@ export const retentionMutants: Mutants = {
   floors: {
     file: 'core/retention/channels.ts',
     edits: [['channel.raiseFloor(origin, seq, nowMs)', '']],
-    caughtBy: ['tiny', 4, 'causality'],
+    caughtBy: ['tiny', 4, 'unreported gap'],
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {
@@ -218,7 +218,7 @@ export const retentionMutants: Mutants = {
   wholeRequest: {
     file: 'core/retention/dedup-keys.ts',
     edits: [['entry.since = previous.since\n', '\n']],
-    caughtBy: ['producers', 1, 'wrong deduplication'],
+    caughtBy: ['producers', 2, 'wrong deduplication'],
   },
   /** Settled numbers stay covered, for an old attempt that has waited in a paused node. */
   settledStayCovered: {

@@ -9,7 +9,7 @@ export const serverMutants: Mutants = {
     edits: [
       ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
     ],
-    caughtBy: ['statefiles', 2, 'state file'],
+    caughtBy: ['statefiles', 4, 'state file'],
   },
   /** A save ends only when its header is on disk. */
   stateFileSyncsHeader: {
@@ -27,7 +27,7 @@ export const serverMutants: Mutants = {
   stateFileReset: {
     file: 'server/node/state-journal.ts',
     edits: [['    this.#current = undefined\n', '']],
-    caughtBy: ['statefiles', 4, 'state file'],
+    caughtBy: ['statefiles', 10, 'state file'],
   },
   /** The state file is rewritten after a purge. */
   purgeRewritesFile: {
@@ -46,24 +46,24 @@ export const serverMutants: Mutants = {
   recoveryGap: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['page && !page.gap;', 'page;']],
-    caughtBy: ['centrifugo', 2, 'false recovery'],
+    caughtBy: ['centrifugo', 5, 'false recovery'],
   },
   /** An offset names one message. The newest message is no substitute for it. */
   recoveryOffset: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['computeOffset(id) === offset', 'id !== ""']],
-    caughtBy: ['centrifugosplits', 1, 'duplicated'],
+    caughtBy: ['centrifugosplits', 1, 'unreported gap'],
   },
   /** A recovery from an old position is checked against the quiet floor of its channel. */
   recoveryQuietFloor: {
     file: 'core/log/floors.ts',
     edits: [['this.quiet.get(channelHash)?.seq ?? 0', '0']],
-    caughtBy: ['centrifugoquiet', 2, 'unreported gap'],
+    caughtBy: ['centrifugoquiet', 4, 'unreported gap'],
   },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     file: 'server/protocols/centrifugo/recovery.ts',
     edits: [['findId(offset, maxRecoveryMessages + 1, true)', 'findId(offset, 1, true)']],
-    caughtBy: ['centrifugocalm', 8, 'failed recovery'],
+    caughtBy: ['centrifugocalm', 20, 'failed recovery'],
   },
 }

@@ -32,7 +32,6 @@ interface Sent {
   /** The number of the operation that sent it. */
   readonly turn: number
   readonly isConfirmed: boolean
-  readonly isReplicated: boolean
   /** True if it was sent to a member with a rule for last values. */
   readonly hasValueRule: boolean
 }
@@ -158,10 +157,9 @@ class PurgeRun {
       const text = `<${this.#turn}.${this.#sent.length + i}>`
       return { text, message: message(joinNames(names), text, i === 0 ? { key: text } : {}) }
     })
-    const ack = this.#pick(['all', 'all', 'local'] as const)
     const messages = batch.map((each) => each.message)
-    const { ok } = send(node, messages, { ack })
-    const outcome = { isConfirmed: ok, isReplicated: ok && ack === 'all', hasValueRule: this.#withValueRule.has(node) }
+    const { ok } = send(node, messages)
+    const outcome = { isConfirmed: ok, hasValueRule: this.#withValueRule.has(node) }
     this.#sent.push(...batch.map((each) => ({ ...each, channels: names, turn: this.#turn, ...outcome })))
   }
 
@@ -169,7 +167,7 @@ class PurgeRun {
     // With a brief retention, a retry may come after its dedup key has expired, and is then a new message.
     if (this.#changesRules) return
     const sinceTurn = Math.max(this.#lossTurn, this.#partitionTurn)
-    const known = this.#sent.filter((each) => each.isReplicated && each.message.dedupKey && each.turn > sinceTurn)
+    const known = this.#sent.filter((each) => each.isConfirmed && each.message.dedupKey && each.turn > sinceTurn)
     if (known.length > 0) send(this.#pick(this.#nodes), [this.#pick(known).message])
   }
 
@@ -302,7 +300,7 @@ class PurgeRun {
   #outlastsRun(sent: Sent, channel: string): boolean {
     if (!this.#changesRules) return true
     const rivals = this.#sent.filter(
-      (each) => each.channels.includes(channel) && (each.turn >= sent.turn || !each.isReplicated),
+      (each) => each.channels.includes(channel) && (each.turn >= sent.turn || !each.isConfirmed),
     )
     return channel.startsWith('v:') && rivals.every(({ hasValueRule }) => hasValueRule)
   }
@@ -323,7 +321,7 @@ class PurgeRun {
 
   #checkEnd(checksFiles: boolean): void {
     this.#follow(this.#members[0])
-    const safe = this.#sent.filter(({ isReplicated, turn }) => isReplicated && turn > this.#lossTurn)
+    const safe = this.#sent.filter(({ isConfirmed, turn }) => isConfirmed && turn > this.#lossTurn)
     for (const { channel, got, gapTurn } of this.#readers) {
       const lost = safe.find((each) => each.channels.includes(channel) && !got.has(each.text) && each.turn > gapTurn)
       if (lost) throw new Error(`the subscriber of ${channel} has missed ${lost.text} without a gap`)

@@ -182,10 +182,8 @@ test('a cursor of another cluster gets one gap, and then continues', (t) => {
   const next = elsewhere.poll({ cursor: asked.cursor }, ['a'], { waitMs: 0 })
   t.equal(next.delivery?.gap, undefined)
   t.strictSame(next.texts, [3])
-  t.strictSame(
-    former.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts,
-    [],
-    'and what it had is not given again',
-  )
+  const back = former.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 })
+  t.equal(back.delivery?.gap?.reason, 'unknown_cursor', 'a return to the first cluster gives another gap')
+  t.equal(back.delivery?.messages[0]?.id, cursor, 'and a repeated message has its former id')
   t.end()
 })

@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { Sequences } from '../../../../src/core/ephemeral/sequences.js'
+import { type Cursor, formatCursor, parseCursor } from '../../../../src/core/log/cursor.js'
 import type { EphemeralMessage } from '../../../../src/core/peer-messages.js'
 import type { Delivery, Subscriber } from '../../../../src/core/step.js'
 import { compare } from '../../../support/compare.js'
@@ -89,12 +90,12 @@ test('a poll gets as many of the newest messages as its limit allows', (t) => {
 })
 
 test('a subscriber that catches up gets none, and one that is ahead of the node keeps its place', (t) => {
-  const other = new Node()
-  other.publish(message('a', 'elsewhere'))
-  const node = new Node({}, other.ms - 1)
+  const node = new Node()
   node.publish(message('b', 'stored'))
+  const tip = parseCursor(node.poll('earliest', ['b']).cursor, 1) as Cursor
+  const cursor = formatCursor({ ...tip, time: tip.time + 1, seqs: [2] })
   const behind = node.poll('earliest', ['b'], { isPush: true }).subscriber
-  const ahead = node.poll({ cursor: other.poll('earliest', ['a']).cursor }, ['a'], { isPush: true })
+  const ahead = node.poll({ cursor }, ['a'], { isPush: true })
   node.send('live', undefined, joinNames(['a', 'b']))
   t.strictSame([node.textsTo(behind), node.textsTo(ahead.subscriber), ahead.delivery], [[], ['live'], undefined])
   t.end()

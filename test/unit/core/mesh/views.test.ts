@@ -1,12 +1,14 @@
 import { test } from 'tap'
 import { play } from '../../../scenarios/support/play.js'
 import {
+  cursorVisitsLaggingObserver,
   firstNodeIsRefused,
   nodeIsRefused,
   oldestNodeJoins,
   outageMeetsViewChange,
   peerRespondsLate,
   read,
+  tailOfDeadNodeIsKept,
   wrongClock,
 } from '../../../scenarios/views.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
@@ -18,6 +20,8 @@ play(outageMeetsViewChange)
 play(wrongClock)
 play(nodeIsRefused)
 play(peerRespondsLate)
+play(tailOfDeadNodeIsKept)
+play(cursorVisitsLaggingObserver)
 
 test('a subscriber that starts with the last messages after a partition gets no older ones later', (t) => {
   const net = new ScriptedNetwork()
