@@ -52,6 +52,50 @@ export const servingMajorityWins = scenario(
   },
 )
 
+export const pausedMemberYields = scenario('a member that resumes does not claim the majority that it has had', () => {
+  for (const how of ['isPaused', 'isSuspended'] as const) {
+    const { net, a, b, meet } = refound((a) => {
+      send(a, [message('a', 'old')])
+      a[how] = true
+    })
+    send(b, [message('a', 'new')])
+    net.pass(10_000)
+    a[how] = false
+    // The new cluster hears from the member before the member hears from it.
+    const untilMs = net.ms + 500
+    net.lose = (_from, to) => to === a && net.ms < untilMs
+    meet()
+    if (b.texts().join() !== 'new') return `after ${how}, the cluster has ${b.texts()}`
+  }
+  return undefined
+})
+
+export const unusedNodeJoins = scenario('a cluster of one that has never had a message joins without a gap', () => {
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b']) as Two
+  const start = now(a)
+  const c = net.add('c')
+  net.step(c, { type: 'minimum', minimum: 2 })
+  net.link(a, c)
+  net.until(() => a.view === 'abc')
+  return expectAll([read(a, ['a'], start), ''])
+})
+
+export const heldValueReturns = scenario(
+  'a confirmed value survives a discard, even if it was not committed there',
+  () => {
+    const { a, meet } = refound((a) => {
+      const [, b, c] = a.net.nodes as Three
+      send(b, [message('v:1', 'old')])
+      a.net.pass(10)
+      a.net.cut(a, c)
+      send(b, [message('v:1', 'new')])
+    })
+    meet()
+    return expectAll([valuesAt(a), 'new'])
+  },
+)
+
 export const olderMajorityWins = scenario('of two serving majorities, the older one keeps its messages', () => {
   const net = new ScriptedNetwork()
   const [a] = net.start(['a', 'b'], options) as Two

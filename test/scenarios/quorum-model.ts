@@ -89,7 +89,11 @@ class Model {
     for (const node of synced) Object.assign(node, { roster, held })
     if (synced.length < members.length) return
 
-    const installed = { ...roster, nodes: roster.nodes.map((node) => ({ ...node, isNew: false })), hasLoss: false }
+    const installed = {
+      ...roster,
+      nodes: roster.nodes.filter(({ isGone }) => !isGone).map((node) => ({ ...node, isNew: false })),
+      hasLoss: false,
+    }
     const informed = prng.chance(0.7) ? members : members.filter(() => prng.chance(0.5))
     for (const node of informed) Object.assign(node, { view, members, roster: installed })
   }

@@ -236,6 +236,45 @@ export const partitionWhileShrinking = scenario(
   },
 )
 
+/** d and e are removed although they are only cut off. b misses the view change that drops them, and then reaches them. */
+export const partitionWhileRemoving = scenario(
+  'a failed view change that drops nodes gives no minority a majority',
+  () => {
+    const net = new ScriptedNetwork()
+    const nodes = net.start([...'abcde']).sort((x, y) => (x.id < y.id ? -1 : 1))
+    const [a, b, c] = nodes as Three
+    const removed = nodes.slice(3)
+    for (const node of [a, b, c]) for (const other of removed) net.cut(node, other)
+    net.pass(noticeMs)
+    for (const node of [a, b, c]) net.step(node, { type: 'minimum', minimum: 2 })
+    let hasSynced = false
+    net.lose = (_from, to, { type }) => {
+      hasSynced ||= type === 'synced'
+      return to === b && type === 'sync'
+    }
+    net.step(a, { type: 'info', info: { ...noInfo, removed: removed.map(({ id }) => id) } })
+    net.until(() => hasSynced)
+    net.lose = (from, to) => [a, c].includes(from) !== [a, c].includes(to)
+    for (const other of removed) net.heal(b, other)
+    net.pass(15_000)
+    const wrong = nodes.find((node) => node.engine.ready === [a, c].includes(node))
+    return wrong && `${wrong.name} is ${wrong.state}`
+  },
+)
+
+/** Two of five nodes are cut off, and a third leaves. The other two hold every message, and have their minimum. */
+export const handOverNeedsMajority = scenario('a planned stop does not let half of the remaining nodes serve', () => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start([...'abcde'])
+  const [a, b, c] = nodes as Three
+  for (const node of [a, b, c]) for (const other of nodes.slice(3)) net.cut(node, other)
+  net.pass(noticeMs)
+  for (const node of [a, b]) net.step(node, { type: 'minimum', minimum: 2 })
+  stopCleanly(c)
+  net.pass(noticeMs)
+  return a.engine.ready ? 'two of four nodes serve' : undefined
+})
+
 export const fifthNodeWaits = scenario('a fifth node waits until all members have raised their minimum', () => {
   const net = new ScriptedNetwork()
   const members = net.start([...'abcd'], majority)

@@ -41,7 +41,7 @@ export interface QuorumRules {
 export interface Quorum {
   /** The absent nodes, if the voters are too few without them. The view must wait until they return or are removed. */
   readonly awaited: readonly NamedNode[]
-  /** The nodes that have a vote once the new view is installed. */
+  /** The roster of the new view. */
   readonly nodes: readonly RosterNode[]
   /** True if the voters may lack acknowledged messages, so that their view begins a new history. */
   readonly isFork: boolean
@@ -53,20 +53,24 @@ export interface Quorum {
 export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: QuorumRules): Quorum => {
   const previous = listPreviousMembers(voters)
   const isPresent = (node: NamedNode): boolean => hasName(voters, node)
-  const isAbsent = (node: NamedNode): boolean => !isPresent(node) && !hasDeparted(node.id)
+  const isAbsent = (node: RosterNode): boolean => !isPresent(node) && !node.isGone && !hasDeparted(node.id)
 
-  // The view change that has added the new nodes may have failed, and the others may then count without them. So the
+  // The view change that has added or dropped nodes may have failed, and the others may then count differently. So the
   // voters need a majority both with and without those nodes, as in the joint consensus of Raft.
-  const electorates = [previous, previous.filter(({ isNew }) => !isNew)]
+  const withAndWithoutNew = [previous, previous.filter(({ isNew }) => !isNew)]
+  const electorates = withAndWithoutNew.flatMap((nodes) => [nodes, nodes.filter(({ isGone }) => !isGone)])
   const isMajority = electorates.every((nodes) => nodes.filter(isPresent).length > nodes.filter(isAbsent).length)
   const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes))
 
-  const absent = previous.filter(isAbsent)
   const isNew = ({ name }: NamedNode): boolean =>
-    previous.length > 0 && !previous.some((node) => node.name === name && !node.isNew)
-  const nodes = [...absent, ...voters].map((node) => ({ id: node.id, name: node.name, isNew: isNew(node) }))
+    previous.length > 0 && !previous.some((node) => node.name === name && !node.isNew && !node.isGone)
+  const others = previous.filter((node) => !isPresent(node)).map((node) => ({ ...node, isGone: !isAbsent(node) }))
+  const nodes = [
+    ...others,
+    ...voters.map((node) => ({ id: node.id, name: node.name, isNew: isNew(node), isGone: false })),
+  ]
   return {
-    awaited: isMajority && hasLatestMessages ? [] : absent,
+    awaited: isMajority && hasLatestMessages ? [] : previous.filter(isAbsent),
     nodes,
     isFork: !hasLatestMessages,
     hasLoss: !hasLatestMessages || voters.some(({ roster }) => roster.hasLoss),
@@ -110,8 +114,9 @@ const listPreviousMembers = (voters: Voters): RosterNode[] => {
   const rosters = listCurrentRosters(voters).sort((a, b) => countVotes(voters, a.nodes) - countVotes(voters, b.nodes))
   const listed = rosters.flatMap(({ nodes }) => nodes)
   const established = new Set(listed.filter(({ isNew }) => !isNew).map(({ name }) => name))
-  const byName = new Map(listed.map(({ id, name }) => [name, { id, name, isNew: !established.has(name) }]))
-  return [...byName.values()]
+  const gone = new Set(listed.filter(({ isGone }) => isGone).map(({ name }) => name))
+  const byName = new Map(listed.map(({ id, name }) => [name, id]))
+  return [...byName].map(([name, id]) => ({ id, name, isNew: !established.has(name), isGone: gone.has(name) }))
 }
 
 export interface Admissions {
@@ -131,10 +136,10 @@ export interface Admissions {
 export const admit = (candidates: Voters, hasDeparted: HasDeparted): Admissions => {
   const listed = listCurrentRosters(candidates).flatMap(({ nodes }) => nodes)
   const admitted = candidates.filter(({ name }) => listed.some((node) => node.name === name))
-  const remaining = listed.filter(({ id }) => !hasDeparted(id))
+  const remaining = listed.filter(({ id, isGone }) => !isGone && !hasDeparted(id))
   const names = new Set([...remaining, ...admitted].map(({ name }) => name))
 
-  // One enlargement must be installed before the next begins, because a quorum covers only two electorates.
+  // One enlargement must be installed before the next begins, because a quorum counts all new nodes or none.
   const previous = listPreviousMembers(candidates)
   const isGrowing = previous.some(({ name, isNew }) => isNew && names.has(name))
   const newcomers = isGrowing ? [] : candidates.filter((candidate) => !admitted.includes(candidate))

@@ -15,7 +15,7 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import { orderPositionOf } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { OriginLog } from '../log/record-store.js'
+import type { Entry, OriginLog } from '../log/record-store.js'
 import { copyOf, costOf } from '../retention/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../retention/saved-state.js'
 import type { OwnLog } from './own-log.js'
@@ -159,7 +159,11 @@ export class DurableState implements SavedState {
   /** Queues all last values for `restore`, because this node is about to drop its records (rule R14). */
   keepValues(): void {
     if (!this.isRestoring) this.#saved = { clockMs: this.clockMs, wallMs: this.wallMs }
-    this.#pending = this.#pending.concat(this.snapshot().toArray().flat().reverse())
+    const { orderedLog, origin: own } = this.mesh
+    // Another member may have confirmed a value that this node holds, but has not committed.
+    const held = orderedLog.origins.flatMap((origin) => (origin === own ? [] : [...origin.between(origin.committed)]))
+    const values = [...valuesOf(channelsWithValues(orderedLog.origins)), ...held.filter(({ lastValue }) => lastValue)]
+    this.#pending = this.#pending.concat(this.#slice(values).toArray().flat().reverse())
     this.#hasServed = false
   }
 
@@ -200,7 +204,7 @@ export class DurableState implements SavedState {
   }
 
   snapshot(): Slices {
-    return this.#slice(channelsWithValues([...this.mesh.orderedLog.origins]))
+    return this.#slice(valuesOf(channelsWithValues([...this.mesh.orderedLog.origins])))
   }
 
   /** Returns the last values that have changed since the previous call, in slices. */
@@ -208,16 +212,15 @@ export class DurableState implements SavedState {
     const { lastValues } = this.mesh.store.channels
     const { changed = [] } = lastValues
     lastValues.changed = new Set()
-    return this.#slice(changed)
+    return this.#slice(valuesOf(changed))
   }
 
-  /** Yields copies of these channels' last values, except purged ones, in slices of limited count and size. */
-  *#slice(channels: Iterable<Channel>): Slices {
+  /** Yields copies of these last values, except purged ones, in slices of limited count and size. */
+  *#slice(values: Iterable<Entry>): Slices {
     const mesh = this.mesh
     let slice: SavedValue[] = []
     let bytes = 0
-    for (const { value } of channels) {
-      if (!value) continue
+    for (const value of values) {
       const marker = mesh.store.channels.purges.findCovering(value.tenant, value.channel, orderPositionOf(value).time)
       const isPurged = marker !== undefined
       if (isPurged) continue
@@ -233,6 +236,12 @@ export class DurableState implements SavedState {
       bytes = 0
     }
     if (slice.length > 0) yield slice
+  }
+}
+
+function* valuesOf(channels: Iterable<Channel>): Generator<Entry> {
+  for (const { value } of channels) {
+    if (value) yield value
   }
 }
 

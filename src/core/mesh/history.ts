@@ -71,13 +71,13 @@ export class History {
   found(): void {
     const { self, options, minimum } = this.mesh
     this.id = this.createId()
-    const nodes = minimum === 1 ? [{ id: self, name: options.name, isNew: false }] : []
+    const nodes = minimum === 1 ? [{ id: self, name: options.name, isNew: false, isGone: false }] : []
     this.roster = { ...this.roster, history: this.id, nodes }
   }
 
-  /** Forgets the history. If this node was a member, its next view owes all subscribers a gap. */
-  discard(): void {
-    const hasLoss = this.roster.hasLoss || hasMembers(this.roster)
+  /** Forgets the history. With `mayHaveMessages`, this node's next view owes all subscribers a gap. */
+  discard(mayHaveMessages: boolean): void {
+    const hasLoss = this.roster.hasLoss || mayHaveMessages
     const { id, accepted, committedIn, roster } = new History(this.mesh)
     Object.assign(this, { id, accepted, committedIn, roster: { ...roster, hasLoss } })
   }
@@ -92,7 +92,7 @@ export class History {
   }
 
   onInstalled(): void {
-    const nodes = this.roster.nodes.map((node) => ({ ...node, isNew: false }))
+    const nodes = this.roster.nodes.filter(({ isGone }) => !isGone).map((node) => ({ ...node, isNew: false }))
     this.id = this.roster.history
     this.roster = { ...this.roster, nodes, hasLoss: false }
     this.committedIn = this.accepted

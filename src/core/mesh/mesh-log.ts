@@ -145,9 +145,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** The members that this node has heard from so recently that they cannot have restarted and founded a cluster. */
   get #recentMembers(): NodeId[] {
-    const { viewChange, detector, options, now, self } = this
-    const sinceMs = now.ms - options.bootstrapMs
-    return viewChange.view.members.filter((id) => id === self || (detector.get(id)?.aliveMs ?? 0) > sinceMs)
+    const { viewChange, detector, options, clockMs, now, self } = this
+    return viewChange.view.members.filter((id) => {
+      const peer = detector.get(id)
+      if (!peer) return id === self
+      // A heartbeat may have waited through a pause, and only the wall clock runs while the machine is suspended.
+      const { clusterMs, wallMs } = peer.state.clocks
+      const wallAgeMs = peer.wallAheadMs === undefined ? 0 : now.wall + peer.wallAheadMs - wallMs
+      return !peer.superseded && Math.max(clockMs - clusterMs, wallAgeMs) < options.bootstrapMs
+    })
   }
 
   get isLeaving(): boolean {
@@ -431,12 +437,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** Drops all records, in order to adopt another history. The last values are restored in that history (rule R14). */
   discardHistory(): void {
-    const { history, viewChange, orderedLog, results, self } = this
-    if (hasMembers(history.roster)) results.report('history_discarded', { effect: 'every subscriber receives a gap' })
+    const { history, viewChange, orderedLog, own, results, self } = this
+    const isUnused = history.roster.nodes.length === 1 && own.highestSeq === 0 && orderedLog.origins.length === 1
+    const mayHaveMessages = hasMembers(history.roster) && !isUnused
+    if (mayHaveMessages) results.report('history_discarded', { effect: 'every subscriber receives a gap' })
     this.durable.keepValues()
     this.clear()
     this.origin = orderedLog.add(self)
-    history.discard()
+    history.discard(mayHaveMessages)
     viewChange.forgetView()
   }
 

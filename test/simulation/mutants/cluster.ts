@@ -85,13 +85,19 @@ export const clusterMutants: Mutants = {
   majorityOfRoster: {
     file: 'core/cluster/quorum.ts',
     edits: [['isMajority && hasLatestMessages ?', 'hasLatestMessages ?']],
-    caughtBy: 'viewsKeepConfirmedMessages',
+    caughtBy: 'handOverNeedsMajority',
   },
   /** R10: until a view is known to be installed, a quorum also counts without its new nodes. */
   jointQuorum: {
     file: 'core/cluster/quorum.ts',
     edits: [['[previous, previous.filter(({ isNew }) => !isNew)]', '[previous]']],
     caughtBy: 'partitionWhileGrowing',
+  },
+  /** R10: until a view is known to be installed, a quorum also counts with the nodes that it drops. */
+  jointShrinking: {
+    file: 'core/cluster/quorum.ts',
+    edits: [['[nodes, nodes.filter(({ isGone })', '[nodes.filter(({ isGone })']],
+    caughtBy: 'partitionWhileRemoving',
   },
   /** R12: a cluster has at most twice the lowest minimum of its members. */
   clusterSize: {

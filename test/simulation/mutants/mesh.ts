@@ -102,6 +102,12 @@ export const meshMutants: Mutants = {
     edits: [['.flat().reverse())\n    this.#hasServed = false', '.flat().reverse())']],
     caughtBy: 'discardedValuesReturn',
   },
+  /** R14: a member also keeps the values that it holds, but has not committed. */
+  keepHeldValues: {
+    file: 'core/mesh/durable-state.ts',
+    edits: [['origin === own ?', 'true ?']],
+    caughtBy: 'heldValueReturns',
+  },
   /** Nothing is saved before the file is restored. */
   stateFilePartial: {
     file: 'core/mesh/durable-state.ts',
@@ -208,7 +214,7 @@ export const meshMutants: Mutants = {
   /** R14: a member that has discarded its history owes all subscribers a gap. */
   discardOwesGap: {
     file: 'core/mesh/history.ts',
-    edits: [['this.roster.hasLoss || hasMembers(this.roster)', 'false']],
+    edits: [['this.roster.hasLoss || mayHaveMessages', 'false']],
     caughtBy: 'servingMajorityWins',
   },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
@@ -284,6 +290,18 @@ export const meshMutants: Mutants = {
     file: 'core/mesh/mesh-log.ts',
     edits: [[' && this.#recentMembers.length >= history.quorum', '']],
     caughtBy: 'servingMajorityWins',
+  },
+  /** R14: a heartbeat ages while the machine is suspended. */
+  recentAfterSuspension: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [['clockMs - clusterMs, wallAgeMs', 'clockMs - clusterMs, 0']],
+    caughtBy: 'pausedMemberYields',
+  },
+  /** R14: a history that has never had a message is no loss. */
+  unusedHistory: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [[' && !isUnused', '']],
+    caughtBy: 'unusedNodeJoins',
   },
   /** The presence leader waits while no record is committed. */
   presenceLeaderWaits: {

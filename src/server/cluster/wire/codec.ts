@@ -107,7 +107,7 @@ const observers = list(
 )
 
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
-const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), isNew: flag }), maxNodes)
+const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), isNew: flag, isGone: flag }), maxNodes)
 const roster = struct<Roster>({ history: nodeId, view: viewId, nodes: rosterNodes, hasLoss: flag })
 
 /** A run of committed records. It is encoded as its origin, its first sequence number, and the records. */

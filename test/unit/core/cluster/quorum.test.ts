@@ -10,6 +10,7 @@ const nodeOf = (word: string) => ({
   id: nodeId(word.charCodeAt(0)),
   name: word.charAt(0).toLowerCase(),
   isNew: word.endsWith('*'),
+  isGone: false,
 })
 
 const viewOf = (ballot: number) => ({ ballot, proposer: nodeId(0) })

@@ -23,7 +23,7 @@ const standing = ({
   hasMembers = true,
 }: Fields): Standing => {
   const view = { ballot, proposer: nodeId(0) }
-  const nodes = hasMembers ? [{ id: nodeId(0), name: 'a', isNew: false }] : []
+  const nodes = hasMembers ? [{ id: nodeId(0), name: 'a', isNew: false, isGone: false }] : []
   return { history, view, hasQuorum, roster: { history: accepted, view, nodes, hasLoss: false } }
 }
 

@@ -37,7 +37,7 @@ const name = fc.oneof(
 const roster = fc.record({
   history: id,
   view: viewId,
-  nodes: fc.array(fc.record({ id, name: text, isNew: fc.boolean() }), { maxLength: 3 }),
+  nodes: fc.array(fc.record({ id, name: text, isNew: fc.boolean(), isGone: fc.boolean() }), { maxLength: 3 }),
   hasLoss: fc.boolean(),
 })
 
