@@ -61,14 +61,31 @@ export const pausedMemberYields = scenario('a member that resumes does not claim
     send(b, [message('a', 'new')])
     net.pass(10_000)
     a[how] = false
-    // The new cluster hears from the member before the member hears from it.
-    const untilMs = net.ms + 500
-    net.lose = (_from, to) => to === a && net.ms < untilMs
+    net.pass(100)
     meet()
     if (b.texts().join() !== 'new') return `after ${how}, the cluster has ${b.texts()}`
   }
   return undefined
 })
+
+/** An older cluster dies just after its heartbeats have reached a younger one. */
+export const deadSourceTakesNothing = scenario(
+  'a member keeps its history if the other one ends before it is copied',
+  () => {
+    const net = new ScriptedNetwork()
+    const older = net.start(['a', 'b']) as Two
+    const [c] = net.start(['c', 'd']) as Two
+    const start = now(c)
+    send(c, [message('a', 'kept')])
+    net.lose = (_from, _to, { type }) => type === 'page'
+    net.link(older[0], c)
+    net.until(() => !c.engine.ready)
+    for (const node of older) net.kill(node)
+    net.lose = () => false
+    net.pass(10_000)
+    return expectAll([read(c, ['a'], start), 'kept'])
+  },
+)
 
 export const unusedNodeJoins = scenario('a cluster of one that has never had a message joins without a gap', () => {
   const net = new ScriptedNetwork()

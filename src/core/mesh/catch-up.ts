@@ -8,7 +8,7 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
 import { compareViews, type Page } from '../peer-messages.js'
-import { belongsTo, type History, outranks, type Standing, shareHistory } from './history.js'
+import { belongsTo, type History, hasMembers, outranks, type Standing, shareHistory } from './history.js'
 import type { ViewChange } from './view-change.js'
 
 /** If the source falls silent and no other node is ready, a node waits this many times `suspectTimeoutMs` for it. */
@@ -43,12 +43,25 @@ export class CatchUp {
       return
     }
 
-    const isForeign = !belongsTo(source.state, history.isComplete ? history.roster.history : history.id)
+    const isForeign = this.#isForeign(source)
     const isCopying = viewChange.role.name === 'copying' && viewChange.source === source
-    if (!isCopying || isForeign) viewChange.copyFrom(source)
-    if (isForeign) this.mesh.discardHistory()
-    history.id = source.state.history
+    if (!isCopying) viewChange.copyFrom(source)
+    // Gossip may be about a process that has died since. So a member gives up its history only when a page arrives.
+    if (!isForeign || !hasMembers(history.roster)) this.#adoptHistory(source)
     if (!receiver.transfers.has(source.id)) receiver.open(source.id, 'join', staging.logEnds(true))
+  }
+
+  #isForeign({ state }: PeerState): boolean {
+    const { history } = this.mesh
+    return !belongsTo(state, history.isComplete ? history.roster.history : history.id)
+  }
+
+  #adoptHistory(source: PeerState): void {
+    if (this.#isForeign(source)) {
+      this.mesh.viewChange.copyFrom(source)
+      this.mesh.discardHistory()
+    }
+    this.mesh.history.id = source.state.history
   }
 
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
@@ -78,9 +91,14 @@ export class CatchUp {
   /** Stages the records of a page. Outside a view change, they are committed immediately. */
   onPage(from: NodeId, page: Page): void {
     const { receiver, staging, viewChange, history, clock, orderedLog } = this.mesh
-    // The source has changed its history. Its next heartbeat will say so.
-    if (page.history !== history.id) return
-    const isCommitting = viewChange.role.name === 'copying'
+    const { role } = viewChange
+    const isCommitting = role.name === 'copying'
+    if (page.history !== history.id) {
+      const isAnnounced = isCommitting && role.source.id === from && role.source.state.history === page.history
+      if (isAnnounced) this.#adoptHistory(role.source)
+      return
+    }
+
     const result = receiver.onPage(from, page, isCommitting)
     if (result === 'broken') this.check()
     if (result !== 'accepted' || !isCommitting || !staging.hasWholeBatches) return

@@ -18,6 +18,7 @@ const fullStateEvery = 4
 interface GossipContext extends MemberContext {
   readonly clocks: Clocks
   readonly standing: Standing
+  readonly hasRecentQuorum: boolean
   readonly isLeaving: boolean
   resolveDuplicateName(other: MemberState): void
 }
@@ -119,6 +120,7 @@ const memberState = (mesh: GossipContext, receivesFrom: readonly NodeId[], count
   return {
     ...own,
     ...standing,
+    hasQuorum: mesh.hasRecentQuorum,
     members,
     receivesFrom,
     isLagging,

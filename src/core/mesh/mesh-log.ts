@@ -138,22 +138,19 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { history, viewChange } = this
     // A stopping node reports the last view that it has accepted, because other nodes may have installed that view.
     const view = this.isLeaving ? history.accepted : viewChange.view.id
-    // A node notices only after a timeout that its majority is gone, which may have founded another cluster by then.
-    const hasQuorum = viewChange.hasQuorum && this.#recentMembers.length >= history.quorum
-    return { history: history.id, roster: history.roster, view, hasQuorum }
+    return { history: history.id, roster: history.roster, view, hasQuorum: viewChange.hasQuorum }
   }
 
-  /** The members that this node has heard from so recently that they cannot have restarted and founded a cluster. */
+  /** Unlike `ViewChange.hasQuorum`, this is false before the majority can have restarted and founded another cluster. */
+  get hasRecentQuorum(): boolean {
+    return this.viewChange.hasQuorum && this.#recentMembers.length >= this.history.quorum
+  }
+
+  /** The members whose heartbeats are younger than `bootstrapMs`. The cluster's clock says so even after a pause. */
   get #recentMembers(): NodeId[] {
-    const { viewChange, detector, options, clockMs, now, self } = this
-    return viewChange.view.members.filter((id) => {
-      const peer = detector.get(id)
-      if (!peer) return id === self
-      // A heartbeat may have waited through a pause, and only the wall clock runs while the machine is suspended.
-      const { clusterMs, wallMs } = peer.state.clocks
-      const wallAgeMs = peer.wallAheadMs === undefined ? 0 : now.wall + peer.wallAheadMs - wallMs
-      return !peer.superseded && Math.max(clockMs - clusterMs, wallAgeMs) < options.bootstrapMs
-    })
+    const { viewChange, detector, options, clockMs, self } = this
+    const sentMs = (id: NodeId): number => detector.get(id)?.state.clocks.clusterMs ?? 0
+    return viewChange.view.members.filter((id) => id === self || clockMs - sentMs(id) < options.bootstrapMs)
   }
 
   get isLeaving(): boolean {

@@ -61,8 +61,14 @@ export const meshMutants: Mutants = {
   /** R14: a member drops its records before it copies those of another history. */
   discardForeign: {
     file: 'core/mesh/catch-up.ts',
-    edits: [['if (isForeign) this.mesh.discardHistory()', '']],
+    edits: [['this.mesh.discardHistory()\n', '\n']],
     caughtBy: 'servingMajorityWins',
+  },
+  /** R14: a member discards its history only for a source that responds. */
+  discardNeedsPage: {
+    file: 'core/mesh/catch-up.ts',
+    edits: [['!isForeign || !hasMembers(history.roster)', 'true']],
+    caughtBy: 'deadSourceTakesNothing',
   },
   /** R14: a member's heartbeat from before the view makes no node discard that view's history. */
   outdatedHeartbeats: {
@@ -288,13 +294,13 @@ export const meshMutants: Mutants = {
   /** R14: a member claims a serving majority only if it has heard from one recently. */
   recentQuorum: {
     file: 'core/mesh/mesh-log.ts',
-    edits: [[' && this.#recentMembers.length >= history.quorum', '']],
+    edits: [[' && this.#recentMembers.length >= this.history.quorum', '']],
     caughtBy: 'servingMajorityWins',
   },
-  /** R14: a heartbeat ages while the machine is suspended. */
-  recentAfterSuspension: {
+  /** R14: a heartbeat ages while its receiver is paused. */
+  recentAfterPause: {
     file: 'core/mesh/mesh-log.ts',
-    edits: [['clockMs - clusterMs, wallAgeMs', 'clockMs - clusterMs, 0']],
+    edits: [['clockMs - sentMs(id)', 'this.now.ms - (detector.get(id)?.aliveMs ?? 0)']],
     caughtBy: 'pausedMemberYields',
   },
   /** R14: a history that has never had a message is no loss. */
