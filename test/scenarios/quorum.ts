@@ -275,6 +275,29 @@ export const handOverNeedsMajority = scenario('a planned stop does not let half 
   return a.engine.ready ? 'two of four nodes serve' : undefined
 })
 
+/** c has accepted the view that adds it, and then both members die for good. */
+export const newNodeOutlivesCluster = scenario(
+  'a node that was being added admits replacements of dead members',
+  () => {
+    const net = new ScriptedNetwork()
+    const members = net.start(['a', 'b'])
+    const c = net.add('c', { founder: false })
+    let hasSynced = false
+    net.lose = (from, _to, { type }) => {
+      hasSynced ||= from === c && type === 'synced'
+      return hasSynced
+    }
+    for (const member of members) net.link(member, c)
+    net.until(() => hasSynced)
+    for (const member of members) net.kill(member)
+    net.lose = () => false
+    net.step(c, { type: 'info', info: { ...noInfo, removed: members.map(({ id }) => id) } })
+    net.link(c, net.add('d', { founder: false }))
+    net.pass(10_000)
+    return c.engine.ready ? undefined : `c never serves: ${c.status.unready}`
+  },
+)
+
 export const fifthNodeWaits = scenario('a fifth node waits until all members have raised their minimum', () => {
   const net = new ScriptedNetwork()
   const members = net.start([...'abcd'], majority)

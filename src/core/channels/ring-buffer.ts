@@ -33,18 +33,6 @@ export class RingBuffer {
   }
 
   /**
-   * Inserts a record at its sorted position in the channel's ring buffer. Returns true if it is now the channel's
-   * newest record.
-   */
-  insert(entry: Entry): boolean {
-    const { last } = this
-    const isNewest = last === undefined || precedes(last, entry)
-    if (isNewest) this.push(entry)
-    else this.#rowIds.insert(this.find(entry), entry.rowId)
-    return isNewest
-  }
-
-  /**
    * Appends a message record to the channel's ring buffer. The record must sort after all records already in the
    * buffer.
    */

@@ -139,10 +139,12 @@ export const admit = (candidates: Voters, hasDeparted: HasDeparted): Admissions 
   const remaining = listed.filter(({ id, isGone }) => !isGone && !hasDeparted(id))
   const names = new Set([...remaining, ...admitted].map(({ name }) => name))
 
-  // One enlargement must be installed before the next begins, because a quorum counts all new nodes or none.
+  // One enlargement must be installed before the next begins, because a quorum counts all new nodes or none. But nodes
+  // that are too few for any view cannot finish it.
   const previous = listPreviousMembers(candidates)
   const isGrowing = previous.some(({ name, isNew }) => isNew && names.has(name))
-  const newcomers = isGrowing ? [] : candidates.filter((candidate) => !admitted.includes(candidate))
+  const mustWait = isGrowing && names.size >= findLowestMinimum(candidates)
+  const newcomers = mustWait ? [] : candidates.filter((candidate) => !admitted.includes(candidate))
 
   const excess: Voter[] = []
   for (const newcomer of newcomers.sort((a, b) => (a.id < b.id ? -1 : 1))) {

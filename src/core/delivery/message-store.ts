@@ -48,11 +48,10 @@ export class MessageStore {
 
   /**
    * Returns the consecutive uncommitted records, starting at `first`, that can be committed as one batch. The batch
-   * ends before the first record that `accepts` rejects. A record that arrived out of order, or may be a duplicate,
-   * forms a batch of its own.
+   * ends before the first record that `accepts` rejects. A record that may be a duplicate forms a batch of its own.
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
-    const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.isInOrder(first)
+    const mayGrow = first.origin.at(first.seq + 1)?.continues(first)
     if (!mayGrow || !this.channels.dedupKeys.areNew(first)) return [first]
     return first.runWhile(this.context.options.maxPeerBatchBytes, accepts)
   }

@@ -54,13 +54,6 @@ export class Int32Ring {
     if (length > maxUnshrunkCapacity && this.length < length / 4) this.#resize(length / 2)
   }
 
-  /** Inserts a number at this index, and shifts all later numbers one slot towards the end. */
-  insert(index: number, rowId: number): void {
-    this.push(rowId)
-    for (let i = this.length - 1; i > index; i--) this.set(i, this.at(i - 1) ?? missing())
-    this.set(index, rowId)
-  }
-
   /**
    * Removes the number at this index of the ring buffer. The hole is closed by shifting the elements before it or those
    * after it, whichever are fewer, unless those elements wrap around the end of the buffer.

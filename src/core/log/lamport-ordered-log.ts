@@ -197,10 +197,9 @@ export class LamportOrderedLog {
     for (const entry of run) entry.positionSource = positionSource
   }
 
-  /** Marks a record as committed, and moves the end of the total order to the record, but never back. */
+  /** Marks a record as committed, and moves the end of the total order to the record. */
   advance(entry: Entry): void {
     this.advanceTo(entry.origin, entry.seq)
-    if (!this.isInOrder(entry)) return
     this.lastTime = entry.time
     this.lastOrigin = entry.origin.id
   }
@@ -225,7 +224,6 @@ export class LamportOrderedLog {
    * records from the same node share one such object.
    */
   positionSourceOf(entry: Entry): PositionSource {
-    if (this.lastTime !== entry.time) return this.position()
     if (this.#shared?.origin !== entry.origin) {
       const seqs = this.committed.slice(0, this.ids.length)
       this.#shared = { origin: entry.origin, positions: sharePosition(this.ids, seqs) }

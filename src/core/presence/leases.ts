@@ -339,7 +339,7 @@ export class Leases {
       if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
     } else if (this.hasLeft(localSession)) {
       // The user has left the presence session, although a proxy may still hold its connection open. Overwrite the
-      // session's lease with a lease that expires immediately. After a network partition, the old lease could otherwise
+      // session's lease with a lease that expires immediately. The old lease could otherwise
       // outlast the record that says the session has ended.
       if (remainingMs > 0) write(shortestTtlMs)
       this.#localSessions.delete(localSession.key)

@@ -301,7 +301,7 @@ export class Channels extends ChannelRegistry {
   }
 
   /**
-   * Inserts a message into the buffer of each channel that it was published to, and updates those channels'
+   * Appends a message to the buffer of each channel that it was published to, and updates those channels'
    * bookkeeping. The channels are appended to the output array `channels`.
    */
   #addToRings(entry: Entry, pass: number, channels: Channel[]): void {
@@ -311,9 +311,9 @@ export class Channels extends ChannelRegistry {
     if (!(channelRef instanceof Channel) || channelRef.isRemoved) entry.channelRef = this.#getOrCreateFor(entry)
     for (const channel of channelsOf(entry)) {
       this.countChannel(channel)
-      // Append the remaining messages of the batch to the channel's buffer without searching for their position, unless
-      // the batch arrived late and the buffer already has newer messages.
-      if (channel.ring.insert(entry)) channel.lastVisitedPass = pass
+      channel.ring.push(entry)
+      // The remaining messages of the batch need no further bookkeeping.
+      channel.lastVisitedPass = pass
       this.#wake(channel)
       this.#onContentChanged(channel, false)
       channels.push(channel)

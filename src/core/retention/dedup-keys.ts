@@ -52,7 +52,7 @@ export interface Duplicate {
 
 /**
  * The maximum number of records that are examined to find the message id for a producer's sequence number. Normally the
- * first record is enough, and more are needed only after a network partition.
+ * first record is enough.
  */
 const maxSearched = 16
 
@@ -220,7 +220,7 @@ export class DedupKeys {
     this.#joinRanges(rowIds, index, entry)
     const rival = this.#entryOrNone(rowIds[index])
     if (rival?.number === entry.number) {
-      // Both sides of a network partition may have accepted the same idempotency key or sequence number. All nodes must
+      // An idempotency key or sequence number is stored again if its origin has not recognized it. All nodes must
       // keep the same one of the two records for duplicate detection. They keep the record from which the ids of more
       // preceding messages can be computed or, in a tie, the later record. They also keep the later record if the
       // earlier one had expired before it, because an expired record recognizes no retry.

@@ -190,7 +190,9 @@ export class Views {
     else if (message.type === 'sync') this.#onSync(message)
   }
 
-  #onSync({ roster, horizon }: Sync): void {
+  #onSync({ roster, horizon, members }: Sync): void {
+    // Even a view that is never installed counts, because a node cannot know that.
+    for (const { id, host } of this.#world.members) if (members.includes(id)) this.#memberHosts.add(host)
     this.#roster = roster.nodes.map(({ name }) => name)
     if (!roster.hasLoss) return
     if (!this.#isRecovering)

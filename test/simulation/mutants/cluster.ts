@@ -105,6 +105,12 @@ export const clusterMutants: Mutants = {
     edits: [['findLowestMinimum([...admitted, newcomer])', 'newcomer.minimum']],
     caughtBy: 'fifthNodeWaits',
   },
+  /** R12: replacements are admitted if an unfinished enlargement has left too few nodes. */
+  replacementsWhileGrowing: {
+    file: 'core/cluster/quorum.ts',
+    edits: [[' && names.size >= findLowestMinimum(candidates)', '']],
+    caughtBy: 'newNodeOutlivesCluster',
+  },
 
   /** A read waits for the messages that were acknowledged before it. */
   readBarrier: {

@@ -31,7 +31,7 @@ const poisons: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'store', (_, [, tail]) => isPoison(tail)),
   'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
   'before it is retained': (t) => plant(t, Channels.prototype, 'retain', (_, [run]) => (run as Entry[]).some(isPoison)),
-  'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
+  'half-way into its ring': (t) => plant(t, RingBuffer.prototype, 'push', (_, [entry]) => isPoison(entry), 'after'),
 }
 
 for (const [where, plantPoison] of Object.entries(poisons))

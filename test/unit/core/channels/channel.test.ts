@@ -2,18 +2,17 @@ import { test } from 'tap'
 import { WaitingSubscription } from '../../../../src/core/channels/channel.js'
 import { RingBuffer } from '../../../../src/core/channels/ring-buffer.js'
 import { groupAudiences } from '../../../../src/core/delivery/audiences.js'
-import { byOrder } from '../../../../src/core/log/lamport-order.js'
 import { QuietFloors } from '../../../../src/core/log/quiet-floors.js'
 import { type Entry, OriginLog, RecordStore } from '../../../../src/core/log/record-store.js'
 import { fc } from '../../../support/seed.js'
 import { entry, message, nodeId } from '../../../support/single-node.js'
 import { TestStore, times } from './test-store.js'
 
-type Move = { readonly insert: number } | { readonly shift: true } | { readonly remove: number }
+type Move = { readonly push: number } | { readonly shift: true } | { readonly remove: number }
 
 const moves = fc.array(
   fc.oneof(
-    { weight: 5, arbitrary: fc.record({ insert: fc.nat(60) }) },
+    { weight: 5, arbitrary: fc.record({ push: fc.nat(60) }) },
     { weight: 2, arbitrary: fc.constant({ shift: true as const }) },
     { weight: 1, arbitrary: fc.record({ remove: fc.nat(100) }) },
   ),
@@ -29,14 +28,13 @@ test('a ring behaves like a sorted list, however it is filled and emptied', asyn
       const twin: Entry[] = []
       let seq = 0
       for (const move of list) {
-        if ('insert' in move) {
+        if ('push' in move) {
           const origin = origins[seq % 2]
-          const time = move.insert * 1000 + seq++
+          const time = ++seq * 1000 + (move.push % 1000)
           if (!origin) continue
           const each = entry(origin, seq, time)
-          ring.insert(each)
+          ring.push(each)
           twin.push(each)
-          twin.sort(byOrder)
         } else if (twin.length > 0) {
           const [gone] = twin.splice('shift' in move ? 0 : move.remove % twin.length, 1)
           if (gone) ring.remove(gone)
@@ -55,7 +53,7 @@ test('a ring finds the first record at or after a time', (t) => {
   const ring = new RingBuffer(records)
   const origin = new OriginLog(nodeId(1), records)
   const entries = [10, 20, 30].map((time) => entry(origin, time, time))
-  for (const each of entries) ring.insert(each)
+  for (const each of entries) ring.push(each)
   t.strictSame(
     [5, 10, 11, 30, 31].map((time) => ring.since(time)),
     [0, 0, 1, 2, 3],
@@ -64,17 +62,6 @@ test('a ring finds the first record at or after a time', (t) => {
   t.strictSame(
     [5, 20, 21].map((time) => ring.since(time)),
     [0, 0, 1],
-  )
-  t.end()
-})
-
-test('a ring says whether a new record has become its newest', (t) => {
-  const records = new RecordStore()
-  const [ring, origin] = [new RingBuffer(records), new OriginLog(nodeId(1), records)]
-  t.equal(ring.since(1), 0)
-  t.strictSame(
-    [10, 30, 20].map((time, i) => ring.insert(entry(origin, i + 1, time))),
-    [true, true, false],
   )
   t.end()
 })

@@ -3,17 +3,12 @@ import { Int32Ring } from '../../../../src/core/log/arena.js'
 import { fc } from '../../../support/seed.js'
 
 type Move =
-  | { readonly push: number }
-  | { readonly shift: number }
-  | { readonly insert: number }
-  | { readonly remove: number }
-  | { readonly put: number }
+  { readonly push: number } | { readonly shift: number } | { readonly remove: number } | { readonly put: number }
 
 const moves: fc.Arbitrary<readonly Move[]> = fc.array(
   fc.oneof(
     { weight: 4, arbitrary: fc.record({ push: fc.nat(300) }) },
     { weight: 3, arbitrary: fc.record({ shift: fc.nat(300) }) },
-    { weight: 1, arbitrary: fc.record({ insert: fc.nat() }) },
     { weight: 1, arbitrary: fc.record({ remove: fc.nat() }) },
     { weight: 1, arbitrary: fc.record({ put: fc.nat() }) },
   ),
@@ -36,10 +31,7 @@ const play = (list: readonly Move[]): boolean => {
         rowIds.shift()
         twin.shift()
       }
-    else if ('insert' in move) {
-      rowIds.insert(move.insert % (length + 1), ++number)
-      twin.splice(move.insert % (length + 1), 0, number)
-    } else if (length > 0 && 'remove' in move) {
+    else if (length > 0 && 'remove' in move) {
       rowIds.remove(move.remove % length)
       twin.splice(move.remove % length, 1)
     } else if (length > 0 && 'put' in move) {
