@@ -16,7 +16,6 @@ interface PublishFlags extends ServerFlags {
   /** The message's time to live, in seconds. */
   readonly ttl?: number
   readonly key?: string
-  readonly ack: 'all' | 'local'
   readonly minReplicas: number
 }
 
@@ -184,7 +183,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   const [argument] = words
   if (words.length > 1)
     throw new CommandError(2, `expected one message, but got ${words.length} arguments. ${quotesHint}`)
-  const { server: servers, tenant, key, timeout, ack, minReplicas, also, ttl } = flags
+  const { server: servers, tenant, key, timeout, minReplicas, also, ttl } = flags
   const channels = also ? [channel, ...also] : channel
   if (argument === undefined && key !== undefined) throw new CommandError(2, '--key cannot be used with standard input')
   const json = argument === undefined ? undefined : toMessageJson(argument)
@@ -193,7 +192,6 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = createClient({ servers, tenant, discover: json === undefined, onPublishRetry })
   const publishOptions = {
-    ack,
     minReplicas,
     timeoutMs: timeout * 1000,
     ttlMs: ttl && ttl * 1000,

@@ -1,5 +1,6 @@
 // The nodes of the simulation of access: three members and an observer. They are whole nodes, with their HTTP server and
 // their access control. Only the links between them are simulated.
+import { computeMajority } from '../../../src/core/cluster/quorum.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { PeerMessage, Survey } from '../../../src/core/peer-messages.js'
 import type { Effect, Input } from '../../../src/core/step.js'
@@ -82,10 +83,15 @@ export class SimulatedNode implements ClusterTransport {
   }
 
   createEngine(options: Parameters<ClusterTransport['createEngine']>[0]) {
-    const { subject, prng, quorum } = this.cluster
+    const { subject, prng } = this.cluster
     const Log = this.name === observerName ? subject.ObserverLog : subject.MeshLog
     const now = { ms: performance.now(), wall: Date.now() }
-    return new subject.Engine({ options: { ...options, quorum }, random: () => prng.next(), now, Log })
+    return new subject.Engine({
+      options: { ...options, quorum: computeMajority(hostNames.length) },
+      random: () => prng.next(),
+      now,
+      Log,
+    })
   }
 
   start(): void {
@@ -207,7 +213,6 @@ export class Cluster {
     readonly subject: Subject,
     readonly clock: Clock,
     readonly prng: Prng,
-    readonly quorum: number,
     readonly maxLifetimeSeconds: number,
     readonly slowMs: number,
   ) {}

@@ -79,7 +79,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     edits: [['return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))', 'return 0']],
     seed: 2,
   },
-  /** Without a quorum, a member that has not confirmed stays missing. */
+  /** A process that has not confirmed stays missing, unless a member has excluded it. */
   missingWithoutQuorum: {
     file: 'core/coverage.ts',
     edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],

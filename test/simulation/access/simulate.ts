@@ -71,14 +71,7 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
     trace(text)
   }
 
-  const cluster = new Cluster(
-    subject,
-    clock,
-    prng,
-    prng.pick([1, 2, 2, 2]),
-    prng.pick([6, 10, 600]),
-    prng.pick([0, 0, 300]),
-  )
+  const cluster = new Cluster(subject, clock, prng, prng.pick([6, 10, 600]), prng.pick([0, 0, 300]))
   for (const [i, name] of hostNames.entries()) cluster.start(name, i === 0)
   await clock.pass(1000)
   for (let i = 0; i < 100 && !cluster.isReady; i++) await clock.pass(200)
@@ -89,7 +82,7 @@ const play = async (subject: Subject, clock: Clock, prng: Prng): Promise<Verdict
   const tabs = [...users, users[0]].map((user) => new Tab(site, user))
   const intruder = new Intruder(site)
   const endMs = clock.ms + activeMs
-  trace(`quorum ${cluster.quorum}, tokens of ${cluster.maxLifetimeSeconds} s`)
+  trace(`tokens of ${cluster.maxLifetimeSeconds} s`)
 
   const often = (process: Process, meanMs: number, act: () => unknown): void => {
     clock.after(prng.integer(1, 2 * meanMs), process, () => {

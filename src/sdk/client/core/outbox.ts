@@ -127,7 +127,7 @@ class QueuedMessage {
      */
     readonly text: string,
     /**
-     * The serialized options that apply to a whole request, such as `ack`. Only messages with identical options can
+     * The serialized options that apply to a whole request, such as `minReplicas`. Only messages with identical options can
      * share a request.
      */
     readonly requestOptions: string,
@@ -294,7 +294,7 @@ export class Outbox {
    */
   add(publish: PublishCall): void {
     const { network } = this
-    const { ack, minReplicas, ephemeral, timeoutMs = network.options.publishTimeoutMs } = publish.options
+    const { minReplicas, ephemeral, timeoutMs = network.options.publishTimeoutMs } = publish.options
     const isQueueFull = this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize
     if (isQueueFull) {
       network.notify(() =>
@@ -320,8 +320,8 @@ export class Outbox {
     this.#addedWallMs = network.now.wall
 
     const text = encodeProperties(publish)
-    const hasRequestOptions = (ack ?? minReplicas ?? ephemeral) !== undefined
-    const terms = hasRequestOptions ? encodeFields({ ack, min_replicas: minReplicas, ephemeral }) : ''
+    const hasRequestOptions = (minReplicas ?? ephemeral) !== undefined
+    const terms = hasRequestOptions ? encodeFields({ min_replicas: minReplicas, ephemeral }) : ''
     const endMs = network.now.ms + timeoutMs
     const item = new QueuedMessage(publish, text, terms, endMs)
     const { canRenew, tokenCall, grants } = this.tokens

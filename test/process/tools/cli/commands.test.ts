@@ -207,7 +207,6 @@ test('publish sends the message as it was written, and prints its id', async (t)
     messages: [{ channel: 'a:b,c' }],
     producer: String,
     sequence: 0,
-    ack: 'local',
     min_replicas: 2,
   })
 })

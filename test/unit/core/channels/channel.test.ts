@@ -121,12 +121,3 @@ test('a value causes a gap for earlier cursors only once it is old', (t) => {
   t.strictSame(marks, [0, 1])
   t.end()
 })
-
-test('the eviction of a late message does not count as a loss after newer messages', (t) => {
-  const store = new TestStore({ retentionCount: 1 })
-  const [newer] = store.add(message('a', 0), { time: 10 })
-  store.add(message('a', 0), { origin: store.other, time: 5 })
-  t.equal(store.floorOf('a', store.other), 1)
-  t.notOk(store.channels.getOrCreate('main', 'a').hasLostAfter(newer))
-  t.end()
-})

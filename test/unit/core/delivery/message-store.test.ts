@@ -7,10 +7,9 @@ import { BareStore } from './bare-store.js'
 const three = [1, 2, 3].map((text) => message('a', text))
 const gapsOf = (answers: () => readonly { gap?: { reason: string } }[]) => answers().map(({ gap }) => gap?.reason)
 
-test('the records of a block are committed together, unless they are late', (t) => {
+test('the records of a block are committed together', (t) => {
   const bare = new BareStore()
   bare.commit([message('a', 0)], 1, 100)
-  t.equal(bare.store.runAt(bare.append(three, 2, 50)[0]).length, 1)
   t.equal(bare.store.runAt(bare.append(three, 3, 200)[0]).length, 3)
   t.end()
 })

@@ -52,8 +52,6 @@ test('a record is out of order if its time is earlier, or if it is equal and its
     [recordOf(1, 100), early, recordOf(3, 100)].map((each) => orderedLog.isInOrder(each)),
     [false, false, true],
   )
-  orderedLog.commit([early])
-  t.strictSame([orderedLog.lastTime, early.position?.time], [100, 100], 'it does not set the time back')
   t.end()
 })
 

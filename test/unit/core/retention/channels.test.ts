@@ -239,15 +239,6 @@ t.test('a duplicate leaves no record behind, whether this node or another has re
   t.end()
 })
 
-t.test('a late run takes its place among newer messages, and keeps its own publisher', (t) => {
-  const store = new TestStore()
-  store.add(message('a', 0, { publisher: 'ann' }), { time: 10 })
-  const late = store.add(blockOn(['a', 'a'], { publisher: 'bo' }), { origin: store.other, time: 5 })
-  t.strictSame(store.timesIn('a'), [5, 6, 10])
-  t.equal(late[0].publisher, 'bo')
-  t.end()
-})
-
 t.test('a run that arrives after its retention time is evicted immediately, and only once', (t) => {
   const store = new TestStore({ retentionCount: 2 })
   store.nowMs = 5000

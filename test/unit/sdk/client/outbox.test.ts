@@ -39,7 +39,6 @@ test('the options of a publish reach the node, and messages with other terms get
   })
   t.strictSame(script.last.confirm().body, {
     messages: [{ key: 'k', channel: 'a', ttl: 1.5, message: {} }],
-    ack: 'local',
     min_replicas: 2,
   })
   t.strictSame(script.last.body, { messages: [{ key: 'l', channel: 'b', traceparent: '00-1', message: {} }] })
@@ -361,7 +360,7 @@ test('messages that need several requests linger only once', (t) => {
   const script = new Script({ lingerMs: 20 })
   script.publish('a')
   script.last.confirm()
-  for (const name of 'bcde') script.publish(name, 'bd'.includes(name) ? { ack: 'local' } : {})
+  for (const name of 'bcde') script.publish(name, 'bd'.includes(name) ? { minReplicas: 1 } : {})
   t.equal(script.awaitRetry(), 20)
   while (script.openCalls.length > 0) oldest(script).confirm()
   t.equal(script.calls.flatMap(({ channels }) => channels).join(''), 'abcde')

@@ -10,7 +10,7 @@ const numbers = (count: number): number[] => Array.from({ length: count }, (_, n
 test('publishes of one moment share a request, within its limits and terms', (t) => {
   const world = new World()
   for (const n of numbers(outboxLimits.batchCount + 2)) world.publish('a', n)
-  world.publish('a', -1, { ack: 'local' })
+  world.publish('a', -1, { minReplicas: 1 })
   world.run(1000)
   t.strictSame(sizes(world), [582, 420, 1], 'the first request holds what a slow link carries in a second')
   t.strictSame(
