@@ -1,5 +1,6 @@
 // Scenarios of observers, and of the members that they follow.
 
+import { describeCluster, findServingMs } from '../../src/core/coverage.js'
 import { maxRememberedObservers } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
@@ -357,6 +358,15 @@ export const observerOfMissingMember = scenario(
     net.link(a, net.add('b', { founder: false }))
     net.pass(6000)
     return expectAll([during, 'o'], [absentAt(a), ''])
+  },
+)
+
+export const lostObserverMayServe = scenario(
+  'no time limit is assumed for a process that no member has excluded',
+  () => {
+    const { a, b } = observeSecond(10)
+    const reports = [a, b].map((node) => describeCluster(node, node.status))
+    return expectAll([findServingMs(reports, reports).get('o'), Number.POSITIVE_INFINITY])
   },
 )
 

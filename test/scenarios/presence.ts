@@ -1,6 +1,7 @@
 // Scenarios of presence rooms: who stays, who leaves, and which state a member has.
 
 import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
+import { toMessage } from '../../src/core/channels/revocations.js'
 import type { Owned } from '../../src/core/log/record.js'
 import type { Membership, Subscriber } from '../../src/core/step.js'
 import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
@@ -291,7 +292,28 @@ export const reloadDuringFailure = scenario('a member stays in the room if it re
   return watch(20_000)
 })
 
-/** The list is published again, because subscribers may have had another one, from the other side of a partition. */
+/** Ann is moving from c to b. The presence leader fails just after her removal is committed. */
+export const removalWithoutLeader = scenario('a removed member leaves although there is no presence leader', () => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start(['a', 'b', 'c']).sort((x, y) => (x.id < y.id ? -1 : 1))
+  const [a, b, c] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
+  const isListed = () => b.deliveries.get(b.poll({ last: 1 }, [room]))?.messages[0]?.tail.includes('"count":1')
+  const memberships = [membership('ann')]
+  c.poll('now', [room], { memberships })
+  net.until(() => isListed() === true)
+  net.pass(1000)
+  net.step(b, { type: 'cancel', subscriber: b.poll('now', [room], { isPush: true, memberships }) })
+  net.pass(1000)
+  const limits = { lifetimeMs: 600_000, leewayMs: 10_000 }
+  const removal = b.engine.revocations.create({ tenant: 'main', user: 'ann', target: room }, b.now.wall, limits)
+  const publisher = b.publish(toMessage(removal))
+  net.until(() => b.outcomes.has(publisher))
+  net.suspend(a)
+  net.pass(6000)
+  return isListed() ? 'Ann is still listed' : undefined
+})
+
+/** The list is published again, because the view change may have dropped the latest one. */
 export const viewChanges = scenario('the member list is published again after a view change', () => {
   const { net, a, b } = clusterWithAnn()
   const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail

@@ -1,6 +1,5 @@
 // The nodes of the simulation of access: three members and an observer. They are whole nodes, with their HTTP server and
 // their access control. Only the links between them are simulated.
-import { computeMajority } from '../../../src/core/cluster/quorum.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { PeerMessage, Survey } from '../../../src/core/peer-messages.js'
 import type { Effect, Input } from '../../../src/core/step.js'
@@ -87,7 +86,7 @@ export class SimulatedNode implements ClusterTransport {
     const Log = this.name === observerName ? subject.ObserverLog : subject.MeshLog
     const now = { ms: performance.now(), wall: Date.now() }
     return new subject.Engine({
-      options: { ...options, quorum: computeMajority(hostNames.length) },
+      options: { ...options, quorum: 2 },
       random: () => prng.next(),
       now,
       Log,

@@ -23,13 +23,13 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   subchannels: {
     file: 'core/channels/revocations.ts',
     edits: [['found.push(...this.get(channel.slice(0, end)))', '{}']],
-    seed: 1,
+    seed: 2,
   },
   /** One name removes its room. */
   rooms: {
     file: 'core/channels/revocations.ts',
     edits: [['if (isPresenceName(channel)) candidates.push', 'if (false) candidates.push']],
-    seed: 1,
+    seed: 2,
   },
   /** A pattern removes the channels that it matches. */
   patterns: {
@@ -41,7 +41,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   allChannels: {
     file: 'core/channels/revocations.ts',
     edits: [['if (ofUser.length === 0) return undefined', 'return undefined']],
-    seed: 3,
+    seed: 1,
   },
   /** A record lasts until the tokens that it covers have expired. */
   duration: {
@@ -53,43 +53,37 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   openSubscriptions: {
     file: 'server/http/push/subscription.ts',
     edits: [['if (version === this.#checkedVersion || this.isClosed) return', 'return']],
-    seed: 1,
+    seed: 2,
   },
   /** A removal ends the subscriptions of waiting polls. */
   waitingPolls: {
     file: 'server/http/long-poll.ts',
     edits: [['return authorized && this.request.findRevoked', 'return undefined && this.request.findRevoked']],
-    seed: 4,
+    seed: 3,
   },
   /** A node confirms only a removal that it has. */
   confirmation: {
     file: 'server/admin/revoke.ts',
     edits: [['const hasArrived = await', 'const hasArrived = true || await']],
-    seed: 2,
+    seed: 56,
   },
   /** An excluded member stops serving when its lease ends. */
   lease: {
     file: 'core/cluster/cluster-log.ts',
     edits: [['return this.needsLease && this.behindMs >', 'return false && this.behindMs >']],
-    seed: 14,
+    seed: 27,
   },
   /** A member that has not confirmed is missing until its lease has ended. */
   waitForLease: {
     file: 'core/mesh/quorum-lease.ts',
     edits: [['return Math.max(0, Math.ceil(this.#installedMs + leaseMs - now.ms))', 'return 0']],
-    seed: 2,
-  },
-  /** A process that has not confirmed stays missing, unless a member has excluded it. */
-  missingWithoutQuorum: {
-    file: 'core/coverage.ts',
-    edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],
-    seed: 12,
+    seed: 5,
   },
   /** No token lasts longer than a record. */
   lifetime: {
     file: 'server/auth/token-authenticator.ts',
     edits: [['return expires - start > maxTokenLifetime', 'return false']],
-    seed: 8,
+    seed: 12,
   },
   /** A removed user leaves the room without a grace period. */
   leave: {
@@ -97,7 +91,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     edits: [
       ['checkedVersion: number): Revocation | undefined {', 'checkedVersion: number): undefined {\nreturn undefined'],
     ],
-    seed: 18,
+    seed: 9,
   },
   /** A refusal says that a newer token can help. */
   retryAfter: {
@@ -112,13 +106,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   dateFirst: {
     file: 'sdk/token/route.ts',
     edits: [['{ ...each, ...times }', '{ ...each, ...times, iat: Date.now() / 1000 }']],
-    seed: 1,
-  },
-  /** A node ends the presence of its own removed members, also while there is no presence leader. */
-  ownSessions: {
-    file: 'core/engine.ts',
-    edits: [['for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)', '']],
-    seed: 60_636,
+    seed: 4,
   },
 
   // The client
@@ -136,7 +124,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
       ['if (entry.awaitedCall > tokens.tokenCall) return', 'if (entry.awaitedCall > tokens.settledCall) return'],
       ['if (tokens.tokenCall <= entry.callsBefore)', 'if (tokens.settledCall <= entry.callsBefore)'],
     ],
-    seed: 1,
+    seed: 2,
   },
   /** A subscription with revoked or expired tokens waits for new ones. */
   staleSubscription: {
@@ -145,12 +133,12 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
     seed: 1,
   },
   /** A publish with revoked tokens waits for new ones. */
-  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 2 },
+  stalePublish: { file: 'sdk/client/core/outbox.ts', edits: [['if (retryAfterMs > 0) {', 'if (false) {']], seed: 11 },
   /** A new token that a revocation still covers is no error. */
   staleConnection: {
     file: 'sdk/client/core/failover.ts',
     edits: [['(isTooEarly || !wasReplacementRefused)', '!wasReplacementRefused']],
-    seed: 1,
+    seed: 2,
   },
   /** A subscription loses only the removed channels. */
   otherChannels: {

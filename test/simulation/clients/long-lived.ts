@@ -70,6 +70,11 @@ export class LongLived {
     if (message.type !== 'page') return
     // While a node is joining, a later transfer from the same sender must complete a broken one.
     const copy = `${id} ${engine.ready ? message.transfer : from}`
+    // A sender forgets what it owes a receiver that has been silent for three suspect timeouts.
+    const { nowMs, settings } = this.run.world
+    const brokenMs = this.#unfinished.get(copy) ?? nowMs
+    const isForgotten = nowMs - brokenMs > 3 * (settings.core.suspectTimeoutMs ?? 0)
+    if (isForgotten) this.#unfinished.set(`${copy} ${brokenMs}`, brokenMs)
     if (message.isComplete) this.#unfinished.delete(copy)
     else if (message.parts.some(({ lost, since }) => lost > since)) this.#unfinished.set(copy, this.run.world.nowMs)
   }

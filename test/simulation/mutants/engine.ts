@@ -38,6 +38,12 @@ export const engineMutants: Mutants = {
     ],
     caughtBy: 'markersHaveQuota',
   },
+  /** A process that has not confirmed a revocation stays missing, unless a member has excluded it. */
+  missingMayServe: {
+    file: 'core/coverage.ts',
+    edits: [['Math.max(...estimates) : Number.POSITIVE_INFINITY', 'Math.max(...estimates) : 0']],
+    caughtBy: 'lostObserverMayServe',
+  },
 
   /** A node that lacks presence records refuses subscriptions to rooms. */
   refusesLackingRooms: {
@@ -71,6 +77,12 @@ export const engineMutants: Mutants = {
       },
     ],
     caughtBy: 'nodeStops',
+  },
+  /** A node ends the presence of its own removed members, also while there is no presence leader. */
+  ownSessions: {
+    file: 'core/engine.ts',
+    edits: [['for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)', '']],
+    caughtBy: 'removalWithoutLeader',
   },
 
   /** A write that was queued before a pause has waited during it, however late the queue is released. */
