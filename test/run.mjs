@@ -48,9 +48,11 @@ const slowInterop = [
   ...findTests('test/interop/docs', ['outage', 'outbox', 'snippets', 'tanstack-query', 'testing', 'types', 'webhooks']),
   ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership']),
   ...findTests('test/interop/kubernetes', ['one-address', 'rollout']),
-  ...findTests('test/interop/python', ['document', 'streams']),
+  ...findTests('test/interop/packaging', ['package']),
+  ...findTests('test/interop/python', ['document', 'streams', 'web-servers']),
   ...findTests('test/interop/react', ['hooks', 'random']),
-  ...findTests('test/interop/tryton', ['comparison', 'document']),
+  ...findTests('test/interop/streams', ['sdks']),
+  ...findTests('test/interop/tryton', ['comparison', 'document', 'site']),
 ]
 const slowProcess = [
   ...findTests('test/process', ['connection-costs', 'container']),
