@@ -53,7 +53,7 @@ export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 export interface RosterNode extends NamedNode {
   /** True if the node's name is new in the cluster, and no view with it is known to be installed yet. */
   readonly isNew: boolean
-  /** True if the node has left or was removed, and no view without it is known to be installed yet. */
+  /** True if the node was removed, and no view without it is known to be installed yet. */
   readonly isGone: boolean
 }
 

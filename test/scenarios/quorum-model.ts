@@ -77,7 +77,7 @@ class Model {
         ? sameView(node.promised, proposer.view)
         : members.includes(node) && sameView(node.roster.view, proposer.view)
     const isHandedOver = proposer.view.ballot > 0 && proposer.members.every(staysInView)
-    const quorum = assessQuorum([proposer, ...others], { isHandedOver, hasDeparted })
+    const quorum = assessQuorum([proposer, ...others], { isHandedOver, hasDeparted, hasLeft: hasDeparted })
     if (quorum.awaited.length > 0) return
     this.#isFounded = true
 

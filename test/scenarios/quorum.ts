@@ -298,6 +298,35 @@ export const newNodeOutlivesCluster = scenario(
   },
 )
 
+/** A node is restarted. A second one stops in the view change that drops the first, or in the one that adds it again. */
+export const stopDuringViewChange = scenario('a planned stop during a view change causes no gap', () => {
+  for (const isAdding of [false, true]) {
+    const net = new ScriptedNetwork()
+    const [proposer, survivor, first] = net.start(['a', 'b', 'c']).sort((x, y) => (x.id < y.id ? -1 : 1)) as Three
+    const cursor = tipOf(survivor)
+    const awaitSynced = (): void => {
+      let hasSynced = false
+      net.lose = (from, _to, { type }) => {
+        hasSynced ||= from === survivor && type === 'synced'
+        return type === 'synced'
+      }
+      net.until(() => hasSynced)
+    }
+    for (const type of ['drain', 'leave'] as const) net.step(first, { type })
+    if (isAdding) net.pass(1000)
+    else awaitSynced()
+    net.kill(first)
+    restart(first)
+    if (isAdding) awaitSynced()
+    stopCleanly(proposer)
+    net.lose = () => false
+    net.pass(10_000)
+    if (!survivor.engine.ready) return `the survivor does not serve: ${survivor.status.unready}`
+    if (read(survivor, cursor).gap) return 'subscribers get a gap'
+  }
+  return undefined
+})
+
 export const fifthNodeWaits = scenario('a fifth node waits until all members have raised their minimum', () => {
   const net = new ScriptedNetwork()
   const members = net.start([...'abcd'], majority)

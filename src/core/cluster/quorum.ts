@@ -36,6 +36,8 @@ export interface QuorumRules {
    */
   readonly isHandedOver: boolean
   readonly hasDeparted: HasDeparted
+  /** Returns true if the node has announced that it stops. Unlike a removed node, it is sure to enter no further view. */
+  readonly hasLeft: HasDeparted
 }
 
 export interface Quorum {
@@ -50,7 +52,7 @@ export interface Quorum {
 }
 
 /** Decides whether these nodes are a majority of the previous members, and returns the roster of their view. */
-export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: QuorumRules): Quorum => {
+export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted, hasLeft }: QuorumRules): Quorum => {
   const previous = listPreviousMembers(voters)
   const isPresent = (node: NamedNode): boolean => hasName(voters, node)
   const isAbsent = (node: RosterNode): boolean => !isPresent(node) && !node.isGone && !hasDeparted(node.id)
@@ -60,11 +62,12 @@ export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: Quor
   const withAndWithoutNew = [previous, previous.filter(({ isNew }) => !isNew)]
   const electorates = withAndWithoutNew.flatMap((nodes) => [nodes, nodes.filter(({ isGone }) => !isGone)])
   const isMajority = electorates.every((nodes) => nodes.filter(isPresent).length > nodes.filter(isAbsent).length)
-  const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes))
+  const hasLatestMessages = isHandedOver || electorates.every((nodes) => overlapsEveryView(voters, nodes, hasLeft))
 
   const isNew = ({ name }: NamedNode): boolean =>
     previous.length > 0 && !previous.some((node) => node.name === name && !node.isNew && !node.isGone)
-  const others = previous.filter((node) => !isPresent(node)).map((node) => ({ ...node, isGone: !isAbsent(node) }))
+  const unaccounted = previous.filter((node) => !isPresent(node) && !hasLeft(node.id))
+  const others = unaccounted.map((node) => ({ ...node, isGone: !isAbsent(node) }))
   const nodes = [
     ...others,
     ...voters.map((node) => ({ id: node.id, name: node.name, isNew: isNew(node), isGone: false })),
@@ -80,13 +83,14 @@ export const assessQuorum = (voters: Voters, { isHandedOver, hasDeparted }: Quor
 const hasName = (voters: Voters, { name }: NamedNode): boolean => voters.some((voter) => voter.name === name)
 
 /** True if no view can have been formed without one of the voters, and these nodes are the previous members. */
-const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[]): boolean => {
+const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[], hasLeft: HasDeparted): boolean => {
   const votes = countVotes(voters, nodes)
   const others = nodes.length - votes
-  // Half of the votes suffice, as with one of two, if a node of the other half has restarted. Otherwise that half may
-  // only be out of reach, and have removed this one. It must also be too small to found a cluster.
+  // Half of the votes suffice, as with one of two, if a node of the other half has restarted or left. Otherwise that
+  // half may only be out of reach, and have removed this one. It must also be too small to found a cluster.
   const hasRestarted = nodes.filter((node) => hasName(voters, node)).length > votes
-  const isHalfEnough = others === 0 || (hasRestarted && others < findLowestMinimum(voters))
+  const hasStopped = hasRestarted || nodes.some(({ id }) => hasLeft(id))
+  const isHalfEnough = others === 0 || (hasStopped && others < findLowestMinimum(voters))
   return votes > others || (votes === others && isHalfEnough)
 }
 

@@ -121,6 +121,7 @@ export class History {
     return assessQuorum(this.#listVoters(ids, states), {
       isHandedOver: view.id.ballot > 0 && view.members.every(staysInView),
       hasDeparted: (id) => detector.hasDeparted(id),
+      hasLeft: (id) => detector.get(id)?.state.leaving === true,
     })
   }
 

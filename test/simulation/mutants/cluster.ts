@@ -78,8 +78,20 @@ export const clusterMutants: Mutants = {
   /** R11: half of the votes suffice only if a node of the other half has restarted. */
   halfNeedsRestart: {
     file: 'core/cluster/quorum.ts',
-    edits: [['hasRestarted && others <', 'others <']],
+    edits: [['hasStopped && others <', 'others <']],
     caughtBy: 'halfIsRemoved',
+  },
+  /** R11: half of the votes also suffice if a node of the other half has left. */
+  halfHasLeft: {
+    file: 'core/cluster/quorum.ts',
+    edits: [[' || nodes.some(({ id }) => hasLeft(id))', '']],
+    caughtBy: 'stopDuringViewChange',
+  },
+  /** R10: a node that has left needs no place in the next roster. */
+  leftIsNotGone: {
+    file: 'core/cluster/quorum.ts',
+    edits: [[' && !hasLeft(node.id)', '']],
+    caughtBy: 'stopDuringViewChange',
   },
   /** R10: a view needs a majority of the previous members. */
   majorityOfRoster: {

@@ -29,7 +29,11 @@ const needing = (minimum: number, voters: Voters): Voters => [
 const among = (letters: string) => (id: NodeId) => [...letters].some((letter) => nodeOf(letter).id === id)
 
 const assess = (voters: Voters, departed = '', isHandedOver = false): string => {
-  const { awaited, hasLoss } = assessQuorum(voters, { isHandedOver, hasDeparted: among(departed) })
+  const { awaited, hasLoss } = assessQuorum(voters, {
+    isHandedOver,
+    hasDeparted: among(departed),
+    hasLeft: () => false,
+  })
   if (awaited.length > 0) return `waits for ${awaited.map(({ name }) => name)}`
   return hasLoss ? 'gap' : 'safe'
 }
@@ -81,6 +85,7 @@ test('the roster of a node that has missed a view brings no former member back',
   const { nodes } = assessQuorum([voter('c', 'abcx'), voter('a', 'abc', 2)], {
     isHandedOver: false,
     hasDeparted: () => false,
+    hasLeft: () => false,
   })
   t.strictSame(nodes.map(({ name }) => name).sort(), ['a', 'b', 'c'])
   t.end()
@@ -102,7 +107,7 @@ test('a member that has discarded its records has no vote', (t) => {
 
 test('a view begins a new history only if it may lack acknowledged messages', (t) => {
   const isFork = (voters: Voters): boolean =>
-    assessQuorum(voters, { isHandedOver: false, hasDeparted: () => false }).isFork
+    assessQuorum(voters, { isHandedOver: false, hasDeparted: () => false, hasLeft: () => false }).isFork
   t.equal(isFork([voter('a', 'abc'), voter('B'), voter('C')]), true)
   t.equal(isFork([voter('a', 'abc'), voter('b', 'abc'), voter('C', '', 0, { hasLoss: true })]), false)
   t.end()
