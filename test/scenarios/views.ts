@@ -489,7 +489,7 @@ export const memberDiesAtInstall = scenario('a new node keeps the messages that 
 export const outageMeetsViewChange = scenario('a brief outage during a view change excludes no member', () => {
   for (const name of ['a', 'b', 'c']) {
     const net = new ScriptedNetwork()
-    const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [ScriptedNode, ...ScriptedNode[]]
+    const [dying, ...members] = net.start([...'abcde']).toReversed() as [ScriptedNode, ...ScriptedNode[]]
     let hasBegun = false
     net.lose = (from, to, { type }) => {
       hasBegun ||= type === 'propose'
@@ -500,7 +500,7 @@ export const outageMeetsViewChange = scenario('a brief outage during a view chan
     for (let ms = 0; ms < 5000; ms += 10) {
       if (ms === 1600) net.lose = () => false
       net.pass(10)
-      const apart = members.find(({ view }) => !view.startsWith('abc'))
+      const apart = members.find(({ view }) => !view.startsWith('abcd'))
       if (apart) return `the outage of ${name} leaves ${apart.name} in the view ${apart.view}`
     }
   }

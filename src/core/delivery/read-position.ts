@@ -162,9 +162,10 @@ export class ReadPosition {
    */
   #checkHistory(): void {
     const { lastTime, committed } = this.orderedLog
-    if (this.time < lastTime && this.#coversUnknownRecords) this.#leaveHistory('data_lost')
-    if (this.time > lastTime)
-      this.mayBeOfLaterHistory = this.seqs.some((seq, slot) => seq < (committed[slot] ?? missing()))
+    const lacksRecords = (): boolean => this.seqs.some((seq, slot) => seq < (committed[slot] ?? missing()))
+    if (this.time > lastTime) this.mayBeOfLaterHistory = lacksRecords()
+    const isBehind = this.time < lastTime || (this.time > lastTime && this.mayBeOfLaterHistory)
+    if (isBehind && this.#coversUnknownRecords) this.#leaveHistory('data_lost')
   }
 
   /** Drops what the cursor has read in another history, so that later messages have their usual ids. */

@@ -7,7 +7,7 @@
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
 import type { NodeId } from '../log/node-id.js'
-import { compareViews, type Page } from '../peer-messages.js'
+import type { Page } from '../peer-messages.js'
 import { belongsTo, type History, hasMembers, outranks, type Standing, shareHistory } from './history.js'
 import type { ViewChange } from './view-change.js'
 
@@ -67,11 +67,8 @@ export class CatchUp {
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
   #chooseSource(): PeerState | undefined {
     const { detector, viewChange, isCaughtUp, standing, now } = this.mesh
-    const { source, view } = viewChange
-    // A member's heartbeat from before this view may still name the history that the view has ended.
-    const isOutdated = ({ id, state }: PeerState): boolean =>
-      view.members.includes(id) && compareViews(state.view, view.id) < 0
-    const ready = detector.reachable(now.ms).filter((peer) => peer.state.ready && !isOutdated(peer))
+    const { source } = viewChange
+    const ready = detector.reachable(now.ms).filter(({ state }) => state.ready)
     if (ready.length === 0) return source && this.#awaits(source) ? source : undefined
 
     const best = ready.reduce((a, b) => (outranks(b.state, a.state) ? b : a))

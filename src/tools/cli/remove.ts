@@ -29,7 +29,7 @@ const remove = async (names: readonly string[], { server, timeout }: ServerFlags
     await awaitOutcome(requestAnyNode(server, question))
     await print(`${name} was removed. It will rejoin the cluster if it is started again.`)
   }
-  if (members.every(({ name, self }) => self || names.includes(name)))
+  if (members.every(({ name, self, state }) => self || state === 'left' || names.includes(name)))
     await print('The remaining node serves again once a second node has joined it.')
 }
 

@@ -63,6 +63,7 @@ export class Views {
   onStart(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
     this.#views.set(incarnation, { text: incarnation.id, members: [incarnation.id] })
+    this.#checkMajority(incarnation, incarnation.host.minimum)
     // A founder is ready before its first step.
     this.onStep(incarnation, [])
   }
@@ -77,15 +78,15 @@ export class Views {
     this.#checkMajority(incarnation)
   }
 
-  /** Called when a node has crashed or has announced that it is leaving. Begins a recovery if too many have. */
-  #checkMajority({ host }: Incarnation): void {
+  /** Called when a node starts, crashes or leaves. Begins a recovery if too many hosts have no memory of the cluster. */
+  #checkMajority({ host }: Incarnation, ownMinimum?: number): void {
     const hasMemory = ({ incarnation }: Host): boolean =>
       incarnation !== undefined && this.#holders.has(incarnation) && !incarnation.leaving
     const hosts = this.#world.hosts.filter(
       (each) => this.#memberHosts.has(each) || (!each.isObserver && !each.abandoned),
     )
     const empty = hosts.filter((each) => !hasMemory(each))
-    const minimum = Math.min(...hosts.map((each) => each.minimum))
+    const minimum = ownMinimum ?? Math.min(...hosts.map((each) => each.minimum))
     // A replaced machine proves nothing about its old state, so half of the members suffice for a loss.
     const replaced = this.#roster.filter((name) => !this.#world.hosts.some((each) => each.name === name))
     const remembering = hosts.length - empty.length

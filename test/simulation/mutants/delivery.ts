@@ -150,6 +150,12 @@ export const deliveryMutants: Mutants = {
     edits: [['    this.unknownOrigins = []\n    this.reported', '    this.reported']],
     caughtBy: 'oneIdAfterRestart',
   },
+  /** R7: a cursor that is both ahead of a node and behind it has another history. */
+  incomparableCursor: {
+    file: 'core/delivery/read-position.ts',
+    edits: [[' || (this.time > lastTime && this.mayBeOfLaterHistory)', '']],
+    caughtBy: ['histories', 9021, 'out of order'],
+  },
   /** R7: a cursor from a discarded history changes no id. */
   ownId: {
     file: 'core/delivery/read-position.ts',

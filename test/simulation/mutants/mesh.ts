@@ -70,12 +70,6 @@ export const meshMutants: Mutants = {
     edits: [['!isForeign || !hasMembers(history.roster)', 'true']],
     caughtBy: 'deadSourceTakesNothing',
   },
-  /** R14: a member's heartbeat from before the view makes no node discard that view's history. */
-  outdatedHeartbeats: {
-    file: 'core/mesh/catch-up.ts',
-    edits: [[' && !isOutdated(peer)', '']],
-    caughtBy: ['centrifugosplits', 3, 'quorum'],
-  },
   /** A member that finds a node ahead of it stops serving, and copies. */
   copyWhenBehind: {
     file: 'core/mesh/catch-up.ts',
