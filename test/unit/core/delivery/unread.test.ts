@@ -30,7 +30,7 @@ test('a cursor with many unknown origins gets shorter pages, because each id rep
   const bare = new BareStore()
   bare.commit(batch('a', 100))
   const origins = range(201).map((n) => nodeId(1 + n))
-  const cursor = formatPosition({ time: bare.log.lastTime + 1, origins, seqs: origins.map(() => 1) })
+  const cursor = formatPosition({ time: bare.log.lastTime, origins, seqs: origins.map(() => 1) })
   t.equal(bare.read({ cursor }, ['a']).messages.length, 80)
   t.equal(bare.read({ cursor }, ['a'], { limit: 3 }).messages.length, 3)
   t.end()

@@ -1,6 +1,5 @@
 import { test } from 'tap'
 import { formatCursor } from '../../../../src/core/log/cursor.js'
-import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
 import { costs } from '../../../../src/core/memory/usage.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
@@ -33,8 +32,8 @@ test('a cursor with many unknown origins gets its messages in small pages', (t) 
   const all = Array.from({ length: 300 }, (_, i) => i)
   node.publish(all.map((i) => message('a', i)))
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(-1e9 + i))
-  // Only a cursor that is ahead in this node's history keeps its unknown origins.
-  const time = (node.now.wall + 1000) * ticksPerMs
+  // At any other time, such a cursor would get a gap, and lose its unknown origins.
+  const time = node.engine.channels[0]?.orderedLog.lastTime ?? 0
   let cursor = formatCursor({ time, origins: [...origins, node.engine.id], seqs: [...origins.map(() => 9), 0] })
   const pages = [1, 2, 3, 4].map(() => {
     const page = node.poll({ cursor }, ['a'], { limit: 1000, waitMs: 0 })
