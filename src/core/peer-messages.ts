@@ -128,7 +128,7 @@ export interface NodeInfo {
  */
 export interface MemberState extends KnownMember {
   readonly counter: number
-  /** True if other nodes may copy from this node: it has a complete history, and neither copies nor stops. */
+  /** True if joining nodes may copy from this node. False while it is catching up itself, or is shutting down. */
   readonly ready: boolean
   readonly leaving: boolean
   /** The history to which this node's committed records belong. */

@@ -96,7 +96,7 @@ const overlapsEveryView = (voters: Voters, nodes: readonly RosterNode[], hasLeft
 
 const findLowestMinimum = (voters: readonly Voter[]): number => Math.min(...voters.map(({ minimum }) => minimum))
 
-/** Counts the `voters` in this list of a cluster's members. A node that has discarded its records has no vote. */
+/** Counts the members in `nodes` that are among the `voters`, and have neither restarted nor discarded their records. */
 const countVotes = (voters: Voters, nodes: readonly RosterNode[]): number => {
   const hasVote = ({ id, roster }: Voter): boolean => {
     const hasDiscarded = roster.nodes.length === 0 && roster.hasLoss

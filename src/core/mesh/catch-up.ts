@@ -85,7 +85,10 @@ export class CatchUp {
     return mayReturn && source.state.ready && source.linked && !detector.isAlive(source, now.ms)
   }
 
-  /** Stages the records of a page. Outside a view change, they are committed immediately. */
+  /**
+   * Handles a page of records copied from another node. A node that is catching up commits them immediately. In a view
+   * change, they wait until all records of the view have arrived. A page of another history starts the switch to it.
+   */
   onPage(from: NodeId, page: Page): void {
     const { receiver, staging, viewChange, history, clock, orderedLog } = this.mesh
     const { role } = viewChange

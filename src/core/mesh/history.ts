@@ -43,18 +43,20 @@ export const hasMembers = ({ nodes }: Roster): boolean => nodes.length > 0
 export class History {
   /** The history of the committed records. Until the node has one, this is the node's own id. */
   id: HistoryId
-  /** The roster of the view `accepted`. */
+  /** The roster of the latest view whose records this node has held completely. */
   roster: Roster
-  /** The latest view for which this node has held all records, whether or not that view was then installed. */
-  accepted: ViewId
   /** The latest view whose commits this node has made or copied. */
   committedIn: ViewId
 
   constructor(private readonly mesh: MemberContext) {
     this.id = mesh.self
-    this.accepted = { ballot: 0, proposer: mesh.self }
-    this.committedIn = this.accepted
-    this.roster = { history: mesh.self, view: this.accepted, nodes: [], hasLoss: false }
+    this.committedIn = { ballot: 0, proposer: mesh.self }
+    this.roster = { history: mesh.self, view: this.committedIn, nodes: [], hasLoss: false }
+  }
+
+  /** The latest view for which this node has held all records, whether or not that view was then installed. */
+  get accepted(): ViewId {
+    return this.roster.view
   }
 
   /** True if this node has founded its history or has accepted one of its views, and so has more than a partial copy. */
@@ -78,16 +80,15 @@ export class History {
   /** Forgets the history. With `mayHaveMessages`, this node's next view owes all subscribers a gap. */
   discard(mayHaveMessages: boolean): void {
     const hasLoss = this.roster.hasLoss || mayHaveMessages
-    const { id, accepted, committedIn, roster } = new History(this.mesh)
-    Object.assign(this, { id, accepted, committedIn, roster: { ...roster, hasLoss } })
+    const { id, committedIn, roster } = new History(this.mesh)
+    Object.assign(this, { id, committedIn, roster: { ...roster, hasLoss } })
   }
 
   recordCommits(view: ViewId): void {
     if (compareViews(view, this.committedIn) > 0) this.committedIn = view
   }
 
-  accept({ id, roster }: Sync): void {
-    this.accepted = id
+  accept({ roster }: Sync): void {
     this.roster = roster
   }
 

@@ -1,6 +1,6 @@
 // The one state that a member is in, and the transitions between states. The README beside this file has a diagram.
 //
-// As in etcd's Raft and in TigerBeetle's replica, each transition is a function that asserts its precondition.
+// Each function `to…` returns the next state, and throws if the current state does not allow that change.
 // `ViewChange` holds the current role, and is the only caller of these functions.
 
 import type { PeerState } from '../cluster/failure-detector.js'

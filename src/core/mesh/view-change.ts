@@ -75,7 +75,10 @@ interface ViewChangeContext extends SyncContext {
   readonly own: { readonly highestSeq: number }
   /** Called when this node can no longer serve in its view. */
   onLeftView(): void
-  /** `promisedMs` is when this node agreed to the view, and `previous` is its view until now. */
+  /**
+   * Commits the records with which a new view begins, and resumes publishing. `promisedMs` is when this node agreed to
+   * join that view, and `previous` is the view that it replaces.
+   */
   install(sync: Sync, promisedMs: number, previous: View): void
 }
 
@@ -109,7 +112,7 @@ export class ViewChange {
     return { id: { ballot: 0, proposer: this.mesh.self }, members: [this.mesh.self] }
   }
 
-  /** True while this node appends, acknowledges and commits no records of its view (rule R4). */
+  /** True while replication is suspended, because this node is between two views or outside any (rule R4). */
   get frozen(): boolean {
     const { role } = this
     return role.name === 'leaving' ? !role.isReplicating : role.name !== 'normal'
@@ -160,7 +163,7 @@ export class ViewChange {
     if (this.role.name !== 'leaving') this.#leaveView(toLeaving(this.role))
   }
 
-  /** Forgets the view, together with the history that it belongs to. */
+  /** Returns to the view of a node that has just started. Called when this node discards its records. */
   forgetView(): void {
     this.view = this.#initialView
   }
