@@ -233,8 +233,7 @@ export interface State {
   readonly id: ViewId
   /** The id of the last view that has taken effect at the sender. */
   readonly view: ViewId
-  /** The last proposed view for which the sender has held all records. `roster` comes from that proposal. */
-  readonly accepted: ViewId
+  /** The roster of the last proposed view for which the sender has held all records. */
   readonly roster: Roster
   /** The latest view whose commits the sender has made or copied. */
   readonly committedIn: ViewId

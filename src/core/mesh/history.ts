@@ -116,7 +116,7 @@ export class History {
     // True if a member is in `ids` or is leaving, and has not moved on to a later view.
     const staysInView = (id: NodeId): boolean => {
       const gossiped = detector.get(id)?.state
-      const latest = id === self ? this.accepted : (states?.get(id)?.accepted ?? gossiped?.view)
+      const latest = id === self ? this.accepted : (states?.get(id)?.roster.view ?? gossiped?.view)
       return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     return assessQuorum(this.#listVoters(ids, states), {

@@ -155,7 +155,7 @@ export class Proposal {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
     const committedIn = states.map((state) => state.committedIn).reduce(laterView)
-    const logs = this.#collectLogs(self, states.map((state) => state.accepted).reduce(laterView, committedIn))
+    const logs = this.#collectLogs(self, states.map(({ roster }) => roster.view).reduce(laterView, committedIn))
     const forgotten = this.#collectForgotten()
 
     // Select the logs that all members must hold: each member's own log, and the log of each dead node. A dead node's
@@ -202,10 +202,10 @@ export class Proposal {
       if (committed > log.decided) log = { ...log, decided: committed, decider: by }
       logs.set(id, log)
     }
-    for (const [by, { have, committed, accepted, forgotten }] of this.states) {
+    for (const [by, { have, committed, roster, forgotten }] of this.states) {
       have.forEach(([id, held], i) => {
         const seq = committed[i] ?? missing()
-        add(by, id, sameView(accepted, latest) ? held : seq, seq)
+        add(by, id, sameView(roster.view, latest) ? held : seq, seq)
       })
       // The discarded log of a node that returns was committed, too.
       for (const [id, seq] of forgotten) {

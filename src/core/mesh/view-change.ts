@@ -557,7 +557,6 @@ export class ViewChange {
       type: 'state',
       id,
       view: this.view.id,
-      accepted: history.accepted,
       committedIn: history.committedIn,
       roster: history.roster,
       highestSeq: own.highestSeq,

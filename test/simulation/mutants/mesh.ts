@@ -244,7 +244,7 @@ export const meshMutants: Mutants = {
   /** R10: what a node has accepted while it was partitioned is never delivered. */
   dropClosed: {
     file: 'core/mesh/proposal.ts',
-    edits: [['sameView(accepted, latest) ? held : seq', 'held']],
+    edits: [['sameView(roster.view, latest) ? held : seq', 'held']],
     caughtBy: 'memberIsCutOff',
   },
   /** R10: a returning member does not use the numbers of its dropped records again. */

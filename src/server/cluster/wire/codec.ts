@@ -325,7 +325,6 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
       shape<'state'>({
         id: viewId,
         view: viewId,
-        accepted: viewId,
         roster,
         committedIn: viewId,
         highestSeq: count,

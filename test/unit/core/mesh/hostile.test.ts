@@ -171,7 +171,6 @@ test('frames of a view change that their sender may not make are ignored', (t) =
     horizon: 0,
     lossHorizon: 0,
     forgotten: [],
-    accepted: id,
     roster,
   })
   say({ type: 'nack', id, ballot: 1e9 })

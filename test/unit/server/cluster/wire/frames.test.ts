@@ -88,7 +88,6 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     horizon: 4,
     lossHorizon: 3,
     forgotten: [[b, 2]],
-    accepted: view,
     roster,
   },
   sync: {

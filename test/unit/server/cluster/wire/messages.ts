@@ -212,7 +212,6 @@ const direct: readonly Arbitrary<Direct>[] = [
       horizon: count,
       lossHorizon: count,
       forgotten: reaches,
-      accepted: viewId,
       roster,
     }),
   ),
