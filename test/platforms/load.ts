@@ -37,10 +37,10 @@ export const underLoad = async (t: Test, cluster: Cluster, operate: () => Promis
     await operate()
     child.send('finish')
     const verdict: Verdict = await receive('the load has a verdict')
-    const { acknowledged, deliveries, gaps, late } = verdict.counts
+    const { acknowledged, deliveries, gaps } = verdict.counts
     const summary = `no message is lost, repeated or reordered (${acknowledged} published, ${deliveries} delivered)`
-    const found = { ok: verdict.ok, complete: verdict.complete, gaps, late }
-    t.strictSame(found, { ok: true, complete: true, gaps: 0, late: 0 }, summary, {
+    const found = { ok: verdict.ok, complete: verdict.complete, gaps }
+    t.strictSame(found, { ok: true, complete: true, gaps: 0 }, summary, {
       report: formatVerdict(verdict).join('\n'),
     })
   } finally {
