@@ -4,11 +4,12 @@
 import { createRequire } from 'node:module'
 import { userInfo } from 'node:os'
 import { extname } from 'node:path'
+import { didYouMean } from '../../shared/did-you-mean.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { didYouMean, findBrokenRule, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
+import { findBrokenRule, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
 

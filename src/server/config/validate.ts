@@ -4,8 +4,8 @@
 
 import { parseRetentionRule } from '../../core/channels/retention-rules.js'
 import { computeMaxMembers } from '../../core/cluster/quorum.js'
+import { didYouMean } from '../../shared/did-you-mean.js'
 import { refuseOption } from '../../shared/errors.js'
-import { missing } from '../../shared/missing.js'
 import { isOrigin } from '../http/access/cors.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
 import {
@@ -184,34 +184,6 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
 export const parseOption = (name: OptionName, text: string): unknown => {
   const { parse } = kinds[specOf(name).kind]
   return parse ? parse(text) : text
-}
-
-/** Returns the edit distance: how many letters must be inserted, removed or replaced to turn `a` into `b`. */
-const distance = (a: string, b: string): number => {
-  let row = Array.from({ length: b.length + 1 }, (_, i) => i)
-  for (let i = 1; i <= a.length; i++) {
-    const next = [i]
-    for (let j = 1; j <= b.length; j++) {
-      const replacement = (row[j - 1] ?? missing()) + (a[i - 1] === b[j - 1] ? 0 : 1)
-      const removal = (row[j] ?? missing()) + 1
-      const insertion = (next[j - 1] ?? missing()) + 1
-      next.push(Math.min(replacement, removal, insertion))
-    }
-    row = next
-  }
-  return row[b.length] ?? missing()
-}
-
-/** Longer input gets no "did you mean" suggestion, because the edit distance takes quadratic time. */
-const maxCompared = 64
-
-/** Returns `; did you mean …?` with the closest name, or an empty string if none is similar. */
-export const didYouMean = (written: string, names: readonly string[]): string => {
-  if (written.length > maxCompared) return ''
-  const distances = names.map((name) => distance(written.toLowerCase(), name.toLowerCase()))
-  const least = Math.min(...distances)
-  const isSimilar = least <= Math.max(1, written.length / 3)
-  return isSimilar ? `; did you mean ${names[distances.indexOf(least)]}?` : ''
 }
 
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'

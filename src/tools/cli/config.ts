@@ -24,10 +24,11 @@ import {
   toKebabCase,
   toVariableName,
 } from '../../server/config/sources.js'
-import { didYouMean, resolveOptions } from '../../server/config/validate.js'
+import { resolveOptions } from '../../server/config/validate.js'
 import { isLoopback, parseAddress } from '../../server/runtime/address.js'
 import { readTextSync } from '../../server/runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../../server/runtime/tls.js'
+import { didYouMean } from '../../shared/did-you-mean.js'
 import { addNodeFlags, choosePlaceholder, configOption, createCommand, formatValue } from './flags.js'
 import { toCommandError } from './start.js'
 import { CommandError, print, printMessage } from './terminal.js'

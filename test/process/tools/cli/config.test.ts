@@ -5,7 +5,7 @@ import { parse } from 'smol-toml'
 import { type Test, test } from 'tap'
 import { defaults, type Options, optionNames, specOf } from '../../../../src/server/config/options.js'
 import { listSources, readConfig, readOptions } from '../../../../src/server/config/sources.js'
-import { didYouMean, resolveOptions } from '../../../../src/server/config/validate.js'
+import { resolveOptions } from '../../../../src/server/config/validate.js'
 import {
   formatDefaultConfig,
   formatEffectiveConfig,
@@ -126,16 +126,6 @@ test('the defaults as a file change nothing, and name every option', (t) => {
 test('the documents have the table of options', (t) => {
   const markers = { start: '<!-- carillon config default --markdown -->\n', end: '\n<!-- end -->' }
   expectGeneratedPart(t, 'docs/reference/configuration.md', markers, formatOptionReference().trim())
-  t.end()
-})
-
-test('suggests the name that was probably meant', (t) => {
-  const names = ['retention-count', 'retention-bytes', 'waiters', 'keys']
-  t.equal(didYouMean('retention-coutn', names), '; did you mean retention-count?')
-  t.equal(didYouMean('WAITERS', names), '; did you mean waiters?')
-  t.equal(didYouMean('kesy', names), '')
-  t.equal(didYouMean('key', names), '; did you mean keys?')
-  t.equal(didYouMean('x'.repeat(1000), names), '')
   t.end()
 })
 
