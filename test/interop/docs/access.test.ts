@@ -22,6 +22,14 @@ const run = (code: string, scope: object): Promise<void> =>
     ...Object.values(scope),
   )
 
+test('the commands that create the secrets keep existing ones', (t) => {
+  const existing = { 'jwt-secret': 'a secret', 'api-keys': 'a key' }
+  const cwd = t.testdir(existing)
+  execFileSync('bash', ['-ec', blockWith(guide, 'openssl')], { cwd })
+  for (const [name, text] of Object.entries(existing)) t.equal(readFileSync(join(cwd, name), 'utf8'), text)
+  t.end()
+})
+
 test('the printed node and API key serve the whole application', async (t) => {
   const cwd = t.testdir({})
   execFileSync('bash', ['-ec', blockWith(guide, 'openssl')], { cwd })
