@@ -31,7 +31,6 @@ x-node: &node
   environment:
     CARILLON_LISTEN: 0.0.0.0:7400
     CARILLON_JETSTREAM: nats://nats-1:4222,nats-2:4222,nats-3:4222
-    CARILLON_JETSTREAM_REPLICAS: '3'
     CARILLON_SECRET_FILE: /run/secrets/peer-secret
     CARILLON_AUTH: jwt
     CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret

@@ -62,10 +62,14 @@ export const reportLevels = {
   clock_skew: 'warn',
   /** The last cluster member stopped before a joining node had copied its messages. */
   handover_incomplete: 'warn',
+  /** The node has raised the maximum age of an existing JetStream stream to `seconds`, to match its options. */
+  jetstream_age_raised: 'info',
   /** The NATS user lacks the permission for a subject. */
   jetstream_denied: 'warn',
   /** NATS is unreachable, or has dropped the node. `reason` has the cause. */
   jetstream_disconnected: 'warn',
+  /** An existing JetStream stream has fewer replicas than a new one would get. `reason` has the command that adds them. */
+  jetstream_few_replicas: 'warn',
   /** NATS refuses a request, for example because of full storage or an outdated server version. */
   jetstream_refused: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */

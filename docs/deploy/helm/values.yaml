@@ -87,7 +87,7 @@ observers:
 
 jetstream:
   # servers makes the nodes store messages in NATS JetStream. Example: nats://nats:4222
-  # In production, also set the option jetstream-replicas to 3.
+  # On a NATS cluster, new JetStream streams get three replicas.
   servers: ""
 
 service:

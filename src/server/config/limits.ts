@@ -141,7 +141,10 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     corsOrigin: { http: { corsOrigins: access.corsOrigins } },
 
     retentionCount: { core: { retentionCount: options.retentionCount } },
-    channelRetention: { core: { channelRetention: options.channelRetention } },
+    channelRetention: {
+      core: { channelRetention: options.channelRetention },
+      http: { channelRetention: options.channelRetention },
+    },
     retentionSeconds: { core: { retentionMs: toMs(options.retentionSeconds) } },
     retentionBytes: { core: { retentionBytes: options.retentionBytes || coreDefaults.retentionBytes } },
     maxMemory: { core: { maxMemory: options.maxMemory } },
@@ -180,6 +183,7 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     },
     heartbeatInterval: { http: { heartbeatIntervalMs: toMs(options.heartbeatInterval) } },
     compression: { http: { compression: options.compression === 'on' } },
+    deltaChannels: { http: { deltaChannels: options.deltaChannels } },
 
     maxConnections: {
       core: { maxSubscribers: Math.max(coreDefaults.maxSubscribers, options.maxConnections) },

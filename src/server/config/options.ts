@@ -92,8 +92,8 @@ const jetstream = {
     help: 'Store messages in NATS JetStream on these servers (nats://host:4222,…). The nodes then need no peer connections.' },
   jetstreamPrefix: { kind: 'word', default: 'carillon', min: 1, max: 32,
     advanced: true, help: 'Prefix for the names of JetStream streams and subjects. Nodes with the same prefix form one cluster.' },
-  jetstreamReplicas: { kind: 'count', default: 1, min: 1, max: 5,
-    advanced: true, help: 'Number of replicas for new JetStream streams.' },
+  jetstreamReplicas: { kind: 'count', default: 0, min: 0, max: 5,
+    advanced: true, help: 'Number of replicas for new JetStream streams. 0 means three on a NATS cluster, and one on a single server.' },
   jetstreamStorage: { kind: 'choice', default: 'file', choices: ['file', 'memory'],
     advanced: true, help: 'Storage type for new JetStream streams.' },
   jetstreamRetentionSeconds: { kind: 'seconds', default: 0, min: 0, max: 31_536_000,
@@ -222,6 +222,8 @@ const subscribing = {
     help: 'Interval between heartbeats on an idle streaming connection.' },
   compression: { kind: 'choice', default: 'on', choices: ['on', 'off'],
     help: 'Compress WebSocket messages of 512 bytes or more for clients that support it (permessage-deflate).' },
+  deltaChannels: { kind: 'patterns', default: http.deltaChannels,
+    advanced: true, help: 'Patterns of further channels on which a compressed message may refer to the previous one, such as board:*. Presence lists and channels with a newest rule always do.' },
 } as const satisfies Specs
 
 // biome-ignore format: a table with two lines per option

@@ -256,6 +256,9 @@ export const httpDefaults = {
   maxFragments: 4096,
   /** Whether WebSocket clients may negotiate `permessage-deflate`. */
   compression: true,
+  /** The patterns of `--delta-channels`, and the rules of `--channel-retention`. See `DeltaChannels`. */
+  deltaChannels: [] as readonly string[],
+  channelRetention: [] as readonly string[],
   /**
    * How many bytes are compressed in a second, which takes about a fifth of a core. A message counts once for all
    * subscribers that share its frame. Further messages are sent without compression.

@@ -161,8 +161,9 @@ function* findProblems(options: Options): Generator<string> {
     yield 'a single node loses its messages when it stops: run three nodes, and list their peer addresses in --join'
   if (jetstream === '' && observe.length === 0 && options.stateFile === '')
     yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
-  if (jetstream !== '' && options.jetstreamReplicas < 3)
-    yield 'streams do not tolerate the failure of a NATS server: set --jetstream-replicas 3'
+  const hasFewReplicas = options.jetstreamReplicas === 1 || options.jetstreamReplicas === 2
+  if (jetstream !== '' && hasFewReplicas)
+    yield 'streams do not tolerate the failure of a NATS server: remove --jetstream-replicas, and run three servers'
   if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
 
   if (isPlainRemote(jwksUrl))

@@ -42,10 +42,11 @@ const nodeOptions = {
  * JetStream streams of a real cluster. Nodes retain only 20 messages per channel in memory, so that a subscriber that
  * has fallen behind must be served from JetStream.
  */
-const createJetStreamOptions = (jetstream: string) => {
-  const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
-  return { jetstream, jetstreamReplicas, jetstreamPrefix: 'carillon-verify', retentionCount: 20 }
-}
+const createJetStreamOptions = (jetstream: string) => ({
+  jetstream,
+  jetstreamPrefix: 'carillon-verify',
+  retentionCount: 20,
+})
 
 /** The Node.js arguments that start a node. Tests use them to start nodes with deliberate bugs. */
 type Program = readonly string[]

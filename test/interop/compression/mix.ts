@@ -51,7 +51,12 @@ export class Mix {
   ) {}
 
   static async start(t: Test): Promise<Mix> {
-    const nodes = await startNodes(t, 3, { corsOrigin: ['*'], balance: 'off', retentionCount: 1000 })
+    const nodes = await startNodes(t, 3, {
+      corsOrigin: ['*'],
+      balance: 'off',
+      deltaChannels: ['*'],
+      retentionCount: 1000,
+    })
     const nodeUrls = nodes.map(({ url }) => url)
     const urls: Record<string, string> = { directly: nodeUrls[1] as string }
     for (const proxy of proxies) urls[`behind ${proxy}`] = await startProxy(Site.bare(t), proxy, nodeUrls)

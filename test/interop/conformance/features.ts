@@ -38,6 +38,7 @@ export const options = {
   channelRetention: ['*:state=newest', '*:value:*=newest:30d', '*:brief=100:1s', '*:inbox=100:24h'],
   trackUsers: true,
   trackChannels: ['*:feed'],
+  deltaChannels: ['*:a'],
   presenceGrace: 1,
   // 36 cases run at once. An observer or worker that lags resynchronizes, which may cause a spurious gap.
   maxObserverLag: 120,

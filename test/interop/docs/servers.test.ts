@@ -41,10 +41,7 @@ test('the observer starts', async (t) => {
 
 test('the node on JetStream starts', async (t) => {
   const servers = urlsOf(await startNats(t))
-  await serves(t, 'docs/integrations/jetstream.md', '--jetstream', {
-    '--jetstream': servers,
-    '--jetstream-replicas': '1',
-  })
+  await serves(t, 'docs/integrations/jetstream.md', '--jetstream', { '--jetstream': servers })
 })
 
 test('Prometheus accepts its configuration', (t) => {

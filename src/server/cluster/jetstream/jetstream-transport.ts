@@ -34,6 +34,7 @@ import {
   requestMs,
 } from './nats.js'
 import { fetchPage, loadPage } from './pages.js'
+import { chooseReplicas, UnderReplicatedStreams } from './replicas.js'
 import {
   formatAnnouncementSubject,
   formatEphemeralSubject,
@@ -56,6 +57,8 @@ const flushMs = 300
 const deniedMs = 60_000
 /** How often a node checks that each NATS server still has its consumers. */
 const probeMs = 200
+/** The interval at which JetStream streams with too few replicas are checked again. */
+const recheckMs = 2000
 
 /** A request from the core to NATS for which the core expects a result. */
 type RequestWithResult = Exclude<LogRequest, { type: 'announce' | 'ephemeral' | 'close' }>
@@ -77,6 +80,7 @@ class JetStreamTransport implements ClusterTransport {
   readonly #denied = new LRUCache<string, true>({ max: 100, ttl: deniedMs })
   /** The latest lasting refusal for each tenant. */
   readonly #refused = new LRUCache<string, string>({ max: 10, ttl: deniedMs })
+  readonly #underReplicated: UnderReplicatedStreams
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
@@ -84,16 +88,21 @@ class JetStreamTransport implements ClusterTransport {
   #closed = false
   #timer: NodeJS.Timeout | undefined
   #probeTimer: NodeJS.Timeout | undefined
+  #recheckTimer: NodeJS.Timeout | undefined
 
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
     this.#secrets = dependencies
+    this.#underReplicated = new UnderReplicatedStreams(dependencies.options.jetstreamReplicas, (reason) =>
+      dependencies.report({ event: 'jetstream_few_replicas', detail: { reason } }),
+    )
   }
 
   get warnings(): readonly string[] {
-    const unsafe = checkVersion(this.#connection, this.#dependencies.options.jetstreamReplicas)
+    const replicas = chooseReplicas(this.#connection, this.#dependencies.options.jetstreamReplicas)
+    const unsafe = checkVersion(this.#connection, replicas)
     const denied = [...this.#denied.keys()].map((subject) => `the NATS user lacks the permission for ${subject}`)
-    return unsafe ? [unsafe] : [...denied, ...this.#refused.values()]
+    return unsafe ? [unsafe] : [...denied, ...this.#refused.values(), ...this.#underReplicated.warnings]
   }
 
   /** Nodes on JetStream have no peers, so there is no peer port. */
@@ -111,6 +120,9 @@ class JetStreamTransport implements ClusterTransport {
   start(): void {
     void this.#connect()
     this.#probeTimer = setInterval(() => this.#probe(), probeMs)
+    this.#recheckTimer = setInterval(() => {
+      if (this.#access) void this.#underReplicated.recheck(this.#access)
+    }, recheckMs)
   }
 
   /**
@@ -225,7 +237,14 @@ class JetStreamTransport implements ClusterTransport {
       })
     }
 
-    const access = { nats, connection, manager, denied: this.#denied }
+    const access: NatsAccess = {
+      nats,
+      connection,
+      manager,
+      denied: this.#denied,
+      onOpened: (info) => this.#underReplicated.check(info),
+      log: (report) => this.#dependencies.report(report),
+    }
     void this.#watchConnection(access)
     this.#onConnect(access)
   }
@@ -287,6 +306,7 @@ class JetStreamTransport implements ClusterTransport {
     this.#access = undefined
     clearTimeout(this.#timer)
     clearInterval(this.#probeTimer)
+    clearInterval(this.#recheckTimer)
     for (const consumer of this.#consumers.values()) consumer.close()
     await Promise.race([this.#connection?.flush().catch(() => {}), sleep(flushMs)])
     await this.#connection?.close().catch(() => {})

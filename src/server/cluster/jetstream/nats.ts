@@ -17,6 +17,9 @@ export interface NatsAccess {
   readonly manager: JetStream.JetStreamManager
   /** The subjects that NATS has lately refused for lack of a permission, with `*` as their last token. */
   readonly denied?: { has(subject: string): boolean }
+  /** Receives the info of each JetStream stream that the node opens. */
+  readonly onOpened?: (info: JetStream.StreamInfo) => void
+  readonly log?: ClusterTransportOptions['report']
 }
 
 /** The JetStream API expresses times in nanoseconds. */
@@ -37,7 +40,8 @@ export const checkVersion = (
 ): string | undefined => {
   const { version = replicatesFrom } = connection?.info ?? {}
   if (replicas === 1 || version.localeCompare(replicatesFrom, 'en', { numeric: true }) >= 0) return undefined
-  return `NATS ${version} can lose data in replicated streams: upgrade NATS to ${replicatesFrom} or later`
+  const remedy = `upgrade NATS to ${replicatesFrom} or later, or set --jetstream-replicas 1`
+  return `NATS ${version} can lose data in replicated streams: ${remedy}`
 }
 
 /**
@@ -54,7 +58,8 @@ export const isFull = ({ code, message }: Error & { readonly code?: unknown }): 
 
 /** True if repeating the request cannot help until an operator has changed NATS. */
 export const isPermanent = (error: unknown): error is Error =>
-  error instanceof Error && (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1/.test(error.message))
+  error instanceof Error &&
+  (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1|no suitable peers/.test(error.message))
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 

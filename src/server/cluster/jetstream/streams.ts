@@ -35,6 +35,7 @@ import {
   nanosPerMs,
   requestMs,
 } from './nats.js'
+import { chooseReplicas } from './replicas.js'
 
 /**
  * Matches the names that can appear unchanged in a JetStream stream name or subject. Other names are encoded, with a
@@ -124,13 +125,15 @@ export const openStream = async (
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
   const markers = formatSubject(options.jetstreamPrefix, tenant, markerName(''))
   const found = await fetchInfoFromLeader(access, name, markers)
-  const unsafe = checkVersion(access.connection, found?.config.num_replicas ?? options.jetstreamReplicas)
+  const replicas = found?.config.num_replicas ?? chooseReplicas(access.connection, options.jetstreamReplicas)
+  const unsafe = checkVersion(access.connection, replicas)
   if (unsafe) throw new Error(unsafe)
 
   if (!found && !creates) return undefined
-  const info = found ?? (await create(access, options, tenant))
+  const info = found ?? (await create(access, options, tenant, replicas))
   if (info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
+  access.onOpened?.(info)
 
   // Record the creation time, and raise `max_age` to what this node's flags need. The next call retries a failure.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
@@ -141,7 +144,7 @@ export const openStream = async (
   const isOutdated = description !== info.config.description || max_age > age
   const mayUpdate = !access.denied?.has('$JS.API.STREAM.UPDATE.*')
   if (isOutdated && mayUpdate) {
-    const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
+    const updated = updateStream(access, info.config, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }
 
@@ -166,10 +169,21 @@ export const openStream = async (
 }
 
 /** Raises the maximum age of a JetStream stream to `ageMs`, unless it is higher or unlimited. */
-const raiseAge = async ({ manager }: NatsAccess, name: string, ageMs: number): Promise<void> => {
-  const { config } = await manager.streams.info(name)
+const raiseAge = async (access: NatsAccess, name: string, ageMs: number): Promise<void> => {
+  const { config } = await access.manager.streams.info(name)
   const max_age = Math.ceil(ageMs) * nanosPerMs
-  if (config.max_age > 0 && config.max_age < max_age) await manager.streams.update(name, { max_age })
+  if (config.max_age > 0 && config.max_age < max_age) await updateStream(access, config, { max_age })
+}
+
+/** Updates an existing JetStream stream, and logs it if the stream keeps its messages longer as a result. */
+const updateStream = async (
+  { manager, log }: NatsAccess,
+  { name, max_age: previousAge }: StreamConfig,
+  changes: Pick<StreamConfig, 'description' | 'max_age'>,
+): Promise<void> => {
+  await manager.streams.update(name, changes)
+  const seconds = changes.max_age / nanosPerMs / 1000
+  if (changes.max_age > previousAge) log?.({ event: 'jetstream_age_raised', detail: { stream: name, seconds } })
 }
 
 /** Returns for how long a tenant's JetStream stream must retain messages. */
@@ -242,12 +256,21 @@ const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConf
   return { max_age, max_bytes, duplicate_window: Math.min(max_age, options.duplicateWindowMs * nanosPerMs) }
 }
 
+/** The JetStream error codes for more than one replica on a single server, and for too few servers in a cluster. */
+const notClusteredCode = 10074
+const noPeersCode = 10005
+
 /**
  * Creates a JetStream stream, and then fetches its info from the stream's leader. The response to the create request is
  * not used: if several nodes create the stream concurrently, that response may have the wrong creation time, which
  * would give a wrong stream id.
  */
-const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
+const create = async (
+  access: NatsAccess,
+  options: JetStreamOptions,
+  tenant: string,
+  replicas: number,
+): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
@@ -257,11 +280,17 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
       retention: 'limits',
       discard: 'old',
       storage: options.jetstreamStorage,
-      num_replicas: options.jetstreamReplicas,
+      num_replicas: replicas,
       ...limitsOf(options, tenant),
     })
   } catch (error) {
-    failure = error
+    const code = error instanceof access.nats.jetstream.JetStreamApiError ? error.code : undefined
+    const isAutomatic = options.jetstreamReplicas === 0
+    if (isAutomatic && code === notClusteredCode) return await create(access, options, tenant, 1)
+
+    const remedy = `${replicas} replicas need as many NATS servers that are up; with fewer, set --jetstream-replicas`
+    const lacksServers = code === noPeersCode && !isFull(error as Error)
+    failure = lacksServers ? new Error(`${getErrorMessage(error)}: ${remedy}`, { cause: error }) : error
   }
   const info = await fetchInfoFromLeader(access, name)
   if (!info) throw failure

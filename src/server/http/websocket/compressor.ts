@@ -6,6 +6,7 @@ import type { ByteString } from '../../../shared/byte-string.js'
 import { Headroom } from '../../../shared/quota.js'
 import type { HttpOptions } from '../limits.js'
 import { deflate, windowBytes } from './deflate.js'
+import { DeltaChannels, type DeltaOptions } from './delta-channels.js'
 
 export const compressionLimits = {
   /** A shorter message is not compressed. It fits into one packet anyway, and zlib has a fixed cost for each call. */
@@ -56,6 +57,7 @@ export class Content implements Dictionary {
   constructor(
     readonly channel: string,
     readonly text: ByteString,
+    readonly isEphemeral = false,
   ) {}
 
   /** Lets subscribers share the work even if they get the message in different deliveries, as they do when resuming. */
@@ -73,6 +75,7 @@ export class Content implements Dictionary {
 export class Compressor {
   /** How many bytes fewer have been written to sockets than without compression. */
   savedBytes = 0
+  readonly deltaChannels: DeltaChannels
   /** The dictionaries that connections are using, by digest. */
   readonly #dictionaries: LRUCache<string, SharedDictionary>
   /** The variants of recent texts, by digest. */
@@ -85,9 +88,10 @@ export class Compressor {
   #sharedSinceMs = 0
 
   constructor(
-    private readonly options: Pick<HttpOptions, 'maxOutboundTotalBytes' | 'maxCompressedBytesPerSecond'>,
+    private readonly options: Pick<HttpOptions, 'maxOutboundTotalBytes' | 'maxCompressedBytesPerSecond'> & DeltaOptions,
     private readonly now: () => number = () => performance.now(),
   ) {
+    this.deltaChannels = new DeltaChannels(options)
     this.#dictionaries = new LRUCache({
       maxSize: Math.ceil(options.maxOutboundTotalBytes * compressionLimits.maxDictionaryShare),
       sizeCalculation: ({ text = '' }) => entryBytes + text.length,
@@ -183,11 +187,19 @@ export class CompressionContext {
     return this.#dictionary?.text === undefined ? undefined : this.#dictionary
   }
 
-  /** Records that compressed messages are being written to the connection, and that the last one has this content. */
-  advance(last: Content, savedBytes: number): void {
+  /** True if this content may refer to the previous one, and may be the dictionary of the next one. */
+  allowsDelta({ channel, isEphemeral }: Content): boolean {
+    return this.hasTakeover && this.compressor.deltaChannels.includes(channel, isEphemeral)
+  }
+
+  /**
+   * Records that compressed messages are being written to the connection. `dictionary` is the content of the last one,
+   * unless no message may refer to that.
+   */
+  advance(dictionary: Content | undefined, savedBytes: number): void {
     this.compressor.savedBytes += savedBytes
     this.release()
-    if (this.hasTakeover) this.#dictionary = this.compressor.acquire(last)
+    this.#dictionary = dictionary && this.compressor.acquire(dictionary)
     this.#wasUsed = true
   }
 

@@ -16,8 +16,9 @@ interface Item {
 /** The frames for all connections that have the same dictionary. */
 interface Encoding {
   readonly frames: Output
-  /** The content of the last compressed frame, if any frame is compressed. */
+  /** The content of the last compressed frame, if the next frame may refer to it. */
   readonly last: Content | undefined
+  /** Zero if no frame is compressed. */
   readonly savedBytes: number
 }
 
@@ -39,17 +40,17 @@ const contentsByMessage = new WeakMap<DeliveredMessage, Map<string, Content>>()
  */
 const latestContents = new Map<string, Content>()
 
-const internContent = (channel: string, format: string, text: ByteString): Content => {
+const internContent = ({ channel, id }: DeliveredMessage, format: string, text: ByteString): Content => {
   const latest = latestContents.get(format)
   if (latest?.channel === channel && latest.text === text) return latest
-  const content = new Content(channel, text)
+  const content = new Content(channel, text, id === '')
   latestContents.set(format, content)
   return content
 }
 
 const getOrCreateContent = (message: DeliveredMessage, format: string, text: ByteString): Content => {
   const contents = contentsByMessage.get(message) ?? new Map<string, Content>()
-  const content = contents.get(format) ?? internContent(message.channel, format, text)
+  const content = contents.get(format) ?? internContent(message, format, text)
   contents.set(format, content)
   contentsByMessage.set(message, contents)
   return content
@@ -86,7 +87,7 @@ export class FrameBatch implements CompressibleOutput {
     const key = this.#toKey(context)
     const encoding = this.#encodings.get(key) ?? this.#encode(context)
     if (this.#encodings.size < maxEncodings) this.#encodings.set(key, encoding)
-    if (encoding.last) context.advance(encoding.last, encoding.savedBytes)
+    if (encoding.savedBytes > 0) context.advance(encoding.last, encoding.savedBytes)
     return encoding.frames
   }
 
@@ -101,7 +102,7 @@ export class FrameBatch implements CompressibleOutput {
     return dictionary?.channel === channel ? dictionary : undefined
   }
 
-  /** Builds the frames. Each compressed message is the dictionary of the next one. */
+  /** Builds the frames. On a delta channel, each compressed message is the dictionary of the next one. */
   #encode(context: CompressionContext | undefined): Encoding {
     const builder = new RopeBuilder()
     let dictionary = context && this.#findDictionary(context)
@@ -111,7 +112,9 @@ export class FrameBatch implements CompressibleOutput {
     for (const { prefix, content } of this.#items) {
       const text = content?.text ?? ''
       const plainStart = encodeFrameHead(prefix.length + text.length, this.isBinary) + prefix
-      const blocks = content && context?.compressor.compress(content, dictionary, prefix.length)
+      const allowsDelta = content && context?.allowsDelta(content)
+      const previous = allowsDelta ? dictionary : undefined
+      const blocks = content && context?.compressor.compress(content, previous, prefix.length)
       const start = blocks ? this.#encodeCompressedStart(prefix, blocks) : ''
       const saving = blocks ? plainStart.length + text.length - start.length - blocks.length : 0
       if (!blocks || saving <= 0) {
@@ -123,8 +126,8 @@ export class FrameBatch implements CompressibleOutput {
       builder.add(start)
       builder.add(blocks)
       savedBytes += saving
-      last = content
-      dictionary = context?.hasTakeover ? content : undefined
+      last = allowsDelta ? content : undefined
+      dictionary = last
     }
     return { frames: builder.end(), last, savedBytes }
   }

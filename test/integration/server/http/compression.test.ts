@@ -18,7 +18,7 @@ const text = randomText(4000)
 const compressing = { perMessageDeflate: { threshold: 0 } }
 
 const start = async (t: Test, options?: TestOptions): Promise<NodeClient> =>
-  new NodeClient(t, await startNode(t, options))
+  new NodeClient(t, await startNode(t, { deltaChannels: ['a'], ...options }))
 
 /** Returns how many bytes a subscriber receives for the second of two equal messages. */
 const measure = async (server: NodeClient, options = {}): Promise<{ reader: SocketReader; bytes: number }> => {
@@ -46,6 +46,15 @@ test('messages are compressed by default, if the client offers it, and a metric 
 
   const { bytes } = await measure(server, { perMessageDeflate: { serverNoContextTakeover: true } })
   t.ok(bytes > 200 && bytes < text.length, 'without context takeover, each message stands alone')
+})
+
+test('by default, a message refers to the previous one only under a rule for whole states', async (t) => {
+  const { bytes } = await measure(await start(t, { deltaChannels: [] }), compressing)
+  compare(t, bytes, '>', 200)
+  compare(t, bytes, '<', text.length)
+
+  const server = await start(t, { deltaChannels: [], channelRetention: ['a=newest'] })
+  compare(t, (await measure(server, compressing)).bytes, '<', 200)
 })
 
 test('--compression off declines the offer', async (t) => {

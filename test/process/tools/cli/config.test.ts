@@ -146,7 +146,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     [{ webhookUrl: 'http://app.example/webhook' }, 'use https:// in --webhook-url'],
     [{ webhookSecretFile: join(folder, 'open') }, 'chmod 640'],
     [{ corsOrigin: ['*'] }, '--cors-origin'],
-    [{ jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 2 }, '--jetstream-replicas 3'],
+    [{ jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 2 }, 'remove --jetstream-replicas'],
     [{ apiKeyFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamTokenFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamCredentials: join(folder, 'open') }, 'chmod 640'],
@@ -158,7 +158,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
   t.match(remediesFor(good), /^any process on this machine .* --secret-file$/)
   t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key'), secretFile: join(folder, 'key') }), '')
-  t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 3 }), '')
+  t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222' }), '')
   // It is valid for two days.
   const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
   t.match(remediesFor({ tlsCert }), /--tls-cert expires/)

@@ -29,7 +29,7 @@ const others = {
   apt: '--yes --no-install-recommends',
   gunicorn: '--preload --graceful-timeout',
   vite: '--ssr',
-  nats: '--max-age --addr --routes',
+  nats: '--max-age --replicas --addr --routes',
   uwsgi: '--enable-threads',
   docker: '--interval --start-period --start-interval --retries --build --build-arg --detach --wait --tag --file',
   'docker run': '--restart --stop-timeout --memory --volume --env --force --init',

@@ -15,14 +15,17 @@ export const createFrames = (canCompress: boolean, isCompact = false): Frames =>
     isCompact,
   )
 
-/** Returns a compressor whose clock advances by a second at each reading, unless the test gives it another. */
+/**
+ * Returns a compressor whose clock advances by a second at each reading, unless the test gives it another. All
+ * channels are delta channels, unless the options name some.
+ */
 export const createCompressor = (options: Partial<typeof httpDefaults> = {}, now?: () => number): Compressor => {
   let ms = 0
   const tick = (): number => {
     ms += 1000
     return ms
   }
-  return new Compressor({ ...httpDefaults, ...options }, now ?? tick)
+  return new Compressor({ ...httpDefaults, deltaChannels: ['*'], ...options }, now ?? tick)
 }
 
 /** Returns text that compresses to about half of its size on its own. */

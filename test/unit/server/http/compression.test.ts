@@ -98,6 +98,30 @@ test('a message refers only to the last compressed one, and only on the same cha
   t.end()
 })
 
+test('a message refers to the previous one only if each is a whole state, or the channel is named', (t) => {
+  const channelRetention = ['state:log=100', 'state:*=newest', 'value:*=newest:1d']
+  const { send, client, format } = subscribe(createCompressor({ deltaChannels: ['named:*'], channelRetention }))
+  const channels = ['state:1', 'value:1', 'presence:room', 'named:1', 'user:ann', 'state:log']
+  const repeats = (channel: string): boolean => {
+    send(channel)
+    return send(channel).bytes < deltaBytes
+  }
+  t.strictSame(channels.filter(repeats), channels.slice(0, 4))
+
+  const findDeltas = (channel: string, ids: readonly string[]): boolean[] => {
+    const messages = ids.map((id) => ({ ...messageOf(channel, 0, state), id }))
+    return client.receive(format, deliveryOf(...messages)).map(({ bytes }) => bytes < deltaBytes)
+  }
+  t.strictSame(findDeltas('user:bo', ['1.1', '1.2']), [false, false], 'also within one delivery')
+  t.strictSame(findDeltas('state:2', ['1.1', '', '1.2']), [false, false, false], 'an ephemeral message is no state')
+  t.strictSame(findDeltas('named:2', ['1.1', '', '1.2']), [false, true, true])
+
+  send('state:3')
+  send('user:ann', randomText(prng, 4000))
+  t.match(send('state:3').text, state, 'a message without references still displaces the dictionary')
+  t.end()
+})
+
 test('the size of a message does not depend on what another channel has sent', (t) => {
   const sizes = [state, randomText(prng, 4000)].map((secret) => {
     const { send } = subscribe(createCompressor())

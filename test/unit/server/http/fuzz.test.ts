@@ -42,6 +42,7 @@ test('any mix of subscribers, channels, sizes and skipped deliveries decodes exa
     const base = randomText(prng, 3500).repeat(20)
     const compressor = createCompressor({
       maxOutboundTotalBytes: prng.pick([40_000, 2 ** 28]),
+      deltaChannels: prng.pick([['*'], ['a']]),
       maxCompressedBytesPerSecond: prng.pick([0, 2 ** 23]),
     })
     const encoders = [false, true].map((isCompact) => [createFrames(true, isCompact), createFrames(false, isCompact)])
