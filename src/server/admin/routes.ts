@@ -4,7 +4,7 @@
 
 import type { NodeId } from '../../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../../core/status.js'
-import type { DialRefusal } from '../../core/step.js'
+import { describeNoLink } from '../../shared/diagnosis.js'
 import { NodeError, type Refusal } from '../../shared/errors.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
 import { isForwarded } from '../http/access/client-address.js'
@@ -324,8 +324,6 @@ const explainObserverLag = ({ source, behind_ms: behindMs }: ObserverStatus): st
   const lag = source === '' ? 'behind' : `${(behindMs / 1000).toFixed(1)} s behind`
   return `the observer is ${lag}: ${where}`
 }
-
-const describeNoLink = ({ address, reason }: DialRefusal): string => `no link with the node at ${address}: ${reason}`
 
 /** Returns the most specific explanation that the status has for why the node is not ready. */
 const explainCause = ({ log, refusals = [], observer, unready }: Status): string => {

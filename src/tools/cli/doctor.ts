@@ -7,7 +7,7 @@ import { createAuthHeaders, requestNode } from '../../sdk/client/direct-request.
 import { CarillonError, UnreachableError } from '../../sdk/client/index.js'
 import type { NodeStatus } from '../../server/node/node.js'
 import { examineTryton, NoResponseError } from '../../server/protocols/tryton/index.js'
-import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
+import { type DoctorFinding, describeNoLink, failure, ok, warning } from '../../shared/diagnosis.js'
 import { parseJson } from '../../shared/parse-json.js'
 import { awaitOutcome, readUserToken, requestCluster } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
@@ -134,9 +134,13 @@ const describeUnreached = ({ name }: ReportedNode, error: CarillonError): Doctor
 /**
  * Returns the findings about one node. `member` is what the cluster reports about the node, and `response` is the
  * node's own response, or undefined if it has no client URL. Without a full report from the node itself, the findings
- * rest on `member.state` alone.
+ * rest on `member.state` alone. `stranded` are the members for which `checkQuorum` already says why they do not serve.
  */
-const checkMember = (member: ReportedNode, response: ClusterResponse | undefined): readonly DoctorFinding[] => {
+const checkMember = (
+  member: ReportedNode,
+  response: ClusterResponse | undefined,
+  stranded: readonly DoctorReport[],
+): readonly DoctorFinding[] => {
   const { name, state } = member
   const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
   if (response && isHidden(response) && state === 'down') return [cutOff]
@@ -151,14 +155,11 @@ const checkMember = (member: ReportedNode, response: ClusterResponse | undefined
   }
 
   const { refusals = [], warnings = [], unready } = response
-  const found = [
-    ...listUnlinked(response).map(({ address, reason }) =>
-      failure(`${name} cannot connect to the peer at ${address}: ${reason}.`),
-    ),
-    ...warnings.map((text) => failure(`${name}: ${text}.`)),
-  ]
-  if (found.length === 0 && state === 'down' && !response.observer) found.push(cutOff)
-  if (unready && refusals.length === 0) found.push(failure(`${name} is not ready: ${unready}`))
+  const found = warnings.map((text) => failure(`${name}: ${text}.`))
+  const hasCause = found.length > 0 || listUnlinked(response).length > 0
+  if (!hasCause && state === 'down' && !response.observer) found.push(cutOff)
+  const isExplained = refusals.length > 0 || stranded.some(({ id }) => id === response.id)
+  if (unready && !isExplained) found.push(failure(`${name} is not ready: ${unready}`))
   found.push(...formatClockWarning(response).map(failure))
   return found
 }
@@ -170,7 +171,7 @@ const checkMember = (member: ReportedNode, response: ClusterResponse | undefined
 const listReportedNodes = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
   const isExplained = ({ url, address }: ReportedNode): boolean =>
     refusals.some((refusal) => refusal.address === address) ||
-    members.some((other) => other.state !== 'down' && other.url === url)
+    members.some((other) => other.state !== 'down' && url !== '' && other.url === url)
   const needsCheck = (member: ReportedNode): boolean =>
     member.state === 'down' ? !isExplained(member) : member.state !== 'left'
   return [
@@ -179,19 +180,50 @@ const listReportedNodes = ({ members, observers = [], refusals = [] }: DoctorRep
   ]
 }
 
-/** Reports a lost quorum or missing nodes, as seen by a ready member if there is one. */
+/** Reports each peer address to which nodes cannot connect. Nodes with the same error share one finding. */
+const checkPeerAddresses = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const errors = reports.flatMap((report) => listUnlinked(report).map((error) => ({ name: report.name, ...error })))
+  const byText = Map.groupBy(errors, ({ address, reason }) => `cannot connect to the peer at ${address}: ${reason}.`)
+  return [...byText].map(([text, nodes]) => failure(`${joinNames(nodes)} ${text}`))
+}
+
+const joinNames = (nodes: readonly { readonly name: string }[]): string =>
+  nodes
+    .map(({ name }) => name)
+    .sort()
+    .join(', ')
+
+/** Returns the members that are not ready because they lack a quorum, if no member serves. */
+const listStranded = (reports: readonly DoctorReport[]): readonly DoctorReport[] => {
+  const members = reports.filter(({ observer }) => !observer)
+  if (members.some(({ ready }) => ready)) return []
+  return members.filter((report) => countMembers(report).active < (report.quorum ?? 1))
+}
+
+/** Takes the peer addresses out of a node's reason for not being ready, because each has a finding of its own. */
+const omitUnlinked = (unready: string, report: DoctorReport): string =>
+  listUnlinked(report).reduce((text, error) => text.replace(`${describeNoLink(error)}; `, ''), unready)
+
+/** Reports a lost quorum or missing nodes, once for the cluster, as seen by a ready member if there is one. */
 const checkQuorum = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const members = reports.filter(({ observer }) => !observer)
-  const report = members.find(({ ready }) => ready) ?? members[0]
+  const stranded = listStranded(reports)
+  const report = members.find(({ ready }) => ready) ?? stranded[0] ?? members[0]
   if (!report) return []
   const { name, ready, quorum = 1 } = report
   const { known, active } = countMembers(report)
-  if (active < quorum)
-    return [
-      failure(
-        `No quorum: ${name} has ${active} of the ${quorum} nodes that it needs. Start the others, or repair the network.`,
-      ),
+  if (active < quorum) {
+    const others = stranded.filter((other) => other !== report)
+    // Nodes that wait for their first view are connected, although neither is in the other's view.
+    const connected = report.members.filter(({ state }) => state === 'alive' || state === 'partitioned').length
+    const sentences = [
+      `No quorum: ${name} has ${Math.min(connected, quorum - 1)} of the ${quorum} nodes that it needs.`,
+      ...(others.length > 0 ? [`Also waiting: ${joinNames(others)}.`] : []),
+      'Start the others, or repair the network.',
+      ...(report.unready ? [`${name} says: ${omitUnlinked(report.unready, report)}`] : []),
     ]
+    return [failure(sentences.join(' '))]
+  }
   if (ready && active < known) return [failure(`Only ${active} of ${known} nodes are serving.`)]
   return formatQuorumWarning(report).map(warning)
 }
@@ -357,11 +389,15 @@ const checkNodes = (reports: readonly DoctorReport[], responses: ClusterResponse
     a.id === b.id || (a.name === b.name && a.url === b.url)
   const nodes = all.filter((node) => node === all.find((other) => isSameNode(other, node)))
 
+  const stranded = listStranded(reports)
   return nodes.flatMap((node) => {
     const response = responses.get(node.url)?.[0]
     const ownReport = reports.find(({ id }) => id === node.id)
     const isUnreached = node.state === 'alive' && response instanceof CarillonError && !isHidden(response)
-    return [...checkMember(node, ownReport ?? response), ...(isUnreached ? [describeUnreached(node, response)] : [])]
+    return [
+      ...checkMember(node, ownReport ?? response, stranded),
+      ...(isUnreached ? [describeUnreached(node, response)] : []),
+    ]
   })
 }
 
@@ -422,6 +458,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   const found = [
     ...separate,
     ...checkQuorum(reports),
+    ...checkPeerAddresses(reports),
     ...checkNodes(reports, responses),
     ...reports.flatMap(checkLinks),
     ...checkMachines(reports),

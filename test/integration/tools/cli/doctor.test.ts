@@ -80,6 +80,21 @@ test('an address that responds to some requests is not reported as unreachable',
   t.match(text, 'Cannot reach http://127.0.0.1:2:')
 })
 
+test('a lost majority is reported once, and so is each address that the remaining nodes cannot reach', async (t) => {
+  const unreached = [{ address: 'c:7500', reason: 'nobody listens' }]
+  const waiting = { ready: false, quorum: 3, unready: 'this node has 2 of the 3 members that it needs', unreached }
+  const findings = await examine(t, { a: waiting, b: waiting })
+  t.strictSame(
+    findings.filter((finding) => finding.startsWith('error')),
+    [
+      'error No quorum: a has 2 of the 3 nodes that it needs',
+      'error a, b cannot connect to the peer at c:7500: nobody listens',
+    ],
+  )
+  const joining = await examine(t, { b: { ...waiting, unready: 'why' } })
+  t.match(joining.join(), 'b is not ready: why', 'a node beside a serving cluster gives its own reason')
+})
+
 const hidden = 'warning Some nodes were not checked, because they show their status only to admins'
 const cutOff = 'error b is running, but disconnected from the cluster'
 const oneOfTwo = 'error Only 1 of 2 nodes are serving'
