@@ -118,14 +118,17 @@ const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): rea
   return found === 0 ? [] : [head, ...lines]
 }
 
+const shortfallAdvice = 'Faults and a busy machine hold up publishers. To check more, raise --duration or --publishers.'
+
 /** Formats the final result of `carillon verify`, including the recorded events that prove each violated guarantee. */
 export const formatVerdict = (verdict: Verdict): readonly string[] => {
-  const { seed, seconds, faults, excused, excusedShares, complete } = verdict
+  const { seed, seconds, faults, excused, excusedShares, complete, shortfalls } = verdict
   const split = Math.ceil(excusedShares.split * 100)
   const disturbed = Math.ceil(excusedShares.disturbed * 100)
   const done = Object.keys(faults).length > 0 ? formatCounts(faults) : 'none'
   const head = [
     `Run: seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so the check is partial'}`,
+    ...(shortfalls.length > 0 ? [`Less than planned: the run ${shortfalls.join(', and ')}. ${shortfallAdvice}`] : []),
     ...describeLoad(verdict),
     `Relaxed presence checks: ${split}% of the run for a possible network partition, ${disturbed}% after a fault or a membership change`,
     ...(Object.keys(excused).length > 0 ? [`Allowed by the guarantees: ${formatCounts(excused)}`] : []),
@@ -146,6 +149,12 @@ const summarizeViolations = ({ rows }: Verdict): string =>
     .filter(({ found }) => found > 0)
     .map(({ kind, found }) => `${found} × ${kind}`)
     .join(', ')
+
+/** Summarizes a run without violations in one line, which claims only what the run has checked. */
+export const summarizeSuccess = ({ complete, shortfalls }: Verdict): string => {
+  if (!complete) return 'no violations found before the interruption'
+  return shortfalls.length > 0 ? `no violations found, but the run ${shortfalls.join(', and ')}` : 'no violations found'
+}
 
 export interface VerifyFlags
   extends Omit<VerifyOptions, 'nodes' | 'token' | 'seed' | 'durationMs' | 'signal' | 'guests'> {
@@ -249,7 +258,7 @@ export const verify = async (flags: VerifyFlags, program?: Program): Promise<voi
   await print(json ? JSON.stringify(verdict) : formatVerdict(verdict).join('\n'))
   if (history !== undefined) printMessage(`carillon: history saved to ${history}; use --check to check it again`)
   if (!verdict.ok) throw new CommandError(signal.aborted ? 130 : 1, `violations found: ${summarizeViolations(verdict)}`)
-  printMessage(`carillon: no violations found${verdict.complete ? '' : ' before the interruption'}`)
+  printMessage(`carillon: ${summarizeSuccess(verdict)}`)
   if (signal.aborted) process.exitCode = 130
 }
 

@@ -115,6 +115,10 @@ class Verification {
       own: 'plans' in nodes || nodes.areOwn === true,
       nodes: members,
       hasMajority: this.#hasMajority,
+      planned: {
+        messages: options.messages ?? Math.round((options.rate * options.durationMs) / 1000),
+        faults: options.faults,
+      },
       channels,
     })
     this.#load = new RunClients({ ...options, context: this.#context, random: this.#random })

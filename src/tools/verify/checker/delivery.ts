@@ -77,29 +77,6 @@ export const checkDuplicates = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** The ids of one message and the time at which each was first seen. */
-interface Ids {
-  /** The ids that the publisher got in acknowledgements. */
-  readonly acknowledged: Map<string, number>
-  /** The ids under which subscribers received the message. */
-  readonly delivered: Map<string, number>
-}
-
-/**
- * True if all ids seen for one message denote the same position in the log. An id is also a cursor, so a delivered id
- * may be ahead of the message's own id (see `HistoryIndex.covers`). The message's own id is the acknowledged id or,
- * without an acknowledgement, one of the delivered ids.
- */
-const hasOneId = (index: HistoryIndex, { acknowledged, delivered }: Ids): boolean => {
-  if (acknowledged.size > 1) return false
-  if (delivered.size === 0) return true
-
-  const candidates = acknowledged.size > 0 ? acknowledged : delivered
-  const isCoveredByAll = (candidate: string): boolean =>
-    [...delivered.keys()].every((id) => index.covers(id, candidate))
-  return [...candidates.keys()].some(isCoveredByAll)
-}
-
 /** Checks that all clients see the same id for a message, and that no two messages share an id. */
 export const checkIds = (index: HistoryIndex): Finding => {
   const idsByMessage = collectIds(index)
@@ -109,11 +86,9 @@ export const checkIds = (index: HistoryIndex): Finding => {
     violations.push({ kind: 'id mismatch', at, messages, what })
   }
 
-  for (const [name, messageIds] of idsByMessage) {
-    const firstSeenById = new Map([...messageIds.delivered, ...messageIds.acknowledged])
+  for (const [name, firstSeenById] of idsByMessage) {
     const at = Math.max(0, ...firstSeenById.values())
-
-    if (!hasOneId(index, messageIds))
+    if (firstSeenById.size > 1)
       addViolation(at, [name], `${name} has the ids ${[...firstSeenById.keys()].join(' and ')}`)
 
     for (const id of firstSeenById.keys()) {
@@ -125,23 +100,20 @@ export const checkIds = (index: HistoryIndex): Finding => {
   return { checked: idsByMessage.size, violations }
 }
 
-/** Collects, for each message, the ids from its acknowledgements and its deliveries. */
-const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
-  const idsByMessage = new Map<string, Ids>()
-  const recordId = (message: string, kind: keyof Ids, id: string, at: number): void => {
-    const messageIds = idsByMessage.get(message) ?? {
-      acknowledged: new Map<string, number>(),
-      delivered: new Map<string, number>(),
-    }
-    idsByMessage.set(message, messageIds)
-    if (!messageIds[kind].has(id)) messageIds[kind].set(id, at)
+/** Collects the ids of each message from its acknowledgements and deliveries, with the time when each was first seen. */
+const collectIds = (index: HistoryIndex): ReadonlyMap<string, ReadonlyMap<string, number>> => {
+  const idsByMessage = new Map<string, Map<string, number>>()
+  const recordId = (message: string, id: string, at: number): void => {
+    const firstSeenById = idsByMessage.get(message) ?? new Map<string, number>()
+    idsByMessage.set(message, firstSeenById)
+    firstSeenById.set(id, Math.min(at, firstSeenById.get(id) ?? at))
   }
 
   for (const { name, acknowledged } of index.messages.values()) {
     for (const { result } of acknowledged) {
-      if (result.id !== undefined) recordId(name, 'acknowledged', result.id, result.at)
+      if (result.id !== undefined) recordId(name, result.id, result.at)
     }
   }
-  for (const { message, id, at } of index.deliveries) recordId(message, 'delivered', id, at)
+  for (const { message, id, at } of index.deliveries) recordId(message, id, at)
   return idsByMessage
 }

@@ -1,6 +1,5 @@
 // Indexes the event log of a test run by message and by subscriber. All correctness checks work on this index. It needs
 // nothing but the log, so a saved log can be checked again later.
-import { parseCursor } from '../../../core/log/cursor.js'
 import { missing } from '../../../shared/missing.js'
 import { ConnectedPeriods } from './connected-periods.js'
 import type {
@@ -142,12 +141,6 @@ export class SubscriberHistory {
 }
 
 /**
- * The maximum number of entries accepted when parsing a recorded cursor. A cursor has one entry per node process that
- * has accepted messages, so each start of a node adds one.
- */
-const maxOrigins = 1000
-
-/**
  * The event log of a test run, indexed by message and by subscriber. If two publishers use the same message name, the
  * message is attributed to the first publisher.
  */
@@ -173,21 +166,6 @@ export class HistoryIndex {
   /** All deliveries to all subscribers. */
   get deliveries(): readonly Deliver[] {
     return [...this.subscribers.values()].flatMap(({ deliveries }) => deliveries)
-  }
-
-  /**
-   * True if the message ids `id` and `other` may denote the same message. A message id is also a resume cursor that
-   * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
-   */
-  covers(id: string, other: string): boolean {
-    const cursor = parseCursor(id, maxOrigins)
-    const otherCursor = parseCursor(other, maxOrigins)
-    if (!cursor || !otherCursor || cursor.time !== otherCursor.time) return id === other
-    return otherCursor.origins.every((origin, i) => {
-      const seq = cursor.seqs[cursor.origins.indexOf(origin)] ?? 0
-      const otherSeq = otherCursor.seqs[i] ?? missing()
-      return seq >= otherSeq
-    })
   }
 
   /** Files one history record under the message or the subscriber that it concerns. Other records are ignored. */

@@ -43,6 +43,8 @@ export interface Start extends Timed {
   readonly nodes: readonly string[]
   /** True if a node needs a majority of the members to serve. A single node and nodes on JetStream do not. */
   readonly hasMajority?: boolean
+  /** The number of messages and the kinds of faults that the run was asked for. It may achieve less. */
+  readonly planned?: { readonly messages: number; readonly faults: readonly FaultName[] }
   readonly channels: readonly string[]
 }
 

@@ -101,7 +101,12 @@ export interface Verdict {
   readonly excusedShares: ToleratedShares
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]
+  /** What the run was asked for but has not done, and so has not checked. Each entry is a phrase for the user. */
+  readonly shortfalls: readonly string[]
 }
+
+/** Publishes come at random intervals, so a run falls short only below this share of its planned messages. */
+const minLoadShare = 0.9
 
 const maxExamples = 3
 
@@ -175,6 +180,22 @@ const countOccurrences = (names: readonly string[]): { readonly [name: string]: 
 }
 
 /**
+ * Lists where a run has done less than planned. Each publisher waits for its response, so a busy machine or a fault
+ * lowers the load. Faults are drawn at random, so a short run may lack a kind.
+ */
+const listShortfalls = ({ start: { planned }, messages, periods }: HistoryIndex): readonly string[] => {
+  if (!planned) return []
+  const shortfalls: string[] = []
+  if (messages.size < minLoadShare * planned.messages) {
+    const [done, wanted] = [messages.size, planned.messages].map((count) => count.toLocaleString('en-US'))
+    shortfalls.push(`published only ${done} of ${wanted} planned messages`)
+  }
+  const undrawn = planned.faults.filter((kind) => !periods.faults.some(({ begin }) => begin.fault === kind))
+  if (undrawn.length > 0) shortfalls.push(`injected no ${undrawn.join(' and no ')}`)
+  return shortfalls
+}
+
+/**
  * Checks the event log of a test run against all of Carillon's guarantees. The same log always gives the same result.
  */
 export const checkHistory = (lines: readonly HistoryRecord[]): Verdict => {
@@ -201,5 +222,6 @@ export const checkHistory = (lines: readonly HistoryRecord[]): Verdict => {
     excusedShares: index.periods.measureTolerated({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
     faults: countOccurrences(index.periods.faults.map(({ begin }) => begin.fault)),
     waits: summarizeWaits(index),
+    shortfalls: listShortfalls(index),
   }
 }

@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import { createNodeId } from '../../../../src/core/log/node-id.js'
-import { formatVerdict } from '../../../../src/tools/cli/verify.js'
-import { readHistory } from '../../../../src/tools/verify/checker/history.js'
+import { formatVerdict, summarizeSuccess } from '../../../../src/tools/cli/verify.js'
+import { type HistoryRecord, readHistory, type Start } from '../../../../src/tools/verify/checker/history.js'
 import { checkHistory } from '../../../../src/tools/verify/checker/verdict.js'
 import { Prng } from '../../../../src/tools/verify/prng.js'
 import { fc } from '../../../support/seed.js'
@@ -237,6 +237,35 @@ test('a message that arrives with another payload or id is reported', (t) => {
   const shared = two().publish('m').publish('n', { id: 'id of m' })
   for (const subscriber of ['r', 's']) shared.give(subscriber, 'm').give(subscriber, 'n', { id: 'id of m' })
   t.match(shared.end('r', 's').found, { 'id mismatch': 1 })
+  t.end()
+})
+
+test('an id that is ahead of the acknowledged one is another id', (t) => {
+  const origins = [1, 2].map((ms) => createNodeId(ms, () => 0))
+  const id = formatPosition({ time: 7, origins, seqs: [3, 4] })
+  const ahead = formatPosition({ time: 7, origins, seqs: [3, 5] })
+  for (const outcome of ['acknowledged', 'unknown'] as const) {
+    const story = two().publish('m', { id, outcome }).give('r', 'm', { id }).give('s', 'm', { id: ahead })
+    t.strictSame(story.end('r', 's').found, { 'id mismatch': 1 }, outcome)
+  }
+  t.end()
+})
+
+test('a run says where it has checked less than planned', (t) => {
+  const story = two().fault('pause', 'node-2', 'begin').fault('pause', 'node-2', 'end')
+  for (const name of 'abcdefghi') story.publish(name).give('r', name).give('s', name)
+  const [start, ...rest] = story.end('r', 's').lines as [Start, ...HistoryRecord[]]
+  const judge = (planned: NonNullable<Start['planned']>) => checkHistory([{ ...start, planned }, ...rest])
+
+  const full = judge({ messages: 10, faults: ['pause'] })
+  t.equal(summarizeSuccess(full), 'no violations found')
+  t.notMatch(formatVerdict(full).join(' '), 'Less than planned')
+  t.equal(judge({ messages: 11, faults: [] }).shortfalls.length, 1)
+
+  const short = judge({ messages: 3000, faults: ['kill', 'pause', 'cut'] })
+  const lacks = 'published only 9 of 3,000 planned messages, and injected no kill and no cut'
+  t.equal(summarizeSuccess(short), `no violations found, but the run ${lacks}`)
+  t.match(formatVerdict(short).join(' '), 'Less than planned: the run published only 9')
   t.end()
 })
 
