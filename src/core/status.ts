@@ -158,8 +158,8 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
   /**
    * The health of a cluster member. `suspect`: the node has been silent lately. `down`: its address refuses
-   * connections. `left`: it has stopped cleanly, which is not a fault. `partitioned`: it is running, but in a separate
-   * group of members.
+   * connections. `left`: it has stopped cleanly, which is not a fault. `partitioned`: it is running, but in another
+   * view than the reporting node or, while that node catches up, than the node that it copies from.
    */
   readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'partitioned'
   readonly ready: boolean

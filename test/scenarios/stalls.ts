@@ -52,6 +52,8 @@ export const pausingMemberIsLeftOut = scenario(
       for (let i = 0; i < 15; i++) cluster.pause(paused)
       if (cluster.stalls !== 2) return `${paused.name} has caused ${cluster.stalls} stalls`
       if (!paused.status.unready?.includes('keeps pausing')) return `${paused.name} says: ${paused.status.unready}`
+      const states = paused.status.members.map(({ state }) => state).join()
+      if (states !== 'alive,alive,alive') return `${paused.name} lists the members as ${states}`
       const logged = other.reports.filter(({ event }) => event === 'member_stalled').length
       if (logged !== 1) return `the exclusion is logged ${logged} times`
       cluster.pass(stallLimits.probationMs - 3000)

@@ -697,15 +697,22 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
     for (const { id, name } of [...this.readiness.awaited, ...this.history.roster.nodes]) {
       const isListed = all.some((known) => known.name === name)
-      if (!isListed && !detector.hasDeparted(id)) all.push({ id, name, address: '', url: '', ...absent })
+      if (isListed || detector.hasDeparted(id)) continue
+      const peer = detector.get(id)
+      const health = peer && { state: this.#stateOf(peer, nowMs), heard_ms: Math.round(nowMs - peer.aliveMs) }
+      all.push({ id, name, address: '', url: '', ...absent, ...health })
     }
     return all.sort(byName)
   }
 
-  /** Returns the state that `/cluster` shows for a peer. A live peer in another view is `partitioned`. */
+  /**
+   * Returns the state that `/cluster` shows for a peer. A live peer in another view is `partitioned`. While this node
+   * copies, it is the one that is outside, so peers are compared with the view of its source.
+   */
   #stateOf(peer: PeerState, nowMs: number): MemberStatus['state'] {
-    if (this.detector.isAlive(peer, nowMs))
-      return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'partitioned'
+    const { source, view } = this.viewChange
+    const clusterView = source?.state.view ?? view.id
+    if (this.detector.isAlive(peer, nowMs)) return sameView(peer.state.view, clusterView) ? 'alive' : 'partitioned'
     if (peer.state.leaving) return 'left'
     return peer.refused ? 'down' : 'suspect'
   }

@@ -27,13 +27,13 @@ import {
  * itself (`self`) among the members.
  */
 const describeState = (
-  { state, ready, in_view, self, heard_ms }: NodeStatus['members'][number],
+  { state, ready, self, heard_ms }: NodeStatus['members'][number],
   isObserver: boolean,
 ): string => {
   if (state === 'partitioned') return ready ? 'partitioned' : 'joining'
   if (state !== 'alive') return heard_ms > 0 ? `${state} for ${duration(heard_ms)}` : state
   if (self && isObserver && ready) return 'observer'
-  return ready && in_view ? 'ready' : 'not ready'
+  return ready ? 'ready' : 'not ready'
 }
 
 type Figures = Partial<NodeInfo> & { readonly url: string }

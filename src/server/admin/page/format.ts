@@ -63,7 +63,7 @@ export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect
 
 /** Returns the phase to show for a node, from how another node sees it and from the state that it reports itself. */
 export const describePhase = (
-  { state, ready, in_view: inView }: Pick<MemberStatus, 'state' | 'ready' | 'in_view'>,
+  { state, ready }: Pick<MemberStatus, 'state' | 'ready'>,
   ownState: Status['state'] | undefined,
 ): NodePhase => {
   // A node that is outside the cluster and not yet ready is shown as "joining" rather than "partitioned", because every
@@ -71,7 +71,7 @@ export const describePhase = (
   if (state === 'partitioned' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (ownState === 'draining') return 'draining'
-  if (!ready || !inView) return 'joining'
+  if (!ready) return 'joining'
   return ownState === 'frozen' ? 'changing' : 'ready'
 }
 

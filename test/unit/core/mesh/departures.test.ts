@@ -34,7 +34,7 @@ test('a crashed node is reported once, and shown until it is removed, because it
   net.pass(7000)
   t.equal(statesAt(a), 'alive,alive,down')
   net.pass(1500)
-  t.equal(a.status.members.at(-1)?.name, 'c')
+  t.match(a.status.members.at(-1), { name: 'c', state: 'down' }, 'also after --dead-node-timeout')
   net.step(a, { type: 'info', info: { ...noInfo, removed: [c.id] } })
   net.pass(1000)
   t.equal(statesAt(a), 'alive,alive')

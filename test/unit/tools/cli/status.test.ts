@@ -100,7 +100,8 @@ test('each state of a member has its own label, and only a running member has fi
     [{ state: 'partitioned' }, `partitioned|${figures}`],
     [{ state: 'partitioned', ready: false }, `joining|${figures}`],
     [{ ready: false }, `not ready|${figures}`],
-    [{ in_view: false }, `not ready|${figures}`],
+    // The responding node is catching up, so the members are not in its view.
+    [{ in_view: false }, `ready|${figures}`],
     [{ state: 'down', heard_ms: 5000 }, `down for 5 s|${own.url}`],
     [{ state: 'left' }, `left|${own.url}`],
     [{ uptime_seconds: 0 }, `ready|${figures.replace('2 h', '1 s')}`],

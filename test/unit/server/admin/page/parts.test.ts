@@ -81,7 +81,9 @@ test('the phase of each node and the state of the cluster are described in words
   t.equal(describePhase(member, undefined), 'ready')
   t.equal(describePhase(member, 'frozen'), 'changing')
   t.equal(describePhase({ ...member, ready: false }, 'draining'), 'draining')
-  t.equal(describePhase({ ...member, in_view: false }, 'ready'), 'joining')
+  t.equal(describePhase({ ...member, ready: false }, 'joining'), 'joining')
+  const seenByJoiningNode = { ...member, in_view: false }
+  t.equal(describePhase(seenByJoiningNode, 'ready'), 'ready')
   t.equal(describePhase({ ...member, state: 'partitioned' }, 'ready'), 'partitioned')
   t.equal(describePhase({ ...member, state: 'partitioned', ready: false }, undefined), 'joining')
   const told = (...all: readonly NodePhase[]): string =>

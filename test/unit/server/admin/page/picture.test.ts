@@ -86,8 +86,7 @@ test('the node in the worst state determines the tone of the summary', (t) => {
   ] as const
   t.strictSame(describeCluster(nodes), { text: '0 of 2 nodes ready: a is joining; b is down.', tone: 'bad' })
   t.equal(describeCluster([]).text, 'The node is reachable.')
-  for (const ready of [true, false])
-    t.equal(describePhase({ state: 'alive', ready, in_view: !ready }, 'ready'), 'joining')
+  t.equal(describePhase({ state: 'alive', ready: false }, 'ready'), 'joining')
   t.end()
 })
 
