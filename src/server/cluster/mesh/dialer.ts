@@ -42,6 +42,8 @@ interface DialTarget {
    * process has ended.
    */
   own: boolean
+  /** True if the peer that was at this address has left or was removed, and no other has been found there since. */
+  isVacated: boolean
   /** The number of connection attempts since this address last had a link. */
   attempts: number
   dialling: boolean
@@ -54,6 +56,8 @@ interface DialTarget {
 
 const unresolvable = 'the name does not resolve: check it, and DNS'
 const undialable = 'a WebSocket cannot connect to that address: use one without an IPv6 zone'
+
+const vacated = 'its node is no longer a member, and no replacement listens there'
 
 const observerOnly = 'it is an observer: --join needs the address of a member'
 
@@ -119,9 +123,12 @@ export class Dialer {
       if (!canDial(address)) return { address, reason: undialable }
       const targets = [...this.#targets.values()].filter((target) => target.address === address)
       if (targets.length === 0 && !this.#unresolved.has(address)) return { address, reason: unresolvable }
-      return targets.flatMap(({ ip, outcome }) =>
-        outcome && 'reason' in outcome ? { address: ip ? `${address} (${ip})` : address, reason: outcome.reason } : [],
-      )
+      return targets.flatMap(({ ip, outcome, isVacated }) => {
+        if (!outcome || !('reason' in outcome)) return []
+        // The usual reason tells the operator to start the node, which is wrong after `carillon remove`.
+        const reason = isVacated && outcome.type === 'nobody' ? vacated : outcome.reason
+        return { address: ip ? `${address} (${ip})` : address, reason }
+      })
     })
   }
 
@@ -213,8 +220,9 @@ export class Dialer {
    */
   forget(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) {
-      if (target.seed) target.peer = undefined
-      else this.#remove(target)
+      target.peer = undefined
+      target.isVacated = true
+      if (!target.seed) this.#remove(target)
     }
   }
 
@@ -287,7 +295,7 @@ export class Dialer {
     if (this.#targets.has(key) || !canDial(address)) return undefined
 
     const initial = { own: false, attempts: 0, dialling: false, isTried: false, outcome: undefined, timer: undefined }
-    const target: DialTarget = { address, seed, ip, peer: undefined, ...initial }
+    const target: DialTarget = { address, seed, ip, peer: undefined, isVacated: false, ...initial }
     this.#targets.set(key, target)
     this.#report()
     this.#schedule(target, 0)
@@ -345,6 +353,7 @@ export class Dialer {
     if (target.peer !== peer) target.attempts = 0
     target.peer = peer
     target.own = own
+    target.isVacated = false
   }
 
   #schedule(target: DialTarget, ms: number): void {

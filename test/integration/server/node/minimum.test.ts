@@ -59,6 +59,33 @@ test('a node with only --join needs a majority of that list, and says whom it wa
   await says(a, '1 of the 2 members')
 })
 
+test('a waiting node no longer asks for a node to be started once it has been removed', async (t) => {
+  const join = [await freeAddress(), await freeAddress()] as const
+  const options = { join: [...join], drainTimeout: 0 }
+  const crash = (node: NodeRuntime): Promise<void> => {
+    // Without the input `leave`, the other node is not told.
+    const step = node.step.bind(node)
+    node.step = (input) => (input.type === 'leave' ? undefined : step(input))
+    return node.close()
+  }
+  const a = await start(t, 'a', { ...options, peerListen: join[0] })
+  const b = await start(t, 'b', { ...options, peerListen: join[1] })
+  await agreed([a, b])
+  await crash(b)
+  await says(a, 'carillon remove b')
+  await says(a, 'start that node')
+
+  t.equal((await ask(a.url, 'DELETE', '/cluster/members?name=b')).status, 200)
+  await until('it no longer waits for b', async () => !(await explain(a)).includes('carillon remove'))
+  t.match(await explain(a), `${join[1]}: its node is no longer a member`)
+  t.notMatch(await explain(a), 'start that node')
+
+  const replacement = await start(t, 'c', { ...options, peerListen: join[1] })
+  await agreed([a, replacement])
+  await crash(replacement)
+  await t.resolves(says(a, 'start that node'))
+})
+
 test('a waiting node names an address that it cannot dial, and forgets it at a reload', async (t) => {
   const [linkLocal, other] = ['[fe80::1%lo]:7500', await freeAddress()]
   const a = await start(t, 'a', { join: [linkLocal] })
