@@ -108,7 +108,7 @@ export const reportLevels = {
   rooms_evicted: 'warn',
   /** A setting that must be equal on all nodes differs. */
   config_mismatch: 'warn',
-  /** The last cluster member stopped without a state file, so bans and last values are lost. */
+  /** Bans and last values are lost, because the only member that had them stopped without a state file. */
   state_discarded: 'warn',
   /** A JetStream stream cannot be read. The node retries. */
   stream_lost: 'warn',

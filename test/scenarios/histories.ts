@@ -15,7 +15,7 @@ const options = { channelRetention: ['v:*=newest:30d'] }
 const valuesAt = (node: ScriptedNode): string => read(node, ['v:*'], { last: 1 }).replace('purged ', '')
 
 /** Returns the member a, and a cluster that the restarted b and c have founded while a was out of reach. */
-const refound = (before: (a: ScriptedNode) => void) => {
+export const refound = (before: (a: ScriptedNode) => void) => {
   const net = new ScriptedNetwork()
   const [a, ...others] = net.start(['a', 'b', 'c'], options) as Three
   before(a)

@@ -57,6 +57,16 @@ export class DurableState implements SavedState {
     return this.mesh.isCaughtUp && !this.isRestoring
   }
 
+  get unrestored(): SavedValue[] {
+    const { store, orderedLog } = this.mesh
+    const clockMs = orderedLog.clockMs() - this.#jumpMs
+    const isMissed = (value: SavedValue): boolean =>
+      value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
+    const missed = this.#pending.filter((value) => !isMarkerName(value.channel) && isMissed(value))
+    // After a discard, a channel can have both a committed and an uncommitted value.
+    return [...new Map(missed.map((value) => [`${value.tenant}\0${value.channel}`, value])).values()]
+  }
+
   get fingerprint(): string {
     return `${this.mesh.options.maxMemory} ${this.mesh.store.channels.rules.fingerprint}`
   }

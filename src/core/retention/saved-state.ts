@@ -18,6 +18,8 @@ export type Slices = Generator<SavedValue[], undefined>
 export interface SavedState extends SaveTime {
   /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
   readonly isComplete: boolean
+  /** The channels whose values this node has yet to restore, and which its cluster lacks. Purge markers are left out. */
+  readonly unrestored: readonly Pick<SavedValue, 'tenant' | 'channel'>[]
   /** Changes with each purge. The file must then be rewritten, because it may hold purged values. */
   readonly purgeVersion: number
   /** A hash of the options that `load` checks a file against. It is written into the file. */

@@ -1,7 +1,9 @@
 // The delays of a graceful shutdown, which give proxies, clients and other nodes time to react. See
 // `NodeRuntime.close`.
 import { setTimeout as sleep } from 'node:timers/promises'
+import { kindOf } from '../../core/channels/names.js'
 import type { Engine } from '../../core/engine.js'
+import type { SavedState } from '../../core/retention/saved-state.js'
 import type { Input } from '../../core/step.js'
 import type { NodeHandle } from '../http/node-handle.js'
 
@@ -56,9 +58,25 @@ export const isOnlySource = (node: NodeHandle): boolean => {
   return hasSuccessor && Boolean(gauges.retained_messages) && !running.some(({ ready }) => ready)
 }
 
-/** Logs the bans and last values that are lost if this member stops, because it is the last and has no state file. */
-export const reportDiscarded = (node: NodeHandle, { channels, revocations, durable }: Engine): void => {
-  if (!durable) return
+/** Logs the bans and last values that are lost because this member stops without a state file. */
+export const reportDiscarded = (node: Pick<NodeHandle, 'status' | 'report'>, engine: Engine): void => {
+  if (!engine.durable) return
+  reportUnrestored(node, engine.durable)
+  reportLastCopies(node, engine)
+}
+
+/** Logs the values of a discarded history that this member has not restored yet. Running members do not have them. */
+const reportUnrestored = (node: Pick<NodeHandle, 'report'>, { unrestored }: SavedState): void => {
+  if (unrestored.length === 0) return
+  const revoked = unrestored.filter(({ tenant }) => kindOf(tenant) === 'revocations').length
+  const remedy =
+    'this node stops before it has restored them from a discarded history: repeat those calls, and set --state-file'
+  const detail = { last_values: unrestored.length - revoked, revocations: revoked, remedy }
+  node.report({ event: 'state_discarded', detail })
+}
+
+/** Logs the values of the cluster, if this member is the last one. */
+const reportLastCopies = (node: Pick<NodeHandle, 'status' | 'report'>, { channels, revocations }: Engine): void => {
   const [store] = channels
   // The markers of purges are stored as last values, but do not count as such here.
   const count = (store?.lastValues.count ?? 0) - (store?.purges.count ?? 0)
