@@ -370,7 +370,7 @@ export class Engine {
    * changed.
    */
   #publishPresence(nowMs: number): void {
-    this.#endRevokedLeases()
+    this.#endRevokedLeases(nowMs)
     this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
     // over that job, and this node's outdated lists would show users who have left.
@@ -381,22 +381,24 @@ export class Engine {
 
   /**
    * Ends the leases of the users who have just been removed from their rooms. Each node checks the sessions that it
-   * serves, because there may be no presence leader at the moment. The leader also ends those that no node serves.
+   * serves, because there may be no presence leader at the moment. The leader also ends those that no node serves,
+   * and the next leader does so if it fails first.
    */
-  #endRevokedLeases(): void {
+  #endRevokedLeases(nowMs: number): void {
+    const isLeader = ({ tenant }: { readonly tenant: string }): boolean =>
+      this.#log.presenceTerm !== undefined && this.#log.isPresenceLeader(publicTenantOf(tenant))
+    this.#leases.endAwaited(isLeader, nowMs)
+
     const { leaving } = this.revocations
     if (leaving.size === 0) return
-    for (const user of leaving.keys()) {
-      for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)
-    }
-    if (this.#log.presenceTerm !== undefined) {
-      for (const [user, version] of leaving) {
-        const leases = this.#rooms.leasesOf(user)
-        const own = leases.filter(({ tenant }) => this.#log.isPresenceLeader(publicTenantOf(tenant)))
-        for (const lease of own) this.#leases.endIfRevoked(lease, version)
+    for (const [user, version] of leaving) {
+      for (const lease of this.#rooms.leasesOf(user)) {
+        this.#leases.onLeaseChanged(lease)
+        if (isLeader(lease)) this.#leases.endIfRevoked(lease, version)
+        else this.#leases.awaitEnd(lease, version)
       }
-      this.#rooms.recheckExtensions()
     }
+    if (this.#log.presenceTerm !== undefined) this.#rooms.recheckExtensions()
     leaving.clear()
   }
 

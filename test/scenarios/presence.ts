@@ -313,6 +313,44 @@ export const removalWithoutLeader = scenario('a removed member leaves although t
   return isListed() ? 'Ann is still listed' : undefined
 })
 
+/** Removes Ann between two polls, so that no node serves her. b is the next presence leader after a. */
+const removeBetweenPolls = () => {
+  const net = new ScriptedNetwork()
+  const nodes = net.start(['a', 'b', 'c']).sort((x, y) => (x.id < y.id ? -1 : 1))
+  const [a, b, c] = nodes as [ScriptedNode, ScriptedNode, ScriptedNode]
+  const isListed = () => b.deliveries.get(b.poll({ last: 1 }, [room]))?.messages[0]?.tail.includes('"count":1')
+  const pollAsAnn = () => c.poll('now', [room], { memberships: [membership('ann')] })
+  pollAsAnn()
+  net.until(() => isListed() === true)
+  net.pass(1000)
+  const limits = { lifetimeMs: 600_000, leewayMs: 10_000 }
+  const removal = b.engine.revocations.create({ tenant: 'main', user: 'ann', target: room }, b.now.wall, limits)
+  const publisher = b.publish(toMessage(removal))
+  net.until(() => b.outcomes.has(publisher))
+  return { net, a, isListed, pollAsAnn }
+}
+
+export const removalOutlivesLeader = scenario(
+  'a member that is removed between two polls leaves although the presence leader fails',
+  () => {
+    const { net, a, isListed } = removeBetweenPolls()
+    net.suspend(a)
+    net.pass(6000)
+    return isListed() ? 'Ann is still listed' : undefined
+  },
+)
+
+export const returnOutlivesLeader = scenario('a new presence leader keeps a removed member that has returned', () => {
+  const { net, a, isListed, pollAsAnn } = removeBetweenPolls()
+  net.until(() => !isListed())
+  pollAsAnn()
+  net.until(() => isListed() === true)
+  net.pass(1000)
+  net.kill(a)
+  net.pass(6000)
+  return isListed() ? undefined : 'Ann is no longer listed'
+})
+
 /** The list is published again, because the view change may have dropped the latest one. */
 export const viewChanges = scenario('the member list is published again after a view change', () => {
   const { net, a, b } = clusterWithAnn()

@@ -99,6 +99,8 @@ interface LocalSession extends Writer {
 export class Leases {
   readonly #localSessions = new Map<string, LocalSession>()
   readonly #bySubscriber = new WeakMap<Subscriber, readonly LocalSession[]>()
+  /** The leases of removed members that the presence leader has yet to end, as they were at the removal. */
+  readonly #awaitedEnds = new Map<Channel, { readonly checkedVersion: number; readonly expiresMs: number }>()
   /** The wall clock at the current step. */
   wallMs = 0
   #checkedMs = Number.POSITIVE_INFINITY
@@ -265,6 +267,28 @@ export class Leases {
     const isServedHere = this.#localSessions.has(`${tenant}\0${name}`)
     if (isServedHere) return
     this.#getOrCreateSession(tenant, name, detachString(record.tail.toString()), 0).checkedVersion = checkedVersion
+  }
+
+  /** Remembers a lease that another node must end if its member was removed, in case that node fails first. */
+  awaitEnd(lease: Channel, checkedVersion: number): void {
+    const [room, member] = splitPresenceName(lease.name)
+    const record = lease.ring.at(0)
+    if (!record || !this.wasRemoved(publicTenantOf(lease.tenant), room, member, checkedVersion)) return
+    this.#awaitedEnds.set(lease, { checkedVersion, expiresMs: record.expiresMs })
+  }
+
+  /**
+   * Ends the awaited leases for which this node has become the presence leader. A lease that was written since the
+   * removal is left alone: either it has been ended, or its member has been granted the room again.
+   */
+  endAwaited(isLeader: (lease: Channel) => boolean, nowMs: number): void {
+    for (const [lease, { checkedVersion, expiresMs }] of this.#awaitedEnds) {
+      const isStored = this.find(lease.tenant, lease.name) === lease
+      const isOpen = isStored && nowMs < expiresMs && lease.ring.at(0)?.expiresMs === expiresMs
+      if (isOpen && !isLeader(lease)) continue
+      this.#awaitedEnds.delete(lease)
+      if (isOpen) this.endIfRevoked(lease, checkedVersion)
+    }
   }
 
   #recordEvent(localSession: LocalSession, news: LocalSession['pendingEvent']): void {

@@ -81,7 +81,7 @@ export const engineMutants: Mutants = {
   /** A node ends the presence of its own removed members, also while there is no presence leader. */
   ownSessions: {
     file: 'core/engine.ts',
-    edits: [['for (const lease of this.#rooms.leasesOf(user)) this.#leases.onLeaseChanged(lease)', '']],
+    edits: [['this.#leases.onLeaseChanged(lease)\n        if (isLeader', 'if (isLeader']],
     caughtBy: 'removalWithoutLeader',
   },
 

@@ -15,6 +15,18 @@ export const presenceMutants: Mutants = {
     edits: [["if (news === 'closed' && Math.max(", 'if (false && Math.max(']],
     caughtBy: 'tabCloses',
   },
+  /** A new presence leader ends the leases of removed members that the former one has not ended. */
+  leaderInheritsRemovals: {
+    file: 'core/presence/leases.ts',
+    edits: [['if (isOpen) this.endIfRevoked(', 'if (false) this.endIfRevoked(']],
+    caughtBy: 'removalOutlivesLeader',
+  },
+  /** A new presence leader leaves a lease alone that was written after the removal. */
+  leaderKeepsLaterLeases: {
+    file: 'core/presence/leases.ts',
+    edits: [[' && lease.ring.at(0)?.expiresMs === expiresMs', '']],
+    caughtBy: 'returnOutlivesLeader',
+  },
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     file: 'core/presence/leases.ts',
