@@ -245,3 +245,32 @@ export const observerOutlivesMajority = scenario(
     return expectAll([read(observer, ['a'], before), 'data_lost'], [read(observer, ['a'], after), 'data_lost'])
   },
 )
+
+/** The only survivor begins a new history with two restarted nodes, and crashes before they have installed its view. */
+export const forkOutlivesProposer = scenario(
+  'members that have accepted the first view of a new history do not continue the former one',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+    const observer = net.observe('o', [a])
+    net.until(() => observer.engine.ready)
+    send(a, [message('a', 'shared')])
+    net.pass(100)
+    for (const node of [a, b]) net.cut(c, node)
+    send(a, [message('a', 'lost')])
+    net.pass(100)
+    for (const node of [a, b]) net.kill(node)
+
+    net.lose = (from, _to, { type }) => from === c && (type === 'install' || type === 'batch')
+    const restarted = [...'ab'].map((name) => net.add(name, { founder: false })) as Two
+    for (const node of restarted) net.link(c, node)
+    net.until(() => c.reports.some(({ event }) => event === 'memory_lost'))
+    net.kill(c)
+    net.until(() => restarted.every(({ engine, view }) => engine.ready && view === 'ab'))
+
+    net.offer(observer, restarted[0])
+    send(restarted[0], [message('a', 'new')])
+    net.pass(1000)
+    return expectAll([restarted[0].texts().join(), 'shared,new'], [observer.texts().join(), 'shared,new'])
+  },
+)

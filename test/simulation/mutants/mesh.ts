@@ -508,6 +508,12 @@ export const meshMutants: Mutants = {
     edits: [['isFork || isContested', 'false']],
     caughtBy: 'observerOutlivesMajority',
   },
+  /** R14: so does a view with a member that has accepted the first view of another history. */
+  contestedHasOwnId: {
+    file: 'core/mesh/view-change.ts',
+    edits: [['isFork || isContested', 'isFork']],
+    caughtBy: 'forkOutlivesProposer',
+  },
   /** R6: a member commits what another member of its view has committed. */
   commitDecided: {
     file: 'core/mesh/view-sync.ts',

@@ -4,9 +4,11 @@ import { progressCheckMs } from '../../../../src/core/cluster/page-receiver.js'
 import { queueMs, windowLimits } from '../../../../src/core/cluster/page-sender.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../../src/core/log/hybrid-logical-clock.js'
+import { install } from '../../../../src/core/mesh/install-view.js'
 import { MeshLog } from '../../../../src/core/mesh/mesh-log.js'
+import { trySync } from '../../../../src/core/mesh/view-sync.js'
 import { coreDefaults } from '../../../../src/core/options.js'
-import type { Page, PagePart } from '../../../../src/core/peer-messages.js'
+import type { Page, PagePart, Sync } from '../../../../src/core/peer-messages.js'
 import type { LogContext } from '../../../../src/core/replicated-log.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { message, nodeId, SingleNode, wallMs } from '../../../support/single-node.js'
@@ -369,6 +371,56 @@ test('staged records are dropped if their sender had not committed one that is d
   t.equal(staging.dropUnlessCommittedUpTo(origin, 2), false)
   t.equal(staging.dropUnlessCommittedUpTo(origin, 3), true)
   t.equal(staging.endOf(origin), 0)
+  t.end()
+})
+
+/** The `sync` of a view that requires the log `origin` up to `to`, of which `peer` has committed `decided` records. */
+const syncOf = (log: MeshLog, to: number, decided: number, hasLoss = false): Sync => {
+  const id = { ballot: 2, proposer: peer }
+  return {
+    type: 'sync',
+    id,
+    members: [peer, log.self],
+    logs: [{ id: origin, to, holder: peer, decided, decider: peer }],
+    committedIn: header.committedIn,
+    roster: { history: peer, view: id, nodes: [], hasLoss },
+    time: positionAt(to).time,
+    ...{ starts: [], forget: [], returned: [], ends: [], retired: [], horizon: 0, lossHorizon: 0 },
+  }
+}
+
+test('a view change copies records again that an abandoned one has staged without their ids', (t) => {
+  const { node, log, receiver, take } = start('sync')
+  t.equal(trySync(log, syncOf(log, 2, 0)), false)
+  take([undecided(0, 2)])
+
+  // A member of the next proposal has committed these records.
+  const sync = syncOf(log, 2, 2)
+  receiver.endSyncs()
+  t.equal(trySync(log, sync), false)
+  t.strictSame(receiver.transfers.get(peer)?.request.have, [[origin, 0]])
+  take([part(0, 2)], { isComplete: true })
+  t.equal(trySync(log, sync), true)
+  const ids = node.poll('earliest', ['a'], { waitMs: 0 }).delivery?.messages.map(({ id }) => id)
+  t.strictSame(ids, [1, 2].map(positionAt).map(formatPosition))
+  t.end()
+})
+
+test('a node stops if an id that it has copied covers a record that its view lacks (I13)', (t) => {
+  const other = nodeId(3)
+  const listViolations = (coveredSeq: number, hasLoss: boolean): unknown[] => {
+    const { log, staging, orderedLog, take } = start()
+    const stops = t.capture(log.results, 'stopBroken')
+    const position = { ...positionAt(1), origins: [origin, other], seqs: [1, coveredSeq] }
+    orderedLog.add(other)
+    take([part(0, 1, { records: part(0, 1).records.map((record) => ({ ...record, position })) })])
+    staging.commit()
+    install(log, syncOf(log, 1, 1, hasLoss), true)
+    return stops().map(({ args }) => args[0])
+  }
+  t.strictSame(listViolations(1, false), [`I13: an id covers ${other} 1, but the view ends at 0`])
+  t.strictSame(listViolations(0, false), [])
+  t.strictSame(listViolations(1, true), [], 'a view that gives every cursor a gap is exempt')
   t.end()
 })
 
