@@ -2,7 +2,9 @@
 
 import { joinNames, patternName } from '../../src/core/channels/names.js'
 import type { From } from '../../src/core/step.js'
+import { ScriptedNetwork, type ScriptedNode } from '../support/scripted-network.js'
 import { message, SingleNode } from '../support/single-node.js'
+import { expectAll, read, send } from './support/purge-cluster.js'
 import { scenario } from './support/scenario.js'
 
 /** Returns the texts up to the end of the log. A gap appears as `gap`. */
@@ -85,5 +87,18 @@ export const searchStops = scenario(
     return delivery
       ? expect(readAll(node, { cursor }, [patternName('a*')]), '4')
       : 'the poll waits, and skips a message'
+  },
+)
+
+/** The time of an evicted message is estimated from the next record of its log, which here is later than the kept one. */
+export const earlierEvictionIsNoGap = scenario(
+  'a new subscriber gets no gap for a message of another node that was evicted before its first one',
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionCount: 1 }) as [ScriptedNode, ScriptedNode]
+    send(a, [message('a', 'evicted')])
+    send(b, [message('a', 'kept')])
+    send(a, [message('other', 0)])
+    return expectAll([read(a, ['a'], { last: 1 }), 'kept'])
   },
 )

@@ -3,6 +3,12 @@
 import type { Mutants } from './mutant.js'
 
 export const channelsMutants: Mutants = {
+  /** An evicted message counts as later than a retained one only if the id of the latter does not cover it. */
+  lossIsPlacedById: {
+    file: 'core/channels/channel.ts',
+    edits: [['return seqAtEntry < seq', 'return true']],
+    caughtBy: 'earlierEvictionIsNoGap',
+  },
   /** A replaced value causes no gap. */
   replacedState: {
     file: 'core/channels/channel.ts',

@@ -2,8 +2,10 @@ import { test } from 'tap'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Outcome } from '../../../../src/core/step.js'
 import { decode, encode } from '../../../../src/server/cluster/wire/codec.js'
-import { useKeyAgain } from '../../../scenarios/dedup-keys.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { numbered, retried, useKeyAgain } from '../../../scenarios/dedup-keys.js'
 import { play } from '../../../scenarios/support/play.js'
+import { compare } from '../../../support/compare.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 
@@ -170,5 +172,16 @@ test('a retention time with a fraction of a millisecond fits into a frame', (t) 
   }
   t.match(publish(net, a, keyed(1)), isNew)
   t.strictSame(b.texts(), [1])
+  t.end()
+})
+
+test('the retry of a settled number does not search all later records of its producer', (t) => {
+  const node = new SingleNode()
+  node.publish(numbered(0, 1))
+  for (let number = 1; number <= 1000; number++) node.publish(numbered(number, 1, 1))
+  const { records } = node.engine.channels[0]?.orderedLog ?? missing()
+  const lookups = t.capture(records, 'entry', records.entry)
+  t.match(node.publish(retried(0)), { ok: false }, 'its id is no longer known')
+  compare(t, lookups().length, '<', 200)
   t.end()
 })
