@@ -115,10 +115,36 @@ const bundleExecutable = async () => {
   )
 }
 
+/**
+ * Members of the client's state machine whose names the minifier may shorten. None of them may appear in the public API,
+ * in JSON, or as a quoted property name.
+ */
+const internalMembers = [
+  'awaitedCall',
+  'callsBefore',
+  'canRenew',
+  'computeBackoffMs',
+  'evaluate',
+  'guardedChannels',
+  'hasFailed',
+  'isFromNode',
+  'isOnRequest',
+  'network',
+  'pageReturns',
+  'recordDisconnect',
+  'refreshMs',
+  'reserveRetry',
+  'retryMs',
+  'scheduleReview',
+  'subscriber',
+  'tokenCall',
+  'wakeAt',
+]
+
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
   const client = { entryPoints: ['src/sdk/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
-  await emit({ ...options, ...client })
+  await emit({ ...options, ...client, mangleProps: new RegExp(`^(${internalMembers.join('|')})$`) })
 
   const pageOptions = { ...options, loader: { '.html': 'copy' }, outdir: 'dist/page' }
   const names = ['page.ts', 'page.css', 'page.html', 'example.ts', 'example.css', 'example.html', 'report.css']
