@@ -16,7 +16,14 @@ export type SubscriptionStatus =
    * The subscription is waiting to reconnect, because the node or the application's token function has failed. The
    * client retries after `ms` milliseconds.
    */
-  | { readonly type: 'waiting'; readonly server: string; readonly reason: string; readonly ms: number }
+  | {
+      readonly type: 'waiting'
+      readonly server: string
+      readonly reason: string
+      readonly ms: number
+      /** Present if the token function has returned a token of another user. The client waits for its own user. */
+      readonly isOtherUser?: true
+    }
   /**
    * The subscription has ended and delivers no more messages. If there is no `error`, the application closed the
    * subscription.
@@ -263,7 +270,8 @@ export class MultiplexerEntry {
   notifyWaiting(server: string, reason: string, ms: number): void {
     this.server = undefined
     this.reason = reason
-    this.notify({ type: 'waiting', server, reason, ms })
+    const { isOtherUser } = this.tokens
+    this.notify({ type: 'waiting', server, reason, ms, ...(isOtherUser && { isOtherUser }) })
   }
 
   notify(status: SubscriptionStatus): void {

@@ -187,6 +187,7 @@ export class Multiplexer {
       return
     }
 
+    if (this.tokens.isOtherUser) this.#disconnect(this.#server)
     if (this.#liveness.failsCheck()) this.#disconnect(this.server)
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
@@ -211,9 +212,9 @@ export class Multiplexer {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#collectWanted()
     const connection = this.#connection
-    const { hasFailed, tokenCall } = this.tokens
+    const { hasFailed, isOtherUser, tokenCall } = this.tokens
     const awaitsToken = (entry: MultiplexerEntry): boolean =>
-      entry.awaitedCall > tokenCall || (token === undefined && wanted.has(entry))
+      isOtherUser || entry.awaitedCall > tokenCall || (token === undefined && wanted.has(entry))
     if (hasFailed) this.#reportTokenFailure([...this.#entries.values()].filter(awaitsToken))
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)

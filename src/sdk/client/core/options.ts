@@ -44,7 +44,8 @@ export interface ConnectOptions {
   /**
    * The access token, or a function that fetches a token. The client calls the function to get the first token, shortly
    * before a token expires, when it needs a channel that its tokens do not permit, and after a node has refused a
-   * token. If the function fails or times out, the client calls it again.
+   * token. If the function fails or times out, the client calls it again. If it returns a token of another user than
+   * before, the client reports `other_user`, disconnects, and sends nothing until it gets a token of its own user.
    */
   readonly token?: Token | undefined
   /**

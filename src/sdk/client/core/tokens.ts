@@ -1,6 +1,6 @@
 // Gets a client's tokens from the application, and replaces them before they expire, after a node has refused them, or
 // when the client needs another channel. Each call of the token function names all channels in use, and its result
-// replaces all tokens.
+// replaces all tokens. The first token that names a user binds the client to that user.
 
 import { getErrorMessage } from '../../../shared/error-message.js'
 import type { Claims } from './claims.js'
@@ -8,6 +8,7 @@ import { CarillonError } from './errors.js'
 import type { Failure } from './failure.js'
 import { Grants } from './grants.js'
 import { type Network, noToken } from './network.js'
+import { describeOtherUser, listUsers } from './user.js'
 
 /**
  * The earliest that a token is renewed, as the time before its expiry. A token is normally renewed when a quarter of
@@ -73,6 +74,10 @@ export class Tokens {
   readonly canRenew: boolean
   /** True once a node has accepted this client's token. Reset when the nodes refuse the token and no retry is left. */
   wasAccepted = false
+  /** True from a token of another user until the next usable one. The client has no token meanwhile. */
+  isOtherUser = false
+  /** The client's user: the `sub` claim of the first token that had one. */
+  #user: string | undefined
   /** Which channels the latest tokens permit. */
   grants = new Grants(noToken)
   /** Returns the channels and patterns of the client's subscriptions. */
@@ -166,12 +171,16 @@ export class Tokens {
 
   /**
    * Discards a token that a node has refused. If several requests used the same token, only the first refusal has an
-   * effect. The token of a banned user is never used again, because the next call may be made for another user.
+   * effect. The token of a banned user is never used again, because the nodes have already reported the ban.
    */
   refuse(token: string, { banned: isBanned, retryAfterMs }: Pick<Failure, 'banned' | 'retryAfterMs'> = {}): void {
     if (!this.canRenew || token !== this.#token) return
     this.#postponeCall(retryAfterMs)
     this.#discarded = isBanned ? undefined : token
+    this.#dropToken()
+  }
+
+  #dropToken(): void {
     this.#expiresMs = 0
     this.refreshMs = 0
     this.#token = undefined
@@ -298,6 +307,16 @@ export class Tokens {
       return
     }
 
+    const users = listUsers(token, grants)
+    const user = this.#user ?? users[0]
+    const mismatch = describeOtherUser(user, users)
+    if (mismatch) {
+      this.onFailure(call, new CarillonError('other_user', mismatch))
+      return
+    }
+    this.#user = user
+    this.isOtherUser = false
+
     const isNew = this.#token !== undefined && token !== this.#token
     this.grants = new Grants(token, grants)
     const lifetimeMs = Math.min(...this.grants.allClaims.map((claims) => computeLifetimeMs(claims, wall, isNew)))
@@ -318,18 +337,28 @@ export class Tokens {
 
   /**
    * Records a failed call of the token function, and schedules a retry. Only the first failure in a row is reported to
-   * the application.
+   * the application, and the first token of another user.
    */
   onFailure(call: number, cause: unknown): void {
     const { network } = this
+    const isOtherUser = cause instanceof CarillonError && cause.code === 'other_user'
+    if (isOtherUser && call > this.tokenCall) this.#suspend(cause)
     if (call !== this.calls || this.#callDeadlineMs === undefined) return
     this.#callDeadlineMs = undefined
     this.settledCall = call
     this.#token ??= this.#discarded
     this.reason = `the token function failed: ${getErrorMessage(cause)}`
-    if (!this.hasFailed)
+    if (!this.hasFailed && !this.isOtherUser)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
     this.retryMs = network.now.ms + network.computeBackoffMs(this.#failures)
     this.#failures++
+  }
+
+  /** Drops the client's own token too, because whoever uses the page now must not act as the user who has left. */
+  #suspend(error: CarillonError): void {
+    if (!this.isOtherUser) this.network.effects.push({ type: 'report', error })
+    this.isOtherUser = true
+    this.#discarded = undefined
+    this.#dropToken()
   }
 }

@@ -80,8 +80,10 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
   test(`${transport}: a ban is reported without a new token, and the next call gets one`, async (t) => {
     const servers = (await startNodes(t, 1, options)).map(({ url }) => url)
     const sign = (sub: string) => signToken({ sub, ...permissions }, jwtSecret)
-    const users = ['eve', 'ann']
-    const bus = connect({ ...unhurried, servers, transport, token: () => sign(users.shift() ?? ''), onError: ignore })
+    // After the ban, the application issues a visitor's token.
+    const tokens = [await sign('eve')]
+    const token = () => tokens.shift() ?? signToken(permissions, jwtSecret)
+    const bus = connect({ ...unhurried, servers, transport, token, onError: ignore })
     const admin = connect({ ...unhurried, servers, token: await sign('admin') })
     t.teardown(() => Promise.all([bus.close(), admin.close()]))
     const subscription = bus.subscribe('news', ignore)
