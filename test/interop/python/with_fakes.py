@@ -682,6 +682,42 @@ class Tokens(unittest.TestCase):
                 client.publish('a', {})
             self.assertEqual(token.call_count, calls)
 
+    def test_a_client_uses_no_token_of_another_user_and_waits_for_its_own(self):
+        ann, bob = (carillon.sign_token({'sub': sub}, 'secret') for sub in ('ann', 'bob'))
+        node = Server(STORED, error(403, 'forbidden'), STORED)
+        token = mock.Mock(return_value=ann)
+        client = connect(node, token=token)
+        client.publish('a', {})
+
+        token.return_value = bob
+        with self.assertLogs('carillon') as logs:
+            self.assertRaises(carillon.CarillonError, client.publish, 'a', {}, timeout=1)
+            self.assertRaisesRegex(carillon.UnreachableError, '"bob".*"ann"', client.publish, 'a', {}, timeout=0.5)
+        self.assertRegex('\n'.join(logs.output), '"bob".*"ann"')
+        self.assertEqual(attempts(node), [2])
+
+        token.side_effect = [bob, ann]
+        client.publish('a', {})
+        self.assertEqual({handler.headers['Authorization'] for handler in node.handlers}, {f'Bearer {ann}'})
+
+    def test_a_token_without_a_user_is_used(self):
+        tokens = [carillon.sign_token(claims, 'secret') for claims in ({'sub': 7}, {'sub': '7'}, {})]
+        node = Server(*[error(403, 'forbidden'), STORED] * 3)
+        client = connect(node, token=mock.Mock(side_effect=[*tokens, 'a.W10.c']))
+        for _ in tokens:
+            client.publish('a', {})
+        self.assertEqual(node.handlers[-1].headers['Authorization'], 'Bearer a.W10.c')
+
+    @only('asyncio')
+    def test_a_stream_uses_no_token_of_another_user(self):
+        ann, bob = (carillon.sign_token({'sub': sub}, 'secret') for sub in ('ann', 'bob'))
+        node = Server(STORED)
+        client = connect(node, token=mock.Mock(side_effect=[ann, bob, ann]))
+        client.publish('a', {})
+        with client.write_stream('s', cancellable=False) as stream:
+            stream.write('text')
+        self.assertEqual({handler.headers['Authorization'] for handler in node.handlers}, {f'Bearer {ann}'})
+
     def test_a_failing_function_is_retried_within_the_time_limit(self):
         node = Server(STORED)
         connect(node, token=mock.Mock(side_effect=[OSError(), '', 'a\r\nHeader: 1', 'key'])).publish('a', {})

@@ -81,19 +81,21 @@ def _to_base64url(data: bytes) -> str:
 
 
 class Tokens:
-    """Holds a client's current token.
+    """Holds a client's current token. The first token that names a user binds the client to that user.
 
     When `is_due()` is true, the client calls `fetch()`, and passes the result to `store()` or the error to
     `fall_back()`.
     """
 
-    def __init__(self, source: str | Callable[[], object] | None) -> None:
+    def __init__(self, source: str | Callable[[], object] | None, same_user_as: Tokens | None = None) -> None:
         """Take a fixed token, a function or None. Raises TypeError or ValueError for anything else."""
         if source is not None and not isinstance(source, str) and not callable(source):
             refuse_type('token', source, 'a str, a function that returns one, or None')
         self._source = source
         self.can_renew = callable(source)
         self.current = ''
+        # The user's id, under the key `sub`. Threads share this dict, whose `setdefault` is atomic.
+        self._identity: dict[str, str] = same_user_as._identity if same_user_as else {}
         self._renew_at = 0.0
         # True if there is a current token, and no node has refused it as invalid.
         self._is_usable = False
@@ -119,6 +121,7 @@ class Tokens:
             raise TokenTypeError(f'the token function must return a str, not {type(token).__name__}{advice}')
         if not re.fullmatch(r'[!-~]+', token.strip(_SPACES)):
             raise ValueError('a token must be a str of ASCII characters without spaces')
+        self._check_user(token)
         valid_until = read_expiry(token)
         self._is_usable = True
         self.current = token.strip(_SPACES)
@@ -129,6 +132,18 @@ class Tokens:
         else:
             # The token seems to have expired, but the local clock may be wrong. Keep the token until a node refuses it.
             self._renew_at = math.inf
+
+    def _check_user(self, token: str) -> None:
+        """Raise ValueError for a token of another user. The client then sends nothing until its user is back."""
+        subject = _read_claims(token).get('sub')
+        if subject is None:
+            return
+        own = self._identity.setdefault('sub', str(subject))
+        if own == str(subject):
+            return
+
+        self._is_usable = False
+        raise ValueError(f'the token is for "{subject}", but the client is for "{own}": use a client for each user')
 
     def fall_back(self, error: Exception) -> None:
         """Handle a failure of the token function.
@@ -157,9 +172,17 @@ class Tokens:
 def read_expiry(token: str) -> float:
     """Return a token's `exp` claim, or infinity if the token has no expiry, like an API key."""
     try:
+        return float(_read_claims(token)['exp'])
+    except (LookupError, TypeError, ValueError):
+        return math.inf
+
+
+def _read_claims(token: str) -> Mapping[str, Any]:
+    """Return the claims of a JSON Web Token without verifying it. Any other kind of token has no claims."""
+    try:
         payload = token.split('.')[1]
         # Python requires the padding that a token omits, and ignores any excess.
         claims = decode(base64.urlsafe_b64decode(payload + '=='))
-        return float(claims['exp'])
-    except (LookupError, TypeError, ValueError):
-        return math.inf
+    except (LookupError, ValueError):
+        return {}
+    return claims if isinstance(claims, dict) else {}

@@ -707,7 +707,7 @@ class _LoopState:
         # The application's token function may be a coroutine function, so it runs in this loop even for other threads.
         stream_tokens = client._tokens
         if client._tokens.can_renew:
-            stream_tokens = Tokens(self._fetch_token_from_thread)
+            stream_tokens = Tokens(self._fetch_token_from_thread, same_user_as=client._tokens)
         self.stream_client = _StreamClient(client, stream_tokens)
 
     async def _fetch_token(self) -> object:
