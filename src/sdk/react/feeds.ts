@@ -6,7 +6,7 @@ import type { Bus, BusEvent, CarillonError, RefusedError, Subscription, Subscrip
 import { type Handover, identifyMessage, type Position, prepareHandover } from './handover.js'
 import { type Names, omit, subtract } from './names.js'
 
-export interface FeedRequest {
+export interface FeedRequest extends Pick<Handover, 'latestIds'> {
   readonly names: Names
   /** Where the channels start that `position` does not cover. */
   readonly from: string
@@ -74,10 +74,10 @@ export class Feeds {
 /** A value for the option `from` of `subscribe`, or the handover that must first find one. */
 type Start = string | Handover
 
-const planStart = ({ names, from, position }: FeedRequest): Start => {
+const planStart = ({ names, from, position, latestIds }: FeedRequest): Start => {
   if (!position) return from
   const added = subtract(names, position.names)
-  return added ? { position, added, from } : position.cursor
+  return added ? { position, added, from, latestIds } : position.cursor
 }
 
 interface Listing {

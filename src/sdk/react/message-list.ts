@@ -3,7 +3,10 @@ import type { Message } from '../client/public.js'
 import { listChannels, mergeChannels, splitByChannel } from './names.js'
 
 export interface ListOptions {
-  /** How many messages the list holds. Beyond that, it drops the oldest, ephemeral ones first. Default: 1,000. */
+  /**
+   * How many messages the list holds. Beyond that, it drops the oldest, ephemeral ones first. Default: 1,000, or no limit
+   * with `latestBy`, where each message is a current value.
+   */
   readonly limit?: number | undefined
   /**
    * Keeps only the newest message of each `channel`, as for metrics, or of each `sender`, as for cursors. A message
@@ -46,7 +49,7 @@ export class MessageList {
   }
 
   #put(message: Message, nowMs: number): void {
-    const { limit = defaultLimit } = this.options
+    const { latestBy, limit = latestBy ? Number.POSITIVE_INFINITY : defaultLimit } = this.options
     const key = this.#getKey(message)
     const previous = this.#messages.get(key)
     // The replay of an added channel repeats a message that was also published to a channel that stays. The entry must

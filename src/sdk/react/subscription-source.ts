@@ -6,7 +6,7 @@ import type { BusEvent, Gap, Handler, Message, RefusedError, SubscribeOptions } 
 import type { Shared } from './context.js'
 import type { Membership } from './feeds.js'
 import { HandlerQueue, type QueuedEvent } from './handler-queue.js'
-import type { Position } from './handover.js'
+import { type Position, toSenderId } from './handover.js'
 import { type ListOptions, MessageList } from './message-list.js'
 import { createMatcher, intersect, type Names, narrowMessage } from './names.js'
 import { type HookStatus, isAccessLost, Source } from './source.js'
@@ -141,9 +141,10 @@ export class SubscriptionSource extends Source<State, Callbacks> {
     // After a refusal, the target has fewer channels than the position.
     const resumed = saved && intersect(saved.names, target)
     const position = resumed && { names: resumed, cursor: saved.cursor }
+    const latestIds = this.args.options.latestBy === 'sender' ? progress.list.toArray().map(toSenderId) : undefined
 
     this.#membership = this.shared.feeds.join(
-      { names: target, from, position },
+      { names: target, from, position, latestIds },
       {
         onEvent: (event) => this.#onEvent(event, signal),
         onRemoved: (error, rest) => this.onRemoved(error, rest),

@@ -119,3 +119,12 @@ test('an ephemeral message replaces no message with its id, and is dropped first
   )
   t.end()
 })
+
+test('a list of latest values drops none of them, unless it has a limit', (t) => {
+  const names = Array.from({ length: 1200 }, (_, i) => String.fromCharCode(i))
+  const arrivals = names.map((_, i) => `${i}@${String.fromCharCode(0x4e00 + i)}`).join(' ')
+  t.equal(listOf({ latestBy: 'sender' }, names).toArray().length, 1200)
+  t.equal(replayInto({ latestBy: 'channel' }, arrivals).toArray().length, 1200)
+  t.equal(replayInto({ latestBy: 'channel', limit: 5 }, arrivals).toArray().length, 5)
+  t.end()
+})
