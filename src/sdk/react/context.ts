@@ -21,6 +21,8 @@ export interface Provided extends Shared {
   readonly user: string | undefined
   /** True until the provider knows who the user is. */
   readonly isUserLoading: boolean
+  /** True while the user's session has ended, or another user has signed in. The hooks then show nothing. */
+  readonly isSignedOut: boolean
   /** Resolves when `isUserLoading` has become false, and the components have been rendered with the user. */
   readonly userKnown: Promise<void>
   /** The client that the application has passed to the provider, if any. Another one may belong to another tenant. */

@@ -7,6 +7,7 @@ import type { Target } from './channels.js'
 import { type Shared, useProvided } from './context.js'
 import { createLoadHistory, Loader, type LoadHistory, loadLimits } from './loader.js'
 import { type Names, parseTarget } from './names.js'
+import { isRefusal } from './refusal.js'
 import { type HookStatus, isAccessLost, Source, useSource } from './source.js'
 
 export interface LiveDataOptions {
@@ -22,11 +23,11 @@ export interface LiveDataOptions {
 }
 
 export interface LiveDataResult<Data> extends HookStatus {
-  /** The latest response. Undefined until the first one has arrived, and after the user has lost access. */
+  /** The latest response. Undefined until the first one has arrived, and after the user has lost access or signed out. */
   readonly data: Data | undefined
   /**
    * Why `data` may be out of date. A `CarillonError` means that the subscription has ended. Any other error is that of
-   * the latest request, which is repeated.
+   * the latest request, which is repeated unless the API has refused the user.
    */
   readonly error: Error | undefined
 }
@@ -62,14 +63,33 @@ export const useLiveData = <Data = unknown>(
   checkOptions('useLiveData', options, ['fetch', 'intervalMs', 'jitterMs'])
   const names = parseTarget(target)
   const [history] = useState(createLoadHistory)
-  const identity = JSON.stringify([names, url])
+  const { isSignedOut } = provided
+  const identity = JSON.stringify([names, url, isSignedOut])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
-  const source = useMemo(() => new LiveDataSource<Data>(provided, { names, url }, history), [provided.bus, identity])
+  const source = useMemo(
+    () => new LiveDataSource<Data>(provided, { names, url, isSignedOut }, history),
+    [provided.bus, identity],
+  )
   return useSource(source, options)
+}
+
+interface Arguments {
+  readonly names: Names | undefined
+  readonly url: string
+  /** If true, the source loads nothing, because the request would carry the cookie of whoever has signed in since. */
+  readonly isSignedOut?: boolean
+}
+
+/** The outcome of a request. Without `data`, the hook keeps what it has. */
+interface Outcome<Data> {
+  readonly data?: Data | undefined
+  readonly error?: Error
+  readonly isRefused?: boolean
 }
 
 export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions> {
   readonly #url: string
+  readonly #isSignedOut: boolean
   #endedBy: CarillonError | undefined
   #loader: Loader | undefined
   /** Counts the removals. A response to a request from before the latest one may have data that the user has lost. */
@@ -80,11 +100,12 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
 
   constructor(
     shared: Shared,
-    { names, url }: { readonly names: Names | undefined; readonly url: string },
+    { names, url, isSignedOut = false }: Arguments,
     private readonly history: LoadHistory,
   ) {
     super(shared, { data: undefined, error: undefined }, names)
     this.#url = url
+    this.#isSignedOut = isSignedOut
   }
 
   protected subscribe(signal: AbortSignal): void {
@@ -150,27 +171,32 @@ export class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataO
     this.set(isAccessLost(error) ? { error, data: undefined } : { error })
   }
 
-  /** Loads and shows the data. Resolves with true if the request has succeeded. */
+  /** Loads and shows the data. Resolves with false if the request must be repeated. */
   async #load(signal: AbortSignal): Promise<boolean> {
     const removals = this.#removals
-    const result = await this.#request(signal)
+    const { isRefused = false, ...result } = await this.#request(signal)
     const isCurrent = !signal.aborted && removals === this.#removals
     if (isCurrent) this.set({ ...result, error: this.#endedBy ?? result.error })
-    return !result.error
+    // Repeating a refused request cannot help. But the next connection may mean that the user has signed in again.
+    if (isRefused) this.#isEstablished = false
+    return isRefused || !result.error
   }
 
-  async #request(
-    closed: AbortSignal,
-  ): Promise<{ readonly data: Data; readonly error?: undefined } | { readonly error: Error }> {
+  async #request(closed: AbortSignal): Promise<Outcome<Data>> {
+    const refuse = (reason: string): Outcome<Data> => ({ data: undefined, error: new Error(reason), isRefused: true })
+    if (this.#isSignedOut) return refuse('the user is signed out')
+
     const send = this.callbacks?.fetch ?? fetch
-    const fetchData = async (signal: AbortSignal): Promise<Data> => {
+    const fetchData = async (signal: AbortSignal): Promise<Outcome<Data>> => {
       const request = { cache: 'no-cache', signal } as const
       const response = await send(this.#url, request)
-      if (!response.ok) throw new Error(`${this.#url} responded with status ${response.status}`)
-      return (await response.json()) as Data
+      const reason = `${this.#url} responded with ${response.ok ? 'a login page' : `status ${response.status}`}`
+      if (isRefusal(response)) return refuse(reason)
+      if (!response.ok) throw new Error(reason)
+      return { data: (await response.json()) as Data }
     }
     try {
-      return { data: await withTimeout(loadLimits.timeoutMs, fetchData, closed) }
+      return await withTimeout(loadLimits.timeoutMs, fetchData, closed)
     } catch (error) {
       return { error: error as Error }
     }

@@ -71,7 +71,7 @@ export class Loader {
 
   constructor(
     private readonly hook: {
-      /** Sends a request, and resolves with true if it has succeeded. */
+      /** Sends a request, and resolves with false if it must be repeated. */
       load(): Promise<boolean>
       getIntervalMs(): number
       readonly history: LoadHistory
@@ -114,10 +114,10 @@ export class Loader {
     if (this.#startedMs === undefined) this.hook.history.firstStartedMs = performance.now()
     this.#startedMs = performance.now()
     this.#isLoading = true
-    const hasSucceeded = await this.hook.load()
+    const isSettled = await this.hook.load()
     this.#isLoading = false
 
-    if (hasSucceeded) this.#retryMs = loadLimits.retryMs.first
+    if (isSettled) this.#retryMs = loadLimits.retryMs.first
     else {
       // The back-off also holds while messages keep arriving.
       this.#dueMs = performance.now() + this.#retryMs * Math.random()

@@ -49,7 +49,8 @@ export const usePresence = <Info extends object = Content>(
   const identity = JSON.stringify([room, membership])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
   const source = useMemo(() => new PresenceSource<Info>(provided, room, membership), [bus, identity])
-  return useSource(source, {})
+  const state = useSource(source, {})
+  return provided.isSignedOut ? { ...state, ...emptyRoom } : state
 }
 
 const emptyRoom = { members: [], count: 0 }

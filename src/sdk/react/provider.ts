@@ -1,9 +1,18 @@
 // `CarillonProvider`, which owns one client for each signed-in user.
-import { createElement, type ReactElement, type ReactNode, useInsertionEffect, useMemo, useState } from 'react'
+import {
+  createElement,
+  type ReactElement,
+  type ReactNode,
+  useEffect,
+  useInsertionEffect,
+  useMemo,
+  useState,
+} from 'react'
 import { createDeferred } from '../client/deferred.js'
-import type { Bus } from '../client/public.js'
+import type { Bus, ConnectionStatus } from '../client/public.js'
 import type { Channels } from './channels.js'
 import { CarillonContext, type Provided } from './context.js'
+import { useDisposal } from './disposal.js'
 import { Feeds } from './feeds.js'
 import { RecentLoads } from './loader.js'
 import { Rooms } from './rooms.js'
@@ -56,8 +65,10 @@ export const CarillonProvider = (props: CarillonProviderProps): ReactElement => 
   // A new key discards all state below the provider, including what the application has copied out of messages.
   const common = { key, user: account?.user, isUserLoading: !account }
 
-  if (bus)
-    return createElement(Provide, { ...common, bus: bus as Bus, givenBus: bus as Bus, report: logError }, children)
+  if (bus) {
+    const client = { bus: bus as Bus, givenBus: bus as Bus, report: logError, isSignedOut: false }
+    return createElement(Provide, { ...common, ...client }, children)
+  }
   const options = { ...given, tenant: (account ?? given).tenant }
   return createElement(ProvideSession, { ...common, options }, children)
 }
@@ -82,18 +93,33 @@ interface InnerProps extends Pick<Provided, 'user' | 'isUserLoading'> {
   readonly children?: ReactNode
 }
 
-const Provide = (props: InnerProps & Pick<Provided, 'bus' | 'givenBus' | 'report'>): ReactElement => {
+const Provide = (props: InnerProps & Pick<Provided, 'bus' | 'givenBus' | 'report' | 'isSignedOut'>): ReactElement => {
   const { user, isUserLoading, bus, givenBus, report, children } = props
   const shared = useMemo(
     () => ({ bus, report, feeds: new Feeds(bus), rooms: new Rooms(bus), recentLoads: new RecentLoads() }),
     [bus, report],
   )
   const userKnown = useUserKnown(isUserLoading)
+  const isSignedOut = useIsOtherUser(bus) || props.isSignedOut
   const value = useMemo(
-    () => ({ ...shared, user, isUserLoading, userKnown, givenBus }),
-    [shared, user, isUserLoading, userKnown, givenBus],
+    () => ({ ...shared, user, isUserLoading, isSignedOut, userKnown, givenBus }),
+    [shared, user, isUserLoading, isSignedOut, userKnown, givenBus],
   )
   return createElement(CarillonContext.Provider, { value }, children)
+}
+
+/** True from the moment that the client has got a token of another user, until it connects again. */
+const useIsOtherUser = (bus: Bus): boolean => {
+  const [suspended, setSuspended] = useState<Bus>()
+  useEffect(() => {
+    const update = (status: ConnectionStatus): void => {
+      if (status.type === 'connected') setSuspended(undefined)
+      if (status.type === 'waiting' && status.isOtherUser) setSuspended(bus)
+    }
+    update(bus.status)
+    return bus.onStatus(update)
+  }, [bus])
+  return suspended === bus
 }
 
 /** Returns a promise that resolves after the first rendering in which the user is known. */
@@ -107,16 +133,15 @@ const useUserKnown = (isUserLoading: boolean): Promise<void> => {
 
 const ProvideSession = (props: InnerProps & { readonly options: SessionOptions }): ReactElement => {
   const { user, isUserLoading, options, children } = props
+  const [isSignedOut, setSignedOut] = useState(false)
   // biome-ignore lint/correctness/useExhaustiveDependencies: props are compared by value, because they are often literals
-  const session = useMemo(() => new Session(options), [Session.identify(options)])
+  const session = useMemo(() => new Session(options, setSignedOut), [Session.identify(options)])
   useInsertionEffect(() => {
     session.options = options
     if (!isUserLoading) session.setUser(user)
   })
-  // Closing is final, so it needs an insertion effect. React also cleans up the other effects of a component that
-  // stays, in StrictMode and inside a hidden Activity.
-  useInsertionEffect(() => () => session.close(), [session])
+  useDisposal(session)
 
   const { bus, report } = session
-  return createElement(Provide, { user, isUserLoading, bus, report, givenBus: undefined }, children)
+  return createElement(Provide, { user, isUserLoading, isSignedOut, bus, report, givenBus: undefined }, children)
 }

@@ -1,11 +1,12 @@
 // `Session`: the client of one signed-in user. It fetches that user's tokens, and uses nobody else's.
 
 // The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
-import { connect } from 'carillon/client'
-import { decodeClaims } from '../client/core/claims.js'
+import { CarillonError, connect } from 'carillon/client'
+import { describeOtherUser, listUsers } from '../client/core/user.js'
 import { createDeferred } from '../client/deferred.js'
 import { withTimeout } from '../client/portable.js'
-import type { Bus, CarillonError, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
+import type { Bus, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
+import { isRefusal } from './refusal.js'
 
 type TokenResult = TokenResponse | null | undefined
 
@@ -21,7 +22,7 @@ export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'>
   readonly token?: string | ((request: TokenRequest) => TokenResult | PromiseLike<TokenResult>) | undefined
   /**
    * Called if `user` gets no more tokens, because the session has expired or another tab has changed the user. The
-   * client disconnects when its token expires, and resumes if the same user signs in again.
+   * hooks then show nothing, and resume if the same user signs in again.
    */
   readonly onSignedOut?: (() => unknown) | undefined
 }
@@ -48,6 +49,8 @@ export class Session {
   constructor(
     /** The provider's latest props. */
     public options: SessionOptions,
+    /** Is told after each token request whether the user is signed out. */
+    private readonly renderSignedOut: (isSignedOut: boolean) => void,
   ) {
     const { token, tokenUrl, onSignedOut: _, ...others } = options
     const hasTokens = (token ?? tokenUrl) !== undefined
@@ -80,12 +83,14 @@ export class Session {
     const token = this.#isClosed ? undefined : await this.#requestToken(request)
     // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
     if (this.#isClosed) return new Promise(() => {})
-    if (token === null || token === undefined) throw this.#signOut('the user is signed out')
+    if (token === null || token === undefined) throw this.#signOut(new Error('the user is signed out'))
 
-    const subject = decodeClaims(typeof token === 'string' ? token : token.token).sub?.toString()
-    const isOtherUser = this.#user !== undefined && subject !== undefined && subject !== this.#user
-    if (isOtherUser) throw this.#signOut(`the token's sub is "${subject}", but the provider's user is "${this.#user}"`)
+    // The client learns its user from its first token. The provider knows the user sooner, so it can check that one too.
+    const users = typeof token === 'string' ? listUsers(token) : listUsers(token.token, token.grants)
+    const mismatch = describeOtherUser(this.#user, users)
+    if (mismatch) throw this.#signOut(new CarillonError('other_user', mismatch))
     this.#isSignedOut = false
+    this.renderSignedOut(false)
     return token
   }
 
@@ -95,13 +100,14 @@ export class Session {
     return token ?? withTimeout(tokenTimeoutMs, (signal) => fetchToken(tokenUrl, request, signal))
   }
 
-  /** Tells the application once that the user is signed out, and returns an error with this reason. */
-  #signOut(reason: string): Error {
+  /** Tells the application once that the user is signed out, and returns the error. */
+  #signOut(error: Error): Error {
     // A visitor has no session that could end. Otherwise a login page would redirect to itself.
-    const isNews = this.#user !== undefined && !this.#isSignedOut
-    if (isNews) queueMicrotask(() => this.options.onSignedOut?.())
+    if (this.#user === undefined) return error
+    if (!this.#isSignedOut) queueMicrotask(() => this.options.onSignedOut?.())
     this.#isSignedOut = true
-    return new Error(reason)
+    this.renderSignedOut(true)
+    return error
   }
 }
 
@@ -119,9 +125,7 @@ const fetchToken = async (
     body: JSON.stringify({ channels }),
     signal,
   })
-  const type = response.headers.get('content-type') ?? ''
-  const isLoginPage = response.ok && response.redirected && type.includes('html')
-  if (isLoginPage || response.status === 401 || response.status === 403) return null
+  if (isRefusal(response)) return null
   if (!response.ok) throw new Error(`${url} responded with status ${response.status}`)
 
   const text = await response.text()

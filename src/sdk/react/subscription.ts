@@ -26,6 +26,8 @@ export interface SubscriptionResult<Messages = Message> extends HookStatus {
   readonly error: CarillonError | undefined
 }
 
+const noMessages: readonly Message[] = []
+
 const knownOptions = ['from', 'limit', 'latestBy', 'maxAgeMs', 'onStatus']
 
 /**
@@ -106,5 +108,7 @@ export function useSubscription(
     () => new SubscriptionSource(provided, { names, options, hasHandler }, progress),
     [provided.bus, identity, progress],
   )
-  return useSource(source, { handler, onStatus: options.onStatus })
+  const state = useSource(source, { handler, onStatus: options.onStatus })
+  // The source keeps its list and its cursor, so the same user misses nothing after signing in again.
+  return provided.isSignedOut ? { ...state, messages: noMessages } : state
 }

@@ -1,10 +1,11 @@
 // `useThrottledPublish`, which publishes values of which only the newest matters, such as the position of a cursor.
 import { RefusedError } from 'carillon/client'
-import { useInsertionEffect, useMemo } from 'react'
+import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
 import type { AnyChannels, Bus } from '../client/public.js'
 import type { ChannelName, Channels } from './channels.js'
 import { useProvided } from './context.js'
+import { useDisposal } from './disposal.js'
 import { checkPositive } from './source.js'
 
 export interface ThrottledPublishOptions {
@@ -43,7 +44,7 @@ export const useThrottledPublish = <Name extends ChannelName>(
     () => new Throttle(bus, channel, { intervalMs, ttlMs, report }),
     [bus, channel, intervalMs, ttlMs, report],
   )
-  useInsertionEffect(() => () => throttle.stop(), [throttle])
+  useDisposal(throttle)
   return throttle.publish
 }
 
@@ -79,7 +80,7 @@ export class Throttle {
     if (this.channel && !this.#isSending) void this.#sendAll(this.channel)
   }
 
-  stop(): void {
+  close(): void {
     this.#isStopped = true
   }
 

@@ -1,4 +1,5 @@
 // The page of the hooks' tests. A test calls `show` with new props, and reads `renders`, `handled` and `reports`.
+import { connect } from 'carillon/client'
 import {
   CarillonProvider,
   useBus,
@@ -8,7 +9,7 @@ import {
   useSubscription,
   useThrottledPublish,
 } from 'carillon/react'
-import React, { Fragment, StrictMode, useEffect, useState } from 'react'
+import React, { Fragment, StrictMode, Suspense, useEffect, useState } from 'react'
 import { hydrateRoot } from 'react-dom/client'
 
 /** Every rendering, including those that React discards. */
@@ -69,7 +70,24 @@ function Board({ user, board }) {
   )
 }
 
-export function App({ user, board, isHidden, isGone, ...options }) {
+/** Makes the boundary above it show its fallback. */
+function Suspend() {
+  throw new Promise(() => {})
+}
+
+let ownBus
+
+/** Returns a client that the application has created itself. */
+function getOwnBus(servers) {
+  const token = async () => {
+    const text = await (await fetch('/api/token', { method: 'POST' })).text()
+    return /[\w-]+\.[\w-]+\.[\w-]+/.exec(text)[0]
+  }
+  ownBus ??= connect({ servers, token, onError: ({ code }) => reports.push(code) })
+  return ownBus
+}
+
+export function App({ user, board, isHidden, isGone, isSuspended, hasOwnBus, ...options }) {
   const Activity = React.Activity ?? Fragment
   const mode = React.Activity && { mode: isHidden ? 'hidden' : 'visible' }
   const provider = (
@@ -77,6 +95,7 @@ export function App({ user, board, isHidden, isGone, ...options }) {
       tokenUrl="/api/token"
       {...options}
       servers={[...options.servers]}
+      bus={hasOwnBus ? getOwnBus(options.servers) : undefined}
       user={user}
       onError={({ code }) => reports.push(code)}
       onSignedOut={() => reports.push(`${user} is signed out`)}
@@ -86,7 +105,10 @@ export function App({ user, board, isHidden, isGone, ...options }) {
   )
   return (
     <StrictMode>
-      <Activity {...mode}>{!isGone && provider}</Activity>
+      <Suspense fallback={<progress />}>
+        <Activity {...mode}>{!isGone && provider}</Activity>
+        {isSuspended && <Suspend />}
+      </Suspense>
     </StrictMode>
   )
 }

@@ -152,6 +152,38 @@ for (const version of [18, 19] as const) {
     t.strictSame(tab.errors, [])
   })
 
+  test("the previous user's client closes if the user changes behind a Suspense fallback", async (t) => {
+    const { openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false })
+    await tab.page.evaluate('void (globalThis.previous = bus)')
+    await tab.show({ isSuspended: true })
+    await tab.page.waitForSelector('progress')
+    t.not(await tab.page.evaluate('previous.status.type'), 'closed', 'a fallback alone closes nothing')
+
+    await tab.setSession('bo')
+    await tab.show({ user: 'bo', isSuspended: false })
+    await tab.shows({ user: 'bo', isLoading: false, members: ['bo fine'] })
+    t.equal(await tab.page.evaluate('previous.status.type'), 'closed')
+  })
+
+  if (version === 19)
+    test("the application's own client does not become the user who signs in in a second tab", async (t) => {
+      const { bus, openTab } = await withOneNode(t, bundles)
+      const tab = await openTab('ann', { hasOwnBus: true })
+      await bus.publish('posts:b1', { text: 'for members' })
+      await tab.shows({ posts: ['for members'], inbox: 'empty for ann' })
+
+      await tab.signInElsewhere('bo')
+      await tab.shows({ status: 'waiting', posts: [], members: [], inbox: null })
+      t.strictSame(await tab.reports(), ['other_user'])
+      await tab.page.evaluate("void bus.publish('cursors:b1', { x: 1 })")
+
+      await tab.signInElsewhere('ann')
+      await tab.page.evaluate('bus.checkConnection()')
+      await tab.shows({ posts: ['for members'], cursors: ['ann 1'], inbox: 'empty for ann' })
+    })
+
   test("the refusal of the previous user's token request does not sign out the next user", async (t) => {
     const { openTab } = await withOneNode(t, bundles)
     const tab = await openTab('ann')
@@ -175,13 +207,14 @@ for (const version of [18, 19] as const) {
     for (const [signedOut, nextUser] of [['status'], ['redirect'], ['status', 'bo']] as const) {
       backend.signedOut = signedOut
       await tab.setSession(nextUser)
-      await tab.shows({ status: 'waiting' })
+      await tab.shows({ status: 'waiting', posts: [], members: [], inbox: null })
       await bus.publish('posts:b1', { text: signedOut })
       posts.push(signedOut)
       reports.push('ann is signed out')
+      if (nextUser) reports.push('other_user')
       await tab.setSession('ann')
       await tab.page.evaluate('bus.checkConnection()')
-      await tab.shows({ status: 'connected', posts, errors: noErrors })
+      await tab.shows({ status: 'connected', posts, inbox: 'empty for ann', errors: noErrors })
     }
     await tab.page.evaluate('move({ x: 1 })')
     await tab.shows({ cursors: ['ann 1'] })
@@ -193,6 +226,13 @@ for (const version of [18, 19] as const) {
     await tab.show({ user: null, isGone: false })
     await tab.shows({ user: null, status: 'waiting' })
     t.strictSame([tab.errors, await tab.reports()], [[], reports], 'a visitor is never signed out')
+  })
+
+  test('a page whose first token is that of another user does not use it', async (t) => {
+    const { openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('bo', { user: 'ann' })
+    await tab.shows({ status: 'waiting', members: [], inbox: null })
+    t.strictSame(await tab.reports(), ['ann is signed out', 'other_user'])
   })
 
   test('if the application closes the client, the hooks say so', async (t) => {

@@ -131,8 +131,17 @@ export const openSite = async (t: Test, browser: Browser, bundles: Bundles, serv
       })
     }
 
+    /** Signs a user in, in a second tab of the same browser. */
+    const signInElsewhere = async (name: string): Promise<void> => {
+      const second = await context.newPage()
+      await second.goto(`http://${host}/login`)
+      await second.evaluate(`document.cookie = 'user=${name}'`)
+      await second.close()
+    }
+
     return {
       page,
+      signInElsewhere,
       errors: view.errors,
       setSession,
       shows,

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import type { Bus, BusEvent, SubscribeOptions } from '../../../../src/sdk/client/public.js'
 import { Feeds } from '../../../../src/sdk/react/feeds.js'
-import { type LiveDataOptions, LiveDataSource } from '../../../../src/sdk/react/live-data.js'
+import { type LiveDataOptions, type LiveDataResult, LiveDataSource } from '../../../../src/sdk/react/live-data.js'
 import { createLoadHistory, loadLimits, RecentLoads } from '../../../../src/sdk/react/loader.js'
 import { Rooms } from '../../../../src/sdk/react/rooms.js'
 import { stopClock } from '../../../support/clock.js'
@@ -55,6 +55,8 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
   const shared = { bus, feeds: new Feeds(bus), rooms: new Rooms(bus), recentLoads: new RecentLoads(), report: t.error }
   const api = { respond: async (_signal: AbortSignal) => new Response('1') }
 
+  const hook: { state?: LiveDataResult<unknown> } = {}
+
   /** Opens a source, as a hook does for each URL. Returns the function that closes it. */
   const open = (times: number[], history = createLoadHistory(), url = '/data'): (() => void) => {
     const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url }, history)
@@ -63,7 +65,7 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
       return api.respond(signal as AbortSignal)
     }
     source.callbacks = { ...options, fetch }
-    return source.open(() => {})
+    return source.open((state) => Object.assign(hook, { state }))
   }
 
   /** Mounts a hook. Returns the times of its requests. */
@@ -75,6 +77,7 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
   return {
     pass,
     api,
+    hook,
     open,
     mount,
     connect: () => {
@@ -160,6 +163,36 @@ test('messages do not shorten the back-off after failed requests', async (t) => 
     [0, 1, 2, 4, 8, 16, 31, 46],
   )
 })
+
+const createLoginPage = (): Response => {
+  const response = new Response('<h1>Sign in</h1>', { headers: { 'content-type': 'text/html' } })
+  return Object.defineProperty(response, 'redirected', { value: true })
+}
+
+for (const [name, refuse] of Object.entries({
+  'status 401': () => new Response(null, { status: 401 }),
+  'status 403': () => new Response(null, { status: 403 }),
+  'a login page': createLoginPage,
+}))
+  test(`${name} drops the data, and is not repeated before a message, a reconnect or a retry`, async (t) => {
+    const { times, api, hook, sendMessage, connect, disconnect, pass } = await startConnected(t)
+    t.equal(hook.state?.data, 1)
+    api.respond = () => Promise.resolve(refuse())
+    sendMessage()
+    await pass(100_000)
+    t.strictSame([hook.state?.data, hook.state?.error?.message], [undefined, `/data responded with ${name}`])
+    t.equal(times.length, 1)
+
+    disconnect()
+    connect()
+    await pass(100_000)
+    t.equal(times.length, 2)
+
+    api.respond = () => Promise.resolve(new Response('2'))
+    hook.state?.retry()
+    await pass(100_000)
+    t.strictSame([hook.state?.data, hook.state?.error], [2, undefined])
+  })
 
 test('a request that hangs is aborted, and no other is sent meanwhile', async (t) => {
   const { times, api, sendMessage, pass } = await startConnected(t, { jitterMs: 0 })
