@@ -74,8 +74,12 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   useLayoutEffect(() => transport.follow(chat), [chat, transport])
 
   const helpers = useChat({ chat, ...(throttle !== undefined && { throttle }) })
-  return { ...helpers, stop: transport.stop, isLoading: !load.hasEnded }
+  const isSignedOut = bus === provided?.bus && provided.isSignedOut
+  const messages = isSignedOut ? noMessages : helpers.messages
+  return { ...helpers, messages, stop: transport.stop, isLoading: !load.hasEnded }
 }
+
+const noMessages: never[] = []
 
 /** What a chat needs of its component. */
 interface Surroundings {

@@ -56,6 +56,19 @@ const appWithLogin = (url: string): string => `
   }
   createRoot(document.querySelector('main')).render(<StrictMode><App /></StrictMode>)`
 
+const appWithSession = (url: string): string => `
+  import { useCarillonChat } from 'carillon/ai-sdk/react'
+  import { CarillonProvider } from 'carillon/react'
+  import { createRoot } from 'react-dom/client'
+
+  const token = () => new Promise((resolve) => { window.giveToken = resolve })
+  function Chat() {
+    const { messages, isLoading } = useCarillonChat({ id: 'first' })
+    return <p>{isLoading ? 'loading' : messages.length}</p>
+  }
+  createRoot(document.querySelector('main')).render(
+    <CarillonProvider servers={['${url}']} user="ann" token={token}><Chat /></CarillonProvider>)`
+
 const openApp = async (t: Test, contents: string, route: ChatRoute) => {
   const stdin = { contents, loader: 'tsx', resolveDir: projectWith(t, {}) } as const
   const options = { stdin, bundle: true, write: false, preserveSymlinks: true, jsx: 'automatic' } as const
@@ -111,4 +124,19 @@ test('a chat neither loads nor sends before the provider knows the user, and the
   await page.click('#login')
   await becomes(() => page.textContent('p'), 'ready 2')
   t.strictSame(await page.evaluate('[...new Set(senders)]'), ['ann'])
+})
+
+test('a chat shows nothing while the provider knows that its user is signed out', async (t) => {
+  const node = await startNode(t, { corsOrigin: ['*'] })
+  const route = createChatRoute({
+    bus: connectTo(t, node.url),
+    ...storeIn(new Map()),
+    load: () => ({ version: 1, messages: [{ id: 'q', role: 'user', parts: [] }] }),
+    respond: () => new ReadableStream(),
+  })
+  const page = await openApp(t, appWithSession(node.url), route)
+  await becomes(() => page.textContent('p'), '1')
+  await page.waitForFunction('window.giveToken')
+  await page.evaluate('giveToken(null)')
+  await t.resolves(becomes(() => page.textContent('p'), '0'))
 })

@@ -105,6 +105,8 @@ export class Nodes {
 }
 
 class Client {
+  readonly status = { type: 'idle' }
+
   /** When the latest publish reaches a node. No later one overtakes it. */
   #arrivalMs = 0
 

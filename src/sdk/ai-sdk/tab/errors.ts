@@ -28,5 +28,13 @@ export class ChatError extends Error {
 
 export const createLostError = (): ChatError => new ChatError('lost', 'The response was interrupted.')
 
+/** Has the status of a sign-out, because the chat's own user is signed out. */
+export const createOtherUserError = (): ChatError =>
+  new ChatError('refused', 'Another user has signed in. Reload the page.', { status: 401 })
+
+/** True if the route says that the user is signed out, or may not see the chat. */
+export const isAccessLost = (error: Error): boolean =>
+  error instanceof ChatError && [401, 403, 404].includes(error.status ?? 0)
+
 /** The SDK shows a request that ends with this error as stopped, and sends nothing automatically after it. */
 export const createAbortError = (): Error => new DOMException('the response was stopped', 'AbortError')

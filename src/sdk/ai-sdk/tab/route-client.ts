@@ -29,7 +29,9 @@ export class RouteClient {
 
   /** Returns the saved chat. Downloads only what `known` lacks, and returns `known` itself if it is still current. */
   load(known: ChatState | undefined): Promise<ChatState> {
-    const query = known
+    // A new chat has the version null for every user. Status 204 would hide that the route now serves another user.
+    const isSaved = known !== undefined && known.version !== null
+    const query = isSaved
       ? { version: JSON.stringify(known.version), digests: selectDigests(known.digests).join('.') }
       : {}
     return this.#request(query, { method: 'GET' }, async (response) => {

@@ -3,7 +3,7 @@
 import type { Bus, BusEvent, Subscription, SubscriptionStatus } from '../../client/public.js'
 import { findRunningTurn } from '../messages.js'
 import { type ChatState, claimLimits, isFinalStatus, type Notice } from '../protocol.js'
-import { ChatError } from './errors.js'
+import { ChatError, createOtherUserError } from './errors.js'
 import type { RouteClient } from './route-client.js'
 
 export const reloadLimits = {
@@ -34,6 +34,8 @@ export class SavedCopy {
   state: ChatState | undefined
   /** The result of the latest load, also if it is outdated. The next load gets only what has changed since. */
   #latest: ChatState | undefined
+  /** The channel of the first load. It contains the user, so another channel means that another user has signed in. */
+  #channel: string | undefined
   /** Counts the calls of `invalidate`. A response is discarded if its request was sent before the latest call. */
   #generation = 0
   #loading: Promise<void> | undefined
@@ -87,6 +89,7 @@ export class SavedCopy {
         this.#needsLoad = false
         const generation = this.#generation
         const state = await this.route.load(this.#latest)
+        this.#checkUser(state)
         if (generation === this.#generation) this.#onLoaded(state)
       }
     } catch (error) {
@@ -95,6 +98,18 @@ export class SavedCopy {
     } finally {
       this.#loading = undefined
     }
+  }
+
+  /** Throws ChatError if the route has served another user than the one for whom the tab was opened. */
+  #checkUser({ channel }: ChatState): void {
+    const { status } = this.bus
+    if (status.type === 'waiting' && status.isOtherUser) {
+      // Even the first load may have been that of the other user.
+      this.#channel = undefined
+      throw createOtherUserError()
+    }
+    this.#channel ??= channel
+    if (channel !== this.#channel) throw createOtherUserError()
   }
 
   #onLoaded(state: ChatState): void {
@@ -177,6 +192,7 @@ export class SavedCopy {
       this.#notices = undefined
       this.listener.onRefused(status.error)
     }
+    if (status.type === 'waiting' && status.isOtherUser) this.#onLoadFailed(createOtherUserError())
     if (status.type !== 'connected') return
     // Notices that were published before this connection may have expired, which causes no gap.
     this.#scheduleReload(reloadLimits.quietMs)

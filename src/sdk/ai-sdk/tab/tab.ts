@@ -5,7 +5,7 @@ import type { Bus } from '../../client/public.js'
 import { copyJson, findRunningTurn, getTurn, hasSameContent, type RunningTurn, withTurn } from '../messages.js'
 import { type ChatState, type TurnResponse, turnChannel, type Version } from '../protocol.js'
 import { describeChange, findResults, type SdkRequest, type ShownChat, withLocalResults } from './changes.js'
-import { ChatError, createAbortError, createLostError } from './errors.js'
+import { ChatError, createAbortError, createLostError, isAccessLost } from './errors.js'
 import { OwnTurn } from './own-turn.js'
 import type { RouteClient } from './route-client.js'
 import { SavedCopy } from './saved-copy.js'
@@ -178,6 +178,8 @@ export class Tab {
     request: SendRequest,
     { shown, followsStop, isEntered }: SendMoment,
   ): Promise<ReadableStream<UIMessageChunk>> {
+    // A new chat has no owner yet, so the route would save its question for whoever has signed in since the last load.
+    if (this.#saved.state?.version === null) await this.#saved.reload()
     const state = await this.#getCurrentState()
     if (this.#isRedundant(request, state)) throw createAbortError()
 
@@ -385,9 +387,16 @@ export class Tab {
     this.#watch(undefined)
     this.#showsStreaming = false
     this.#fail(error)
+    if (isAccessLost(error)) this.#dropMessages()
     // A load that succeeds ends a refusal of the route, but not one of the nodes.
     if (error instanceof ChatError) this.#loadError = error
     this.#endLoading()
+  }
+
+  /** Whoever uses the page now must not read the chat. A later load that succeeds shows it again. */
+  #dropMessages(): void {
+    this.chat.messages = []
+    this.#visibleState = toVisibleState(undefined, [])
   }
 
   /** Shows an error in the chat. */

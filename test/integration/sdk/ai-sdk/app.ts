@@ -9,6 +9,7 @@ import {
   createChatRoute,
 } from '../../../../src/sdk/ai-sdk/index.js'
 import type { ChatState } from '../../../../src/sdk/ai-sdk/protocol.js'
+import type { Bus } from '../../../../src/sdk/client/public.js'
 import { clientAt, jwtSecret } from '../../../support/kinds-of-nodes.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
@@ -91,13 +92,13 @@ export const startApp = async (t: Test, options: Partial<ChatRouteOptions> = {})
     (await request('GET', user, 'id=c')).json() as Promise<ChatState>
 
   /** Opens the chat `c` as Ann. */
-  const openTab = (init: Partial<ConstructorParameters<typeof Chat<UIMessage>>[0]> = {}) => {
+  const openTab = (init: Partial<ConstructorParameters<typeof Chat<UIMessage>>[0]> = {}, ownBus?: Bus) => {
     /** The bodies of the responses to GET. */
     const downloads: string[] = []
     const loading = { hasEnded: false }
     const unsent: UIMessage[] = []
     const transport = new CarillonChatTransport({
-      bus: clientAt(t, node, { sub: 'ann', subscribe: 'response:ann:*' }),
+      bus: ownBus ?? clientAt(t, node, { sub: 'ann', subscribe: 'response:ann:*' }),
       api: 'http://app/chat?v=1',
       fetch: async (url, init) => {
         const headers = new Headers(init.headers)

@@ -90,12 +90,11 @@ test('a question that was handed back can be sent again with its id', async (t) 
 })
 
 test('a regeneration that cannot be sent is undone, also if the chat cannot be loaded', async (t) => {
-  let user: string | undefined = 'ann'
-  const { rows, openTab } = await startApp(t, { user: () => user })
-  rows.set('c', createRow())
+  let isBroken = false
+  const { openTab } = await startApp(t, { load: () => (isBroken ? new Response(null, { status: 400 }) : createRow()) })
   const { chat, loaded } = openTab()
   await loaded()
-  user = undefined
+  isBroken = true
   await chat.regenerate()
   t.strictSame(textsOf(chat.messages), ['One', 'Two', 'Three', 'Four'])
 })
