@@ -32,9 +32,11 @@ const { code } = transformSync(printed('function syncDocument'), { loader: 'ts',
 
 /** Node.js has no IndexedDB, which costs the servers nothing. */
 const withoutIndexedDb = {
-  IndexeddbPersistence: class {
-    whenSynced = new Promise(() => {})
-  },
+  openDB: () => Promise.resolve({ transaction: () => ({ objectStore: () => ({ put: () => {} }) }) }),
+  createIDBKeyRangeBound: () => {},
+  getAllKeysValues: () => [],
+  rtop: () => {},
+  del: () => {},
 }
 
 /** Returns the printed `syncDocument`, with the globals of this user's tab. */
@@ -42,7 +44,7 @@ const loadSyncDocument = (user: string) => {
   const module = { exports: {} as { syncDocument(...args: unknown[]): Promise<void> } }
   const globals = {
     module,
-    require: (name: string) => (name === 'y-indexeddb' ? withoutIndexedDb : requirePackage(name)),
+    require: (name: string) => (name === 'lib0/indexeddb' ? withoutIndexedDb : requirePackage(name)),
     fetch: (path: string, init: RequestInit) =>
       fetch(backend.url + path, { ...init, headers: { ...init.headers, cookie: `user=${user}` } }),
     addEventListener: () => {},

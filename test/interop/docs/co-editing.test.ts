@@ -74,6 +74,15 @@ const readText = (page: Page) => page.evaluate<string>('findView().state.doc.toS
 const allHave = (pages: readonly Page[], expected: string) =>
   Promise.all(pages.map((page) => until(`a tab has ${expected}`, async () => (await readText(page)) === expected)))
 
+/** Counts the records in IndexedDB. Its transaction starts after the earlier writes have committed. */
+const countDrafts = (page: Page) =>
+  page.evaluate<number>(`new Promise((resolve) => {
+    indexedDB.open('drafts').onsuccess = ({ target }) => {
+      const request = target.result.transaction('edits').objectStore('edits').count()
+      request.onsuccess = () => resolve(request.result)
+    }
+  })`)
+
 /** Types at the end of the document. */
 const type = async (page: Page, text: string): Promise<void> => {
   await page.locator('.cm-content').press('Control+End')
@@ -96,9 +105,15 @@ const createDocument = (t: Test) => {
     await until('it is connected', () => page.evaluate<boolean>("bus.status.type === 'connected'"))
     return page
   }
-  const call = async (user: string, method: string, body: Uint8Array | null = null): Promise<number> => {
+  const call = async (
+    user: string,
+    method: string,
+    body: Uint8Array | null = null,
+    pageUser = user,
+  ): Promise<number> => {
     const headers = { cookie: `user=${user}`, 'content-type': 'application/octet-stream', connection: 'close' }
-    return (await fetch(`${backend.url}/api/docs/${id}/updates?after=0`, { method, headers, body })).status
+    return (await fetch(`${backend.url}/api/docs/${id}/updates?after=0&user_id=${pageUser}`, { method, headers, body }))
+      .status
   }
   const measure = async (): Promise<{ rows: number; bytes: number; version: number }> => {
     const columns = 'count(*)::int AS rows, sum(length(data))::int AS bytes, max(version) AS version'
@@ -130,10 +145,11 @@ for (const language of languages) {
       await allHave([ann], text)
     })
 
-    await t.test('refuses strangers, the updates of readers, and malformed updates', async (t) => {
+    await t.test("refuses strangers, another user's page, the updates of readers, and malformed updates", async (t) => {
       await setRole('eve', id, 'reader')
       t.strictSame([await call('eve', 'GET'), await call('eve', 'PATCH', emptyUpdate)], [200, 403])
       t.strictSame([await call('stranger', 'GET'), await call('stranger', 'PATCH', emptyUpdate)], [403, 403])
+      t.strictSame([await call('bob', 'GET', null, 'ann'), await call('bob', 'PATCH', emptyUpdate, 'ann')], [401, 401])
       t.equal(await call('ann', 'PATCH', emptyUpdate.subarray(1)), 400)
       t.equal(await call('ann', 'PATCH', Buffer.from('not an update')), 400)
     })
@@ -215,6 +231,25 @@ test('a document that cannot be loaded says so, and hides its editor until it ca
   await backend.restart('JavaScript')
   await showsStatus(page, 'Saved')
   t.ok(await page.isVisible('.cm-content'))
+})
+
+test("an edit is not saved with the next user's cookie, and a saved document leaves nothing in the browser", async (t) => {
+  await backend.restart('JavaScript')
+  const { join, measure } = createDocument(t)
+  const ann = await join('ann')
+  const bob = await join('bob', 'editor', ann.context())
+  await ann.evaluate("findView().dispatch({ changes: { from: 0, insert: 'by Ann' } })")
+  await showsStatus(ann, 'Sign in again to continue.')
+  t.notOk(await ann.isVisible('.cm-content'))
+
+  const lastSave = ann.waitForResponse((response) => response.request().method() === 'PATCH')
+  await ann.evaluate('show(false)')
+  t.equal((await lastSave).status(), 401)
+  t.strictSame([(await measure()).rows, await readText(bob)], [0, ''])
+
+  await Promise.all([ann.close(), bob.close()])
+  const back = await join('ann', 'editor', ann.context())
+  t.strictSame([(await measure()).rows, await readText(back), await countDrafts(back)], [1, 'by Ann', 0])
 })
 
 test('the editor', async (t) => {
@@ -347,11 +382,7 @@ test('the editor', async (t) => {
     await ann.evaluate(`findView().dispatch({ changes: { from: 0, insert: 'x'.repeat(${bytes}) } })`)
     await refused
     await ann.evaluate(`findView().dispatch({ changes: { from: 0, to: ${bytes}, insert: '>' } })`)
-    // A transaction starts after the earlier writes have committed.
-    await ann.evaluate(`new Promise((resolve) => {
-      indexedDB.open('doc:${id}:ann').onsuccess = ({ target }) =>
-        (target.result.transaction('updates').objectStore('updates').count().onsuccess = () => resolve())
-    })`)
+    await countDrafts(ann)
     ann.on('dialog', (dialog) => dialog.accept())
     await ann.reload()
     await allHave([eve], '>>restart offline.')
@@ -367,6 +398,7 @@ test('the editor', async (t) => {
 
     await type(bob, '2')
     await shows(bob, 'main', 'No access.')
+    await until('the refused edit is deleted', async () => (await countDrafts(bob)) === 0)
     bob = await join('bob', 'reader', bob.context())
     t.equal(await readText(bob), '>>restart offline.1')
   })
