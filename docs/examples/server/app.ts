@@ -12,7 +12,8 @@ app.get('/api/session', (_request, response) => response.json({ user: response.l
 app.post('/api/token', async (_request, response) => response.type('text').send(await tokenFor(response.locals.user)))
 
 app.post('/api/chat', async (request, response) => {
-  const { text, key } = request.body ?? {}
+  const { author, text, key } = request.body ?? {}
+  if (author !== response.locals.user.id) return response.sendStatus(401)
   if (typeof key !== 'string' || key.length > 64) return response.sendStatus(400)
   if (typeof text !== 'string' || !text.trim() || text.length > 500) return response.sendStatus(400)
   const post: Post = { author: response.locals.user, text, sentAt: Date.now() }

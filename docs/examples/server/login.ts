@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import express, { type Request } from 'express'
 import type { User } from '../messages.js'
+import { bus } from './bus.js'
 
 const sessions = new Map<string, User>()
 const sessionOf = (request: Request) => /(?:^|; )session=([\w-]+)/.exec(request.headers.cookie ?? '')?.[1] ?? ''
@@ -18,7 +19,10 @@ login.post('/login', express.urlencoded(), (request, response) => {
 })
 
 login.post('/logout', (request, response) => {
+  const user = sessions.get(sessionOf(request))
   sessions.delete(sessionOf(request))
+  // The user's tabs must then get new tokens. Those of this browser get none, and show the login form.
+  if (user) bus.revoke(user.id).catch(console.error)
   response.clearCookie('session').redirect('/')
 })
 

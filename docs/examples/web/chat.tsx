@@ -24,12 +24,12 @@ export function Chat({ user, members }: { user: User; members: Room['members'] }
         {gap && <p className="hint">Some messages are missing.</p>}
       </div>
       <p className="hint typing">{typists.map((name) => `${name} is typing…`).join(' ')}</p>
-      <Composer />
+      <Composer author={user.id} />
     </section>
   )
 }
 
-function Composer() {
+function Composer({ author }: { author: string }) {
   const [text, setText] = useState('')
   const [hasFailed, setFailed] = useState(false)
   const unconfirmed = useRef<{ text: string; key: string }>(undefined)
@@ -45,8 +45,10 @@ function Composer() {
     edit('')
     // Resend an unconfirmed message with the same idempotency key, so that it cannot appear twice.
     const draft = unconfirmed.current?.text === text ? unconfirmed.current : { text, key: crypto.randomUUID() }
-    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(draft) }
+    const body = JSON.stringify({ ...draft, author })
+    const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
     const response = await fetch('/api/chat', request).catch(() => undefined)
+    if (response?.status === 401) return location.reload()
     unconfirmed.current = response?.ok ? undefined : draft
     setFailed(!response?.ok)
     if (!response?.ok) setText((newer) => newer || text)

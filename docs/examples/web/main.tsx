@@ -12,7 +12,7 @@ declare module 'carillon/react' {
 }
 
 function Session({ user, servers }: { user: User; servers: string[] }) {
-  // When the session has expired, a reload shows the login form.
+  // When the session has ended, a reload shows the login form, or the page of whoever has logged in since.
   const reload = () => location.reload()
   return (
     <CarillonProvider servers={servers} user={user.id} tokenUrl="/api/token" onSignedOut={reload}>

@@ -214,4 +214,18 @@ test('the production build shows a gap after all nodes have restarted, and goes 
   await ann.shows('.dashboard', /Open carts\d.*Orders\d.*Visitors\d/)
   await ann.shows('.members', /Ann/)
   t.strictSame(ann.errors, [])
+
+  await t.test('a second tab does not post as the next user, and logs out with the first', async (t) => {
+    const second = await ann.page.context().newPage()
+    await second.goto(url)
+    await second.waitForSelector('output.live')
+    await ann.page.request.post(`${url}/login`, { form: { name: 'Bo' } })
+    await say(second, 'as Bo', 401)
+    await second.waitForSelector('.notifications:has-text("@bo")')
+    await second.waitForSelector('output.live')
+
+    await ann.page.reload()
+    await ann.page.click('text=Log out')
+    await t.resolves(second.waitForSelector('button:text("Log in")'))
+  })
 })

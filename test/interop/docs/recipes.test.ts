@@ -8,6 +8,7 @@ import { connect } from '../../../src/sdk/client/index.js'
 import { freePort } from '../../support/free-port.js'
 import { ProcessCluster } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
+import { serve } from '../../support/serve.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
@@ -97,6 +98,46 @@ test('the proxy of Vite passes a WebSocket on', async (t) => {
   t.teardown(() => bus.close())
   await bus.publish('a', {})
   t.match(await new Promise((onStatus) => bus.subscribe('a', { onStatus })), { transport: 'ws' })
+})
+
+test('a page without React drops its data after a sign-out, and never acts as the user of a second tab', async (t) => {
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret: secret.trim(), corsOrigin: ['*'] })
+  const script = recipe("['/push']").replace("'carillon/client'", "'/carillon.js'").replace('/push', url)
+  const { host } = await serve(t, async ({ url: path, headers }, response) => {
+    const sub = headers.cookie?.slice('user='.length)
+    if (path === '/carillon.js')
+      return response.setHeader('Content-Type', 'text/javascript').end(readText('dist/client/carillon.js'))
+    if (path?.startsWith('/api/') && !sub) return response.writeHead(401).end()
+    if (path === '/api/notifications') return response.end(JSON.stringify([`for ${sub}`]))
+    if (path === '/api/token')
+      return response.end(await signToken({ sub: `${sub}`, subscribe: 'user:17', publish: `by:${sub}` }, secret))
+    const code = `${script}\n${recipe("subscribe('user:17'")}\nObject.assign(window, { bus, load })`
+    const html = path === '/' ? `<h1>${sub}</h1><output></output><script type="module">${code}</script>` : ''
+    return response.setHeader('Content-Type', 'text/html').end(html)
+  })
+  const context = await (await launch(t)).newContext()
+  const [page, second] = [await context.newPage(), await context.newPage()]
+  await second.goto(`http://${host}/login`)
+  await second.evaluate("document.cookie = 'user=ann'")
+  await page.goto(`http://${host}/`)
+  const isConnected = "window.bus?.status.type === 'connected'"
+  await page.waitForFunction(isConnected)
+
+  // Ann's token lacks this channel, so the client asks for a new token.
+  await second.evaluate("document.cookie = 'user=bob'")
+  await page.evaluate("void bus.publish('by:bob', {})")
+  await page.waitForSelector('h1:text("bob")')
+  const reader = connect({ servers: [url], token: await signToken({ sub: 'reader', subscribe: '*' }, secret) })
+  t.teardown(() => reader.close())
+  t.strictSame((await reader.history('by:bob')).messages, [])
+
+  await page.waitForFunction(isConnected)
+  await page.waitForSelector('output:text("for bob")')
+  await context.clearCookies()
+  await page.evaluate('load()')
+  await page.waitForSelector('output:empty', { state: 'attached' })
+  await page.evaluate("void bus.publish('forbidden', {})")
+  await page.waitForURL('**/login')
 })
 
 test('pages with 50 subscriptions and tokens of 3 s get every message once, while each node is killed', async (t) => {

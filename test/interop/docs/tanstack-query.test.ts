@@ -32,17 +32,18 @@ const main = `
   window.requests = 0
   const send = fetch
   window.fetch = (url, init) => send(url, init?.cache && url.includes('boards') ? { ...init, headers: { number: ++requests } } : init)
-  window.readCache = () => client.getQueryData(['board', query.id])
+  window.readCache = () => client.getQueryData(['board', query.id, user])
   client.getQueryCache().subscribe(() => readCache() && versions.push(readCache().version))
   function Probe() {
     const { messages, isLoading } = useSubscription('board:' + query.id + ':changes')
     window.received = isLoading ? undefined : messages.length
   }
   window.root = createRoot(document.querySelector('main'))
-  root.render(
+  window.show = (user) => root.render(
     <StrictMode><QueryClientProvider client={client}><CarillonProvider servers={servers} user={user} tokenUrl="/api/token">
-      <LiveBoard id={query.id} /><Probe />
-    </CarillonProvider></QueryClientProvider></StrictMode>)`
+      <LiveBoard id={query.id} userId={user} /><Probe />
+    </CarillonProvider></QueryClientProvider></StrictMode>)
+  show(user)`
 
 const { cluster, bus, databaseUrl, db, setRole } = await startServices(tap, printed('CREATE TABLE'))
 
@@ -95,8 +96,11 @@ const { openTab, errors } = await startWebServer(tap, {
     },
   }),
   api: async (request, response) => {
-    const [, , , id = '', , cardId] = request.url?.split('/') ?? []
-    if (!(await listBoards(readUser(request.headers.cookie))).includes(id)) return response.writeHead(403).end()
+    const { pathname, searchParams } = new URL(request.url ?? '', 'http://app')
+    const [, , , id = '', , cardId] = pathname.split('/')
+    const user = readUser(request.headers.cookie)
+    if (searchParams.get('user_id') !== user) return response.writeHead(401).end()
+    if (!(await listBoards(user)).includes(id)) return response.writeHead(403).end()
     if (cardId) return response.end(await changeCard(id, cardId, await json(request)))
     const held = faults.response
     const board = await loadBoard(id)
@@ -298,6 +302,25 @@ test('a board that is closed leaves the cache, because its user may lose access 
   const page = await openSettled()
   await page.evaluate('root.unmount()')
   await t.resolves(page.waitForFunction('readCache() === undefined'))
+})
+
+test("a page neither saves nor shows its user's board after another user has signed in in a second tab", async (t) => {
+  const { id, openSettled } = await createBoard(t)
+  await setRole('bob', id, 'editor')
+  const page = await openSettled()
+  await openTab(page.context(), 'bob', { id })
+  await page.click('button')
+  await showsCards(page)
+  t.match(await page.textContent('[role=alert]'), /no access/)
+  t.match(await loadBoard(id), { cards: [{ list: 'todo' }] })
+})
+
+test("the next user of a page does not get the previous user's cached board", async (t) => {
+  const { openSettled } = await createBoard(t)
+  const page = await openSettled()
+  await page.route('**/api/**', () => {})
+  await page.evaluate("show('bob')")
+  await t.resolves(showsCards(page))
 })
 
 test('a removed member loses the board', async (t) => {
