@@ -12,7 +12,8 @@ info:
   description: >-
     A self-hosted real-time pub/sub server. docs/reference/http-api.md explains this API.
     The limits named here are the defaults. Every GET path except the WebSocket also supports HEAD.
-    Requests may contain unknown fields. Responses contain only the documented fields.
+    An unknown field or query parameter gets 400, except in the protocols of Tryton and Centrifugo, and for a cache buster in a URL.
+    Responses contain only the documented fields.
 
 # The empty alternative stands for nodes without authentication, for public paths, and for tickets and cookies.
 security: [{ bearer: [] }, {}]
@@ -542,6 +543,7 @@ components:
     Payload: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused.' }
     OutgoingMessage:
       type: object
+      additionalProperties: false
       description: Has either `channel` or `channels`, and one of `message`, `state` and `leave`.
       if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
       then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
@@ -560,9 +562,13 @@ components:
         leave: { $ref: '#/components/schemas/Flag', description: 'Instead of `message` on a `presence:` channel: ends the presence session immediately.' }
     Publish:
       type: object
+      additionalProperties: false
       description: Either one message, with the fields of `OutgoingMessage`, or a batch in `messages`.
       if: { not: { required: [messages] } }
-      then: { $ref: '#/components/schemas/OutgoingMessage' }
+      then:
+        if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
+        then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+        else: false
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
@@ -645,6 +651,7 @@ components:
     SubscriptionNumber: { type: integer, minimum: 0, description: 'A number that the client chooses for a subscription. The frames of that subscription include it.' }
     Subscription:
       type: object
+      additionalProperties: false
       required: [subscription]
       if: { not: { required: [channels] } }
       then: { required: [patterns] }
@@ -660,11 +667,13 @@ components:
     SubscriptionList: { type: array, items: { $ref: '#/components/schemas/Subscription' }, minItems: 1, maxItems: 1000 }
     Subscriptions:
       type: object
+      additionalProperties: false
       required: [subscriptions]
       properties:
         subscriptions: { $ref: '#/components/schemas/SubscriptionList' }
     Poll:
       type: object
+      additionalProperties: false
       description: Has either `channels` or `patterns` or both, or else `subscriptions`.
       if: { oneOf: [{ anyOf: [{ required: [channels] }, { required: [patterns] }] }, { required: [subscriptions] }] }
       else: false
@@ -732,9 +741,11 @@ components:
       anyOf: [{ type: string, maxLength: 256 }, { type: integer, minimum: 0 }]
     SubscribeFrame:
       type: object
+      additionalProperties: false
       required: [type, subscription]
       properties:
         type: { type: string, enum: [subscribe] }
+        id: { $ref: '#/components/schemas/RequestId' }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         channels: { $ref: '#/components/schemas/Channels' }
         patterns: { $ref: '#/components/schemas/Patterns' }
@@ -745,25 +756,52 @@ components:
         tokens: { $ref: '#/components/schemas/Tokens' }
     UnsubscribeFrame:
       type: object
+      additionalProperties: false
       required: [type, subscription]
       properties:
         type: { type: string, enum: [unsubscribe] }
+        id: { $ref: '#/components/schemas/RequestId' }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
     AuthenticateFrame:
       type: object
+      additionalProperties: false
       required: [type, id, token]
       properties:
         type: { type: string, enum: [authenticate] }
         id: { $ref: '#/components/schemas/RequestId' }
         token: { type: string }
     PublishFrame:
-      allOf:
-        - $ref: '#/components/schemas/Publish'
-        - type: object
-          required: [type, id]
-          properties:
-            type: { type: string, enum: [publish] }
-            id: { $ref: '#/components/schemas/RequestId' }
+      description: Has `type`, `id` and the fields of `Publish`.
+      type: object
+      additionalProperties: false
+      required: [type, id]
+      if: { not: { required: [messages] } }
+      then:
+        if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
+        then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+        else: false
+      properties:
+        type: { type: string, enum: [publish] }
+        id: { $ref: '#/components/schemas/RequestId' }
+        channel: { $ref: '#/components/schemas/Name' }
+        channels: { $ref: '#/components/schemas/Channels' }
+        ttl: { $ref: '#/components/schemas/Ttl' }
+        message: { $ref: '#/components/schemas/Payload' }
+        key: { $ref: '#/components/schemas/Key' }
+        traceparent: { type: string }
+        member: { $ref: '#/components/schemas/Member' }
+        presence_session: { $ref: '#/components/schemas/PresenceSession' }
+        state_version: { type: integer, minimum: 0 }
+        state: { type: object, additionalProperties: true }
+        leave: { $ref: '#/components/schemas/Flag' }
+        messages: { type: array, items: { $ref: '#/components/schemas/OutgoingMessage' }, minItems: 1, maxItems: 1000 }
+        ack: { type: string, enum: [all, local] }
+        min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
+        ephemeral: { type: boolean, default: false }
+        producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$' }
+        sequence: { type: integer, minimum: 0 }
+        acked_below: { type: integer, minimum: 0 }
+        tokens: { $ref: '#/components/schemas/Tokens' }
 
     # WebSocket frames that a node sends
     SubscribedFrame:
@@ -889,6 +927,7 @@ components:
     Notify:
       description: Name a user or a client. If both are named, only the client is notified.
       type: object
+      additionalProperties: false
       required: [title]
       properties:
         title: { type: string }
@@ -1036,6 +1075,7 @@ components:
         text: { type: string, description: The JSON of the message. }
     OccupancyQuery:
       type: object
+      additionalProperties: false
       description: At most 1,000 names in total.
       properties:
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
@@ -1049,6 +1089,7 @@ components:
         users: { type: object, additionalProperties: { type: string, enum: [online, offline, unknown] } }
     OccupancyWatch:
       type: object
+      additionalProperties: false
       required: [kind]
       properties:
         kind: { type: string, enum: [channels, users] }
@@ -1075,6 +1116,7 @@ components:
         cursor: { type: string }
     Purge:
       type: object
+      additionalProperties: false
       description: Names 1 to 100 channels and patterns.
       properties:
         channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
@@ -1082,6 +1124,7 @@ components:
         key: { type: string, description: 'An idempotency key of 1 to 256 bytes. Within the retention time, a retry with the same key removes no later messages.' }
     Revoke:
       type: object
+      additionalProperties: false
       description: >-
         Name either `user` or `users`. Without `channels` and `patterns`, all channels are revoked.
         A request takes at most 1,000 users, counting a user once for each channel and pattern.

@@ -28,6 +28,9 @@ jobs:
       options: --init
     steps:
       - uses: actions/checkout@v7
+        with:
+          # A test runs the client libraries of an earlier release.
+          fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v3
         if: matrix.step == 'interop' || matrix.step == 'nightly'

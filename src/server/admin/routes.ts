@@ -11,13 +11,14 @@ import { isForwarded } from '../http/access/client-address.js'
 import { isSameOrigin } from '../http/access/cors.js'
 import { Directory, describeClusterIdentity } from '../http/directory.js'
 import { toErrorResponse } from '../http/errors.js'
+import type { QueryParameters } from '../http/query-parameters.js'
 import type { HttpRequest, RequestContext, Route } from '../http/request.js'
 import { json } from '../http/response.js'
 import { toByteString } from '../json/to-byte-string.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
 import { type AdminResponse, barePage, client, example, openapi, page, trialExample } from './assets.js'
-import type { Inspection } from './inspect/routes.js'
+import { type Inspection, listInspectionParameters } from './inspect/routes.js'
 import type { StartSurvey, Surveys } from './inspect/surveys.js'
 import { Metrics, type Snapshot } from './metrics.js'
 import type { Siblings } from './siblings.js'
@@ -92,9 +93,9 @@ export class Admin {
     const home = servesDemo(this.context) ? page : barePage
     return [
       ...this.#routes(home, (request) => this.#isAdminByClientPort(request), maySeeReason),
-      route('/example', (request) => this.#handleExample(request)),
-      route('/example/stop', (request) => this.#handleTrialRequest(request, 'stop', 'node'), ['POST']),
-      route('/example/respond', (request) => this.#handleTrialRequest(request, 'respond', 'id'), ['POST']),
+      route('/example', (request) => this.#handleExample(request), 'any'),
+      route('/example/stop', (request) => this.#handleTrialRequest(request, 'stop', 'node'), ['node'], ['POST']),
+      route('/example/respond', (request) => this.#handleTrialRequest(request, 'respond', 'id'), ['id'], ['POST']),
     ]
   }
 
@@ -111,9 +112,13 @@ export class Admin {
       request.reportAccess('admin')
       return true
     })
-    const example = route('/example', () => {
-      throw new NodeError('not_found', 'this is the admin port: open /example on the client port, by default 7400')
-    })
+    const example = route(
+      '/example',
+      () => {
+        throw new NodeError('not_found', 'this is the admin port: open /example on the client port, by default 7400')
+      },
+      'any',
+    )
     return [...routes, example]
   }
 
@@ -128,7 +133,10 @@ export class Admin {
   #healthRoutes(showsReason: (request: HttpRequest) => boolean): readonly Route[] {
     return [
       { ...route('/livez', () => this.#handleLiveness()), isProbe: true },
-      { ...route('/readyz', (request) => this.#handleReadiness(request, showsReason(request))), isProbe: true },
+      {
+        ...route('/readyz', (request) => this.#handleReadiness(request, showsReason(request)), ['balance']),
+        isProbe: true,
+      },
     ]
   }
 
@@ -151,14 +159,16 @@ export class Admin {
     const inspect = (handler: Inspection[string]) => forAdmins(async (request) => asJson(await handler(request)), true)
     return [
       ...this.#healthRoutes(showsReason),
-      route('/cluster', async (request) => this.#handleCluster(request, await isAdmin(request))),
+      route('/cluster', async (request) => this.#handleCluster(request, await isAdmin(request)), ['server']),
       route('/cluster/nodes', nodes),
-      route('/cluster/members', remove, ['DELETE']),
-      ...Object.entries(this.inspection).map(([path, handler]) => route(path, inspect(handler))),
+      route('/cluster/members', remove, ['name'], ['DELETE']),
+      ...Object.entries(this.inspection).map(([path, handler]) =>
+        route(path, inspect(handler), listInspectionParameters(path)),
+      ),
       route('/metrics', metrics),
-      route('/', (request) => statusPage(request).catch((error) => loginPage(home, error, request))),
-      route('/carillon.js', ({ headers }) => client().createResponse(headers)),
-      route('/openapi.yaml', ({ headers }) => openapi().createResponse(headers)),
+      route('/', (request) => statusPage(request).catch((error) => loginPage(home, error, request)), 'any'),
+      route('/carillon.js', ({ headers }) => client().createResponse(headers), 'any'),
+      route('/openapi.yaml', ({ headers }) => openapi().createResponse(headers), 'any'),
     ]
   }
 
@@ -380,11 +390,12 @@ const asJson = (value: unknown, replacer?: typeof withoutPeerFields): AdminRespo
 const route = (
   path: string,
   show: (request: HttpRequest) => AdminResponse | Promise<AdminResponse>,
+  parameters: QueryParameters = [],
   methods = ['GET', 'HEAD'],
 ): Route => {
   const handler = async (request: HttpRequest): Promise<void> => {
     const { status = 200, headers, body } = await show(request)
     request.respond(status, headers, body)
   }
-  return { path, methods, handle: (request) => void handler(request).catch((error) => request.fail(error)) }
+  return { path, methods, parameters, handle: (request) => void handler(request).catch((error) => request.fail(error)) }
 }

@@ -20,6 +20,7 @@ import { checkReady, type ErrorResponse, ErrorWithHeaders, hasExpired, requestMe
 import { isUnready } from './node-handle.js'
 import type { RequestHead } from './parser.js'
 import { unknownLength } from './parser.js'
+import { checkQuery, type QueryParameters } from './query-parameters.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, RouteMatch, Router } from './router.js'
 
@@ -44,6 +45,10 @@ export interface Route extends Routable {
    * The name of the option that limits the size of this route's POST body. Undefined if the route takes no JSON body.
    */
   readonly bodyLimit?: 'maxMessageBytes' | 'maxBatchBytes'
+  /** The query parameters that the route reads. Any other is refused, except for a cache buster. */
+  readonly parameters?: QueryParameters
+  /** Replaces `parameters` in a POST request. */
+  readonly postParameters?: QueryParameters
   /** Handles a request whose whole body has arrived. It may throw NodeError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
   /**
@@ -202,6 +207,11 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // A node that is full of users still serves API keys, so that the backend can reach those users.
       if (isOverLimit && !this.identity.isServer) throw tooManyConnections(limit)
       this.assignConnection()
+      // The fast path admits no other parameter than `cluster`.
+      if (!fastPathRoute && target.query !== '') {
+        const { parameters, postParameters = parameters } = route
+        checkQuery(target.query, this.head.method === 'POST' ? postParameters : parameters)
+      }
 
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) {
@@ -407,7 +417,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   #handle(bytes: Buffer, from: number, end: number): void {
     if (this.hasResponded) return
     try {
-      this.#target?.route.handle(this, new JsonReader(bytes, this.context.options, from, end))
+      const body = new JsonReader(bytes, this.context.options, from, end).skipByteOrderMark()
+      this.#target?.route.handle(this, body)
     } catch (error) {
       if (this.#target?.route.permission === 'publish') this.failPublish(error, end - from)
       else this.fail(error)

@@ -1,9 +1,34 @@
-// Reads the fields of a request's JSON body with `JsonReader`, and refuses a value of the wrong type.
+// Reads the fields of a request's JSON body with `JsonReader`, and refuses an unknown field or a value of the
+// wrong type.
 import { NodeError } from '../../shared/errors.js'
+import { findMeantField, maxFieldLength } from './meant-field.js'
 import type { JsonReader } from './reader.js'
 
 export const refuse = (message: string): never => {
   throw new NodeError('bad_request', message)
+}
+
+/** The error for a field that a request must not have. Ignoring it could skip messages, or revoke too much. */
+export class UnknownFieldError extends NodeError {
+  /** `what` names the object or the URL that has the field `written`. `names` are the fields that it may have. */
+  constructor(what: string, written: string, names: readonly string[], meant = findMeantField(written, names)) {
+    const quoted = JSON.stringify(written.slice(0, maxFieldLength))
+    super('bad_request', `${what} has the unknown field ${quoted}; ${advise(names, meant)}`)
+  }
+}
+
+const advise = (names: readonly string[], meant: string | undefined): string => {
+  // The unknown field may well have been in milliseconds.
+  if (meant === 'ttl' || meant === 'timeout') return `did you mean ${meant}, in seconds?`
+  if (meant) return `did you mean ${meant}?`
+  return names.length > 0 ? `its fields are ${names.join(', ')}` : 'it takes none'
+}
+
+interface FieldsOptions {
+  /** Maps the names of some unknown properties to a better error message than the usual one. */
+  readonly refused?: { readonly [name: string]: string }
+  /** Skips unknown properties. That is for the protocols of other products, and for a first look at an object. */
+  readonly isLenient?: boolean
 }
 
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
@@ -16,25 +41,23 @@ export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
   readonly #refused: readonly [name: string, message: string][]
+  readonly #isLenient: boolean
 
-  /**
-   * `refused` maps each forbidden JSON property to the error message that a request with that property gets. Other
-   * unknown properties are skipped.
-   */
   constructor(
     readers: { readonly [Name in keyof Values]: FieldReader<Values[Name], Source> } & {
       readonly [name: string]: FieldReader<unknown, Source>
     },
-    refused: { readonly [name: string]: string } = {},
+    { refused = {}, isLenient = false }: FieldsOptions = {},
   ) {
     this.names = Object.keys(readers)
     this.#readers = Object.values(readers)
     this.#refused = Object.entries(refused)
+    this.#isLenient = isLenient
   }
 
   /**
-   * Reads one object. Unknown properties are skipped, because newer clients may send them. A known property that occurs
-   * twice is an error, because JSON parsers differ on which one counts.
+   * Reads one object. An unknown property is an error. So is a known one that occurs twice, because JSON parsers differ
+   * on which one counts.
    */
   read(reader: JsonReader, what: string, source: Source, values: Partial<Values> = {}): Partial<Values> {
     if (reader.kind !== 'object') wrongType(reader, `${what} must be an object`)
@@ -50,7 +73,7 @@ export class Fields<Values extends object, Source> {
       const name = names[index] as keyof Values
       const read = this.#readers[index]
       if (!read) {
-        for (const [key, message] of this.#refused) if (reader.keyIs(key)) refuse(message)
+        if (!this.#isLenient) this.#refuseUnknown(reader, what)
         reader.skip()
         continue
       }
@@ -63,9 +86,15 @@ export class Fields<Values extends object, Source> {
     return values
   }
 
-  /** Reads a request body that consists of exactly one JSON object. */
+  /** Throws the error for the unknown property whose key the reader has just read. */
+  #refuseUnknown(reader: JsonReader, what: string): never {
+    for (const [key, message] of this.#refused) if (reader.keyIs(key)) refuse(message)
+    throw new UnknownFieldError(what, reader.key(), this.names)
+  }
+
+  /** Reads a request body, or a frame, that consists of exactly one JSON object. */
   readBody(reader: JsonReader, source: Source, values?: Partial<Values>): Partial<Values> {
-    const read = this.read(reader, 'the body', source, values)
+    const read = this.read(reader, 'the request', source, values)
     reader.end()
     return read
   }
@@ -132,4 +161,10 @@ export const isNull = (reader: JsonReader): boolean => {
   if (reader.kind !== 'null') return false
   reader.skip()
   return true
+}
+
+/** The fields of every WebSocket frame. The socket has read them before it parses the rest of the frame. */
+export const envelopeReaders = {
+  type: (reader: JsonReader): void => reader.skip(),
+  id: (reader: JsonReader): void => reader.skip(),
 }

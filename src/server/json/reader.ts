@@ -42,7 +42,7 @@ const letterU = 0x75
 const lowerCaseBit = 0x20
 
 /**
- * A pull parser that reads JSON (RFC 8259, UTF-8, no byte order mark) straight from the received bytes, in one pass and
+ * A pull parser that reads JSON (RFC 8259, UTF-8) straight from the received bytes, in one pass and
  * without building objects. It throws NodeError `bad_json` for invalid or too deeply nested JSON, and `too_large` for
  * too many values. The whole text is known to be valid only after `end` has returned.
  *
@@ -84,6 +84,22 @@ export class JsonReader {
     this.#valuesLeft = limits.maxJsonValues
     this.at = start
     this.#skipSpace()
+  }
+
+  /**
+   * Skips the byte order mark with which some editors begin a file (RFC 8259, section 8.1). Call it before anything is
+   * read. Throws NodeError for the mark of UTF-16.
+   */
+  skipByteOrderMark(): this {
+    const { start } = this
+    const first = this.#code(start)
+    if (first === 0xfe || first === 0xff) throw new NodeError('bad_json', 'the body must be UTF-8, not UTF-16')
+    const hasMark = first === 0xef && this.#code(start + 1) === 0xbb && this.#code(start + 2) === 0xbf
+    if (hasMark) {
+      this.at = start + 3
+      this.#skipSpace()
+    }
+    return this
   }
 
   /** Returns the type of the next value by its first byte. The value is checked when it is read. */

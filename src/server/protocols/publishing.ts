@@ -265,7 +265,8 @@ export const itemReaders = {
   ttl: readTtl,
 }
 
-export const itemFields = new Fields(itemReaders)
+/** The fields of a notification that trytond sends through PostgreSQL. */
+export const itemFields = new Fields(itemReaders, { isLenient: true })
 
 /**
  * Returns the value of the `Idempotency-Key` header, decoded as UTF-8 like a key in the body. node:http decodes headers

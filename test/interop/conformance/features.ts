@@ -270,7 +270,8 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const named = client({ sub, publish: at('*'), sender: true }, elsewhere)
     await named.publish(channel, {})
     await named.publish([channel, at('b')], {}, { traceparent })
-    const forged = { channel, sender: 'ann', message: { sender: 'ann' } }
+    const forged = { channel, message: { sender: 'ann' } }
+    await post(way, 'bus/publish', await tokenOf({ sub: 'eve' }), { ...forged, sender: 'ann' }, 400)
     for (const claims of [{ sub: 'eve' }, { sub: 'eve', sender: true }])
       await post(way, 'bus/publish', await tokenOf(claims), forged)
     t.strictSame(

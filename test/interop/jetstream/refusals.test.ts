@@ -176,7 +176,7 @@ test('a node does not serve a tenant whose stream is in another JetStream domain
   const [a, b] = [await start(t, [hub], 'a'), await start(t, [leaf], 'b')]
   t.match(await publish(a), { status: 200 })
   const text = /node a uses another stream for main/
-  const poll = () => askAnew(b.http.port, '/main/bus/poll', { channels: ['a'], wait: 0 })
+  const poll = () => askAnew(b.http.port, '/main/bus/poll', { channels: ['a'], timeout: 0 })
   await until('b refuses subscribers', async () => text.test((await poll()).text))
   t.match(await publish(b), { status: 503, text })
   t.match(b.status().warnings, [text])

@@ -19,21 +19,27 @@ export interface InspectedParts {
   stores(): readonly Channels[]
 }
 
-/**
- * Parses the common query parameters, and the route's own parameter, whose name is `extra`. Returns the filter and the
- * value of that parameter. An unknown parameter is refused, because ignoring a misspelled filter would give a
- * misleading result.
- */
-const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
+/** The query parameter that each route has beside the common ones. */
+const ownParameters = { clients: 'user', top: 'sort', revocations: 'user', history: 'from' }
+
+type RouteName = keyof typeof ownParameters
+
+/** Returns the query parameters of the inspection route with this path. */
+export const listInspectionParameters = (path: string): readonly string[] => [
+  'tenant',
+  'channel',
+  'limit',
+  ownParameters[path.slice(1) as RouteName],
+]
+
+/** Parses the query. Returns the filter, and the value of the route's own parameter. */
+const parseQuery = ({ query, context }: HttpRequest, route: RouteName) => {
   const [defaultLimit, maxLimit] = rowLimits[route]
-  const {
-    tenant,
-    channel,
-    limit = defaultLimit,
-    [extra]: extraValue,
-    ...rest
-  } = Object.fromEntries(new URLSearchParams(query))
-  if (Object.keys(rest).length > 0) refuse(`the parameters are tenant, channel, limit and ${extra}`)
+  const parameters = new URLSearchParams(query)
+  const repeated = listInspectionParameters(`/${route}`).find((name) => parameters.getAll(name).length > 1)
+  if (repeated) refuse(`${repeated} is given twice`)
+
+  const { tenant, channel, limit = defaultLimit, [ownParameters[route]]: extraValue } = Object.fromEntries(parameters)
   if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > maxLimit)
     refuse(`limit must be a whole number from 1 to ${maxLimit}`)
   if (tenant !== undefined) checkTenant(tenant, context.options)
@@ -52,22 +58,22 @@ export const createInspection = (server: HttpServer, { surveys, stores }: Inspec
   const surveyTop = defineTop(surveys, server, stores)
   return {
     '/clients': (request) => {
-      const [filter, user] = parseQuery(request, 'clients', 'user')
+      const [filter, user] = parseQuery(request, 'clients')
       return surveyClients({ ...filter, user })
     },
     '/top': (request) => {
-      const [filter, order = 'rate'] = parseQuery(request, 'top', 'sort')
+      const [filter, order = 'rate'] = parseQuery(request, 'top')
       const sort = topOrders.find((each) => each === order) ?? refuse(`sort must be one of ${topOrders.join(', ')}`)
       return surveyTop({ ...filter, sort })
     },
     '/revocations': (request) => {
-      const [filter, user] = parseQuery(request, 'revocations', 'user')
+      const [filter, user] = parseQuery(request, 'revocations')
       const { node, workQueue } = server.context
       checkReady(node)
       return workQueue.complete(listRevocations(node, surveys.ownName, { ...filter, user }))
     },
     '/history': async (request) => {
-      const [{ tenant = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history', 'from')
+      const [{ tenant = 'main', channel, limit }, from = 'earliest'] = parseQuery(request, 'history')
       const channels = [channel ?? refuse('name a channel: /history?channel=…')]
       // Require the `subscribe` permission too. An API key that is meant only for monitoring, such as the key of
       // Prometheus, must not be able to read messages.

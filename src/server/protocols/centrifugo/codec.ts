@@ -57,34 +57,45 @@ const boolean = (name: string) =>
     reader.kind === 'boolean' ? reader.raw().includes('true') : wrongType(reader, `${name} must be true or false`),
   )
 
-const paramFields = new Fields({
-  token: text('token'),
-  channel: text('channel'),
-  /** The payload of a publish. */
-  data: optional(readPayload),
-  recover: boolean('recover'),
-  epoch: text('epoch'),
-  offset: integer('offset', Number.MAX_SAFE_INTEGER),
-  join_leave: boolean('join_leave'),
-  /** The number of messages that `history` returns. -1 asks for all. */
-  limit: optional((reader) => readInteger(reader, 'limit', { min: -(2 ** 31), max: 2 ** 31 })),
-  reverse: boolean('reverse'),
-  since: optional(readRaw),
-  /** A filter by tags. */
-  tf: optional(readRaw),
-  /** A set of bits that turn on features of a subscription. */
-  flag: integer('flag'),
-  /** The kind of a subscription or publish. Only 0, which means plain messages, is supported. */
-  type: integer('type'),
-})
+/** The SDKs send fields for features that the node does not have. */
+const lenient = { isLenient: true }
 
-const commandFields = new Fields<Command, undefined>({
-  id: integer('id'),
-  ...Object.fromEntries(methods.map((name) => [name, optional((reader) => paramFields.read(reader, name, undefined))])),
-})
+const paramFields = new Fields(
+  {
+    token: text('token'),
+    channel: text('channel'),
+    /** The payload of a publish. */
+    data: optional(readPayload),
+    recover: boolean('recover'),
+    epoch: text('epoch'),
+    offset: integer('offset', Number.MAX_SAFE_INTEGER),
+    join_leave: boolean('join_leave'),
+    /** The number of messages that `history` returns. -1 asks for all. */
+    limit: optional((reader) => readInteger(reader, 'limit', { min: -(2 ** 31), max: 2 ** 31 })),
+    reverse: boolean('reverse'),
+    since: optional(readRaw),
+    /** A filter by tags. */
+    tf: optional(readRaw),
+    /** A set of bits that turn on features of a subscription. */
+    flag: integer('flag'),
+    /** The kind of a subscription or publish. Only 0, which means plain messages, is supported. */
+    type: integer('type'),
+  },
+  lenient,
+)
+
+const commandFields = new Fields<Command, undefined>(
+  {
+    id: integer('id'),
+    ...Object.fromEntries(
+      methods.map((name) => [name, optional((reader) => paramFields.read(reader, name, undefined))]),
+    ),
+  },
+  lenient,
+)
 
 /** The fields of a published payload that the node reads. A publish command has no field for an idempotency key. */
-export const payloadFields = new Fields({ idempotency_key: text('idempotency_key') })
+export const payloadFields = new Fields({ idempotency_key: text('idempotency_key') }, lenient)
 
 const lineFeed = 0x0a
 

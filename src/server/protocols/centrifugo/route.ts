@@ -43,5 +43,5 @@ export const centrifugoRoute = (pushRegistry: PushRegistry, retention: Retention
     upgrade(request, subprotocols, () => new CentrifugoSocket(request, context))
   }
   const path = '/{tenant}/connection/websocket'
-  return { path, methods: ['GET'], permission: 'connect', authenticatesLater: true, handle }
+  return { path, methods: ['GET'], permission: 'connect', authenticatesLater: true, parameters: 'any', handle }
 }

@@ -11,11 +11,13 @@ import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import type { ConnectionTransport } from '../../http/push/connection.js'
 import { PushConnection } from '../../http/push/connection.js'
-import { HttpRequest, type RequestContext } from '../../http/request.js'
+import { HttpRequest, type RequestContext, type Route } from '../../http/request.js'
+import type { RouteMatch } from '../../http/router.js'
 import type { HttpServer } from '../../http/server.js'
 import { JsonReader } from '../../json/reader.js'
 import type { Output } from '../../runtime/rope.js'
-import { Frames, readSubscribeRequest, Subscriptions } from './subscriptions.js'
+import { publish, publishFrameFields } from './publish.js'
+import { Frames, readSubscribeFrame, Subscriptions } from './subscriptions.js'
 
 /**
  * The placeholder server URL for a client whose node runs in the same process. It is never looked up, and only appears
@@ -80,9 +82,10 @@ class InProcessRequest extends HttpRequest {
     this.#body = body
   }
 
-  run(): void {
+  /** Handles the request by the route of `target`, or else by the one that its URL names. */
+  run(target?: RouteMatch<Route>): void {
     if (this.hasResponded) return
-    this.begin()
+    this.begin(target)
     this.receive(this.#body, 0, this.#body.length)
   }
 
@@ -100,6 +103,15 @@ class InProcessRequest extends HttpRequest {
   override refuse({ status, body }: ErrorResponse): void {
     this.respond(status, [], body)
   }
+}
+
+/** The publish route for a body that is a WebSocket frame. */
+const publishFrameRoute: Route = {
+  path: '/{tenant}/bus/publish',
+  methods: ['POST'],
+  permission: 'publish',
+  bodyLimit: 'maxBatchBytes',
+  handle: (request, body) => publish(request, body, {}, publishFrameFields),
 }
 
 /** Opens the in-process counterpart of a WebSocket. It serves subscriptions and ephemeral publishes. */
@@ -128,9 +140,8 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
       if (input.type !== 'response' || input.reply.status === 200) return
       emit({ type: 'frames', io, texts: [`{"type":"error","id":"${id}",${input.reply.text.slice(1)}`] })
     }
-    const route = `${inProcessUrl}/${encodeURIComponent(request.tenant)}/bus/publish`
-    const headers = { 'content-type': 'application/json' }
-    new InProcessRequest(context, connection, { io, url: route, method: 'POST', headers, body }, onResponse).run()
+    const target = { route: publishFrameRoute, tenant: request.tenant, query: '' }
+    new InProcessRequest(context, connection, { io, url, method: 'POST', body }, onResponse).run(target)
   }
 
   const onFrame = (text: string): void => {
@@ -141,7 +152,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
     }
     const reader = new JsonReader(Buffer.from(text), context.options)
     try {
-      if (type === 'subscribe') subscriptions.add(readSubscribeRequest(reader, context.options))
+      if (type === 'subscribe') subscriptions.add(readSubscribeFrame(reader, context.options))
       else subscriptions.remove(subscription)
     } catch (error) {
       pushConnection.write(frames.encodeFrame('error', subscription, request.toRefusal(error).body))

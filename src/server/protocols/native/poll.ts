@@ -91,8 +91,10 @@ export const poll: Route['handle'] = (request, body) => {
   const waitMs = clampWaitMs(Math.min(Math.round(seconds * 1000), maxWaitMs), identity)
 
   if (subscriptions) {
-    const hasSingleSubscription = fields.channels || fields.patterns || fields.member !== undefined || cursor
+    const hasSingleSubscription = fields.channels || fields.patterns || cursor
     if (hasSingleSubscription) refuse('give either subscriptions, or channels and cursor')
+    const memberField = fields.member ?? fields.presence_session ?? fields.info
+    if (memberField !== undefined) refuse('put member, presence_session and info into an item of subscriptions')
     const Poll = compact ? CompactPollOfMany : PollOfMany
     new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.maxPageBytes }).begin()
     return

@@ -7,7 +7,7 @@ import type { NewMessage } from '../../../core/log/record.js'
 import { type MessageError, NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
-import { Fields, readBoolean, readInteger, readList, readString, refuse } from '../../json/fields.js'
+import { envelopeReaders, Fields, readBoolean, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
@@ -31,8 +31,7 @@ const nativeReaders = { ...itemReaders, ...memberReaders }
 const misplaced = (name: string): string => `${name} applies to the whole request: put it beside messages`
 
 export const nativeItemFields = new Fields(nativeReaders, {
-  min_replicas: misplaced('min_replicas'),
-  ephemeral: misplaced('ephemeral'),
+  refused: { min_replicas: misplaced('min_replicas'), ephemeral: misplaced('ephemeral') },
 })
 
 /** One message of a batch, or the reason why it could not be parsed. */
@@ -45,7 +44,10 @@ const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: Pu
   if (item instanceof NodeError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
   const isMemberUpdate = item.state !== undefined || item.leave !== undefined
-  return isMemberUpdate ? toMemberUpdate(item, publishContext, defaults) : toNewMessage(item, publishContext, defaults)
+  if (isMemberUpdate) return toMemberUpdate(item, publishContext, defaults)
+  const hasMemberFields = item.member !== undefined || item.presence_session !== undefined
+  if (hasMemberFields) refuse('member and presence_session need state or leave')
+  return toNewMessage(item, publishContext, defaults)
 }
 
 const toMessageError = ({ code, message, retryAfterSeconds, maxBytes }: NodeError, index: number): MessageError => ({
@@ -67,7 +69,7 @@ const readItems = (reader: JsonReader, publishContext: PublishContext): readonly
 
   const read = (): BatchItem => {
     const from = reader.at
-    const item = nativeItemFields.read(reader, 'each of messages', publishContext)
+    const item = nativeItemFields.read(reader, 'an item of messages', publishContext)
     reader.checkUtf8(from, reader.at)
     return item
   }
@@ -125,7 +127,7 @@ const readAck = (reader: JsonReader): 'all' | 'local' => {
   return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
 }
 
-export const publishFields = new Fields({
+const publishReaders = {
   ...nativeReaders,
   messages: readItems,
   producer: readProducer,
@@ -135,7 +137,11 @@ export const publishFields = new Fields({
   min_replicas: readMinReplicas,
   tokens: (reader: JsonReader, { options }: PublishContext) => readTokens(reader, options),
   ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
-})
+}
+
+export const publishFields = new Fields(publishReaders)
+
+export const publishFrameFields: typeof publishFields = new Fields({ ...envelopeReaders, ...publishReaders })
 
 /** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
 const formatBatchResponse: PublishFormat = ({ ids, replicas, duplicates }) => {
@@ -153,9 +159,10 @@ export const publish = (
   request: BaseRequest,
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
+  fields = publishFields,
 ): void => {
   const publishContext = createPublishContext(request)
-  const item = publishFields.readBody(body, publishContext)
+  const item = fields.readBody(body, publishContext)
   request.isEphemeral = item.ephemeral === true
   const grant = request.admitGrants('publish', item.tokens)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
@@ -206,12 +213,16 @@ const countChannels = (item: BatchItem): number => {
   return Math.max(1, listed?.length ?? 0)
 }
 
+const itemOnlyFields = ['ttl', 'member', 'presence_session', 'state_version'] as const
+
 /** Validates and publishes a batch. If it is refused for its content, the error lists each invalid message. */
 const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
   const { request, item, publishContext, defaults, key } = parsed
   const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
   if (fieldOfOneMessage !== undefined) refuse('give either messages, or channel and message')
-  if (item.ttl !== undefined) refuse('ttl is for one message: set it on each item of messages')
+  for (const name of itemOnlyFields) {
+    if (item[name] !== undefined) refuse(`${name} is for one message: set it on each item of messages`)
+  }
   if (key !== undefined)
     throw new NodeError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
 

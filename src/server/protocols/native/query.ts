@@ -2,6 +2,7 @@
 import type { From } from '../../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { checkChannel } from '../../http/names.js'
+import { isLastEventId } from '../../http/query-parameters.js'
 import { decodePart } from '../../http/router.js'
 import { parseFrom } from '../../http/start-position.js'
 import { refuse } from '../../json/fields.js'
@@ -15,12 +16,21 @@ export interface UrlSubscribeRequest extends SubscribeRequest {
 /** Decodes one value of a query string, in which a space may be written as `+`. */
 const decodeQueryValue = (part: string): string => decodePart(part.replaceAll('+', '%20'))
 
-/**
- * True if a query parameter carries the last event id, for clients that cannot set the header `Last-Event-ID`. Most
- * such clients name the parameter `lastEventId`; others use `lastEventID`, `last_event_id`, `Last-Event-ID` or
- * `evs_last_event_id`.
- */
-const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
+/** The parameters of a URL that can open a subscription. A proxy may add `resumes`. */
+export const subscribeParameters = [
+  'channel',
+  'pattern',
+  'from',
+  'lastEventId',
+  'member',
+  'presence_session',
+  'info',
+  'ticket',
+  'resumes',
+]
+
+/** The parameters of a connection with numbered subscriptions. */
+export const multiplexParameters = ['compact', 'ping', 'known', 'server']
 
 /** True for the parameters that may be given only once. */
 const isSingleValued = (name: string) =>
@@ -29,7 +39,7 @@ const isSingleValued = (name: string) =>
 /**
  * Parses a query of the form
  * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
- * the last event id takes priority over `from`. Other parameters are ignored.
+ * the last event id takes priority over `from`. The names of the parameters have been checked.
  */
 export const readQuery = (query: string, options: HttpOptions): UrlSubscribeRequest => {
   const channels = new Set<string>()
@@ -55,6 +65,12 @@ export const readQuery = (query: string, options: HttpOptions): UrlSubscribeRequ
   }
 
   const from = lastEventId || singleValues.from
+  const hasNames = channels.size > 0 || patterns.length > 0
+  const hasDetails =
+    from !== undefined || singleValues.info !== undefined || singleValues.presence_session !== undefined
+  // Otherwise a position in the URL of a WebSocket would seem to apply to the subscriptions of its frames.
+  if (hasDetails && !hasNames) refuse('from, info and presence_session in a URL need a channel or a pattern there')
+
   return {
     ...singleValues,
     channels: [...channels],

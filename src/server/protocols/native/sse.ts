@@ -14,7 +14,7 @@ import { Fields, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
 import { authorize, encodeMessageEnd, encodeMessageStart } from '../subscribing.js'
-import { readQuery } from './query.js'
+import { multiplexParameters, readQuery, subscribeParameters } from './query.js'
 import { Frames, readSubscriptions, Subscriptions } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
@@ -196,6 +196,8 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
     methods,
     permission: 'subscribe',
     bodyLimit: 'maxMessageBytes',
+    parameters: subscribeParameters,
+    postParameters: ['resumes', ...multiplexParameters],
     handle,
     formatRefusal,
   }

@@ -15,7 +15,16 @@ import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
 import { formatFrom, parseFrom } from '../../http/start-position.js'
 import { FrameBatch, isCompressible } from '../../http/websocket/frame-batch.js'
-import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
+import {
+  envelopeReaders,
+  Fields,
+  isNull,
+  readInteger,
+  readList,
+  readString,
+  refuse,
+  UnknownFieldError,
+} from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
@@ -42,15 +51,19 @@ export interface NumberedSubscribeRequest extends UnvalidatedSubscribeRequest {
   readonly from: From
 }
 
-export const subscribeRequestFields = new Fields({
+const subscriptionReaders = {
   subscription: readSubscriptionId,
   channels: (reader: JsonReader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
   from: readFrom,
   tokens: readTokens,
   ...subscribeReaders,
-})
+}
 
-const numberField = new Fields({ subscription: readSubscriptionId })
+export const subscribeRequestFields = new Fields(subscriptionReaders)
+
+export const subscribeFrameFields = new Fields({ ...envelopeReaders, ...subscriptionReaders })
+
+const numberField = new Fields({ subscription: readSubscriptionId }, { isLenient: true })
 
 /** How a transport delimits JSON frames. */
 export interface Framing {
@@ -277,14 +290,33 @@ const toSubscribeRequest = ({
     ? refuse('each item of subscriptions needs a number in the field subscription')
     : { subscription, channels, from, ...rest }
 
+/** Returns a subscription that will be refused with `fault`. Throws NodeError if it is not JSON or has no number. */
+const readFaulty = (reader: JsonReader, fault: unknown): NumberedSubscribeRequest => ({
+  ...toSubscribeRequest(numberField.read(reader, 'a subscription', undefined)),
+  fault,
+})
+
 /**
- * Parses one subscription of a request. If a field is invalid, the result has that error as `fault`, so that only this
- * subscription is refused. Throws NodeError only if the text is not JSON or lacks the subscription's number.
+ * Parses a `subscribe` frame. If a field is invalid or unknown, the result has that error as `fault`, so that only this
+ * subscription is refused.
  */
-export const readSubscribeRequest = (reader: JsonReader, options: HttpOptions): NumberedSubscribeRequest =>
+export const readSubscribeFrame = (reader: JsonReader, options: HttpOptions): NumberedSubscribeRequest =>
+  reader.attempt(
+    () => toSubscribeRequest(subscribeFrameFields.read(reader, 'a subscription', options)),
+    (fault) => readFaulty(reader, fault),
+  )
+
+/**
+ * Parses one subscription of an HTTP request. An invalid value, which may come from a user, refuses only this
+ * subscription. An unknown field is a fault of the program, and refuses the whole request.
+ */
+const readSubscribeRequest = (reader: JsonReader, options: HttpOptions): NumberedSubscribeRequest =>
   reader.attempt(
     () => toSubscribeRequest(subscribeRequestFields.read(reader, 'a subscription', options)),
-    (fault) => ({ ...toSubscribeRequest(numberField.read(reader, 'a subscription', undefined)), fault }),
+    (fault) => {
+      if (fault instanceof UnknownFieldError) throw fault
+      return readFaulty(reader, fault)
+    },
   )
 
 /** Parses the list `subscriptions` in the body of a long poll or an SSE request. */

@@ -12,14 +12,14 @@ import type { EndReason, SubscriptionTransport } from '../../http/push/subscript
 import type { HttpRequest, Route } from '../../http/request.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { checkUpgrade, formatUpgrade, isWebSocketRequest, upgrade } from '../../http/websocket/upgrade.js'
-import { Fields, readBoolean, readString, readStringOrInteger, refuse } from '../../json/fields.js'
+import { envelopeReaders, Fields, readBoolean, readString, readStringOrInteger, refuse } from '../../json/fields.js'
 import { JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
-import { publish } from './publish.js'
-import { readQuery, type UrlSubscribeRequest } from './query.js'
-import { Frames, readSubscribeRequest, readSubscriptionId, Subscriptions } from './subscriptions.js'
+import { publish, publishFrameFields } from './publish.js'
+import { multiplexParameters, readQuery, subscribeParameters, type UrlSubscribeRequest } from './query.js'
+import { Frames, readSubscribeFrame, readSubscriptionId, Subscriptions } from './subscriptions.js'
 
 export const subprotocol = 'carillon.v1'
 
@@ -52,19 +52,27 @@ const skipPayload = (reader: JsonReader): void => reader.skipAnyDepth()
  * The fields that every request frame may have. Further fields depend on the request's type. The payloads of a publish
  * are checked later, so that a message that is nested too deeply is refused without closing the socket.
  */
-export const requestFields = new Fields({
-  id: readRequestId,
-  type: readRequestType,
-  subscription: readSubscriptionId,
-  ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
-  message: skipPayload,
-  messages: skipPayload,
-  state: skipPayload,
-})
+export const requestFields = new Fields(
+  {
+    id: readRequestId,
+    type: readRequestType,
+    subscription: readSubscriptionId,
+    ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
+    message: skipPayload,
+    messages: skipPayload,
+    state: skipPayload,
+  },
+  { isLenient: true },
+)
 
 type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
 
-export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
+export const tokenFields = new Fields({
+  ...envelopeReaders,
+  token: (reader: JsonReader) => readString(reader, 'token'),
+})
+
+export const unsubscribeFields = new Fields({ ...envelopeReaders, subscription: readSubscriptionId })
 
 /** Splits a mixed list of channel names and patterns into the `channels` and `patterns` fields of a frame. */
 const toChannelFields = (names: readonly string[]): object => {
@@ -193,7 +201,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     if (type !== 'publish' && !this.reader.isOpen) return
     try {
       if (type === 'subscribe') this.#addSubscription(data)
-      else if (type === 'unsubscribe') this.#removeSubscription(subscription)
+      else if (type === 'unsubscribe') this.#removeSubscription(subscription, data)
       else if (type === 'publish') this.#publish(id, data, fields.ephemeral)
       else void this.#authenticate(id, data)
     } catch (error) {
@@ -221,10 +229,11 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
 
   #addSubscription(data: Buffer): void {
     this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
-    this.subscriptions.add(readSubscribeRequest(this.#read(data), this.request.context.options))
+    this.subscriptions.add(readSubscribeFrame(this.#read(data), this.request.context.options))
   }
 
-  #removeSubscription(subscription: number): void {
+  #removeSubscription(subscription: number, data: Buffer): void {
+    unsubscribeFields.readBody(this.#read(data), undefined)
     this.subscriptions?.remove(subscription)
     this.pushConnection.write(encodeJsonFrame({ type: 'unsubscribed', subscription }))
   }
@@ -249,7 +258,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 
   #read(data: Buffer): JsonReader {
-    return new JsonReader(data, this.request.context.options)
+    return new JsonReader(data, this.request.context.options).skipByteOrderMark()
   }
 
   /**
@@ -261,7 +270,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       data.length,
       // Pass no headers. If the upgrade request had an `Idempotency-Key`, every message on this socket would get that
       // same key, and count as a duplicate.
-      (request) => publish(request, this.#read(data), {}),
+      (request) => publish(request, this.#read(data), {}, publishFrameFields),
       (result) => {
         if (typeof result !== 'string') this.#refuse(result, id, isEphemeral)
         else if (!isEphemeral)
@@ -321,5 +330,6 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
       request.dropHead()
     })
   }
-  return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', handle, formatRefusal }
+  const parameters = [...subscribeParameters, ...multiplexParameters]
+  return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', parameters, handle, formatRefusal }
 }

@@ -23,12 +23,15 @@ import { readChannels } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 import { beginPoll } from './poll.js'
 
-export const trytonFields = new Fields({
-  // Like trytond, accept a single channel name instead of a list.
-  channels: (reader: JsonReader, options: HttpOptions) =>
-    reader.kind === 'string' ? [checkChannel(reader.string(), options)] : readChannels(reader, options),
-  last_message: readStringOrNone,
-})
+export const trytonFields = new Fields(
+  {
+    // Like trytond, accept a single channel name instead of a list.
+    channels: (reader: JsonReader, options: HttpOptions) =>
+      reader.kind === 'string' ? [checkChannel(reader.string(), options)] : readChannels(reader, options),
+    last_message: readStringOrNone,
+  },
+  { isLenient: true },
+)
 
 /**
  * Handles the long poll of Tryton's clients at `POST /{tenant}/bus`. A poll without channels is refused, because an
@@ -96,6 +99,7 @@ export const trytonRoutes: readonly Route[] = [
     methods,
     permission: 'subscribe',
     bodyLimit: 'maxMessageBytes',
+    parameters: 'any',
     handle: pollForTryton,
   },
   { path: '/{tenant}/bus/notify', methods, permission: 'publish', bodyLimit: 'maxMessageBytes', handle: notify },

@@ -11,7 +11,7 @@ import { unhurried } from '../../../support/unhurried.js'
 const nest = (levels: number): string => `${'[{"a":1,"b":'.repeat(levels)}[]${'},2]'.repeat(levels)}`
 /** The texts in this file have one character for each byte. The channel is "ä". */
 const item = (value: string): string => `{"channel":"\xc3\xa4","message":{"v":${value}}}`
-const batch = (...values: string[]): string => `{"type":"publish","id":1,"messages":[${values.map(item)}]}`
+const batch = (...values: string[]): string => `{"messages":[${values.map(item)}]}`
 const numbers = (count: number): string => `[${Array(count).fill(1)}]`
 
 /** Returns the index and code of each message that a response names. */
@@ -36,7 +36,7 @@ test('HTTP and a WebSocket name the bad messages of a batch, and no others', asy
   const send = (text: string) =>
     new Promise<string[]>((resolve) => {
       socket.on('message', (data) => `${data}`.includes('"error"') && resolve(readNamed(`${data}`)))
-      socket.send(Buffer.from(text, 'latin1'), { binary: false })
+      socket.send(Buffer.from(`{"type":"publish","id":1,${text.slice(1)}`, 'latin1'), { binary: false })
     })
 
   const cases: [string, string[]][] = [

@@ -10,7 +10,7 @@ test('a node serves /livez, /readyz, /cluster and its status page', async (t) =>
   const server = await TestServer.set(t)
   t.equal((await server.ask('GET', '/livez')).body, '{"status":"ok"}')
   t.equal((await server.ask('GET', '/readyz')).body, '{"status":"ready"}')
-  t.equal((await server.ask('GET', '/readyz?verbose=1')).status, 200, 'a query is not part of the path')
+  t.equal((await server.ask('GET', '/readyz?_=1')).status, 200, 'a query is not part of the path')
   t.equal((await server.ask('GET', 'http://h:1/readyz')).status, 200, 'a target may be absolute')
   const cluster = await server.ask('GET', '/cluster')
   t.match(jsonOf(cluster), {

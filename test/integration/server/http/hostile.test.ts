@@ -186,7 +186,7 @@ run('an invalid body is refused', [
     'bad_json',
     'open',
   ],
-  ['BOM', post('/main/bus/poll', `\ufeff${poll}`), 400, 'bad_json', 'open'],
+  ['two BOMs', post('/main/bus/poll', `\ufeff\ufeff${poll}`), 400, 'bad_json', 'open'],
   ['trailing bytes', post('/main/bus/poll', `${poll}\0`), 400, 'bad_json', 'open'],
   ['a list', post('/main/bus/poll', '[]'), 400, 'bad_request', 'open'],
   ['deep', post('/main/bus/publish', deep), 400, 'bad_json', 'open'],

@@ -15,7 +15,7 @@ const body = '{"subscriptions":[{"subscription":1,"channels":["a"]}]}'
 const requests = {
   'a WebSocket': upgrade(['Sec-WebSocket-Version: 13', ...lines], 'GET /main/bus/socket?channel=a HTTP/1.1'),
   'an SSE connection by GET': `GET /main/bus/events?channel=a ${head}\r\n`,
-  'an SSE connection by POST': `POST /main/bus/events?x=1 ${head}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
+  'an SSE connection by POST': `POST /main/bus/events?_=1 ${head}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
 }
 
 for (const [name, bytes] of Object.entries(requests))

@@ -24,6 +24,7 @@ const linesRoute = (pushRegistry: PushRegistry): Route => ({
   path: '/{tenant}/lines',
   methods: ['GET'],
   permission: 'subscribe',
+  parameters: ['channel'],
   handle(request) {
     const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
     const response = new PushResponse(request, pushRegistry, lines, pushRegistry.getOrCreateCounts('lines'))

@@ -49,7 +49,7 @@ export const http: readonly Row[] = [
   ['a form', post('/main/bus', wanted, 'Content-Type: application/x-www-form-urlencoded'), 415],
   ['no body', post('/main/bus', ''), 400],
   ['no JSON', post('/main/bus', '{'), 400],
-  ['a BOM', post('/main/bus', `\ufeff${wanted}`), 400],
+  ['two BOMs', post('/main/bus', `\ufeff\ufeff${wanted}`), 400],
   ['trailing bytes', post('/main/bus', `${wanted} x`), 400],
   ['a list', post('/main/bus/poll', '[]'), 400],
   ['deep JSON', post('/main/bus/publish', message(`{"d":${nest(10_000)}}`)), 400],
@@ -79,7 +79,7 @@ export const http: readonly Row[] = [
   ['a notification without a recipient', post('/main/bus/notify', '{"title":"t"}'), 400],
   ['__proto__ as a channel', post('/main/bus/poll', '{"channels":["__proto__","constructor"],"timeout":0}'), 200],
   ['__proto__ as a tenant', post('/__proto__/bus/poll', wanted), 200],
-  ['__proto__ as a field', post('/main/bus/poll', '{"channels":["a"],"timeout":0,"__proto__":{"limit":-1}}'), 200],
+  ['__proto__ as a field', post('/main/bus/poll', '{"channels":["a"],"timeout":0,"__proto__":{"limit":-1}}'), 400],
 ]
 
 /** The same for the peer port, before the upgrade to a WebSocket. */

@@ -112,7 +112,7 @@ test('after a last response, the node keeps reading unless the client is known t
     [post('/nowhere', {}, 'Connection: close').slice(0, -1), 404, 'ended'],
     [publish('Connection: close') + health, 200, 'ended'],
     [get('/readyz?cluster=1'), 200, 'ended'],
-    [get('/readyz?other'), 200, 'open'],
+    [get('/readyz?balance'), 200, 'open'],
     [get('/livez?cluster=2'), 503, 'open'],
     [health.replace('1.1', '1.0'), 200, 'closed'],
     [publish('Connection: keep-alive', 'Expect: more').replace('1.1', '1.0'), 200, 'open'],

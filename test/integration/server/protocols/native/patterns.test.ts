@@ -8,6 +8,9 @@ import { expectStatus } from '../../../../support/request.js'
 import { startNode } from '../../../../support/test-nodes.js'
 import { until } from '../../../../support/until.js'
 
+/** Keeps a poll from waiting. */
+const withoutWait = (action: string, body: object): object => (action === 'poll' ? { ...body, timeout: 0 } : body)
+
 const numbered = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, i) => prefix + i)
 
 test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
@@ -37,7 +40,7 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
     ],
   ]
   for (const [action, body, rule] of cases) {
-    const response = await server.post(action, JSON.stringify({ ...body, timeout: 0 }))
+    const response = await server.post(action, JSON.stringify(withoutWait(action, body)))
     t.match({ status: response.status, text: await response.text() }, { status: 400, text: rule }, String(rule))
   }
   const all = await server.post('poll', '{"patterns":["*"],"cursor":"earliest","timeout":0}')
@@ -54,7 +57,7 @@ test('patterns, presence and each channel of a message need their permissions', 
     return fetch(`${node.url}/main/bus/${action}`, {
       method: 'POST',
       headers,
-      body: JSON.stringify({ ...body, timeout: 0 }),
+      body: JSON.stringify(withoutWait(action, body)),
     })
   }
   const [reader, member] = [

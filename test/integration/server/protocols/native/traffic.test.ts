@@ -91,6 +91,11 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['/publish', { channel: 'a' }, 400],
     ['/publish', { messages: [{ channel: '', message }] }, 400],
     ['/publish', { messages: [] }, 400],
+    ['/publish', { channel: 'a', message, ttl_ms: 5 }, 400],
+    ['/publish', { messages: [{ channel: 'a', message, ttl_ms: 5 }] }, 400],
+    ['/poll', { channels: ['a'], from: 'earliest' }, 400],
+    ['/poll', { subscriptions: [{ subscription: 0, channels: ['a'], cursor: first }] }, 400],
+    ['/notify', { title: 'x', user: 1, client_id: 'abc' }, 400],
     ['/poll', { channels: ['a'], cursor: 'earliest', timeout: 0, limit: 1 }, 200],
     ['/poll', { channels: ['nothing'], cursor: null, timeout: 0 }, 200],
     ['/poll', { channels: ['old'], cursor: first, timeout: 0 }, 200],
@@ -102,6 +107,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['/poll', { channels: ['a'], timeout: -1 }, 400],
     ['', { channels: ['a'], last_message: null }, 200],
     ['', { channels: 'a', last_message: null }, 200],
+    ['', { channels: 'a', colour: 'red' }, 200],
     ['', { channels: ['old'], last_message: first }, 200],
     ['/notify', { title: 'x', body: null, priority: 0, user: 1 }, 200],
     ['/notify', { title: 'x', client: 'abc' }, 200],
@@ -117,7 +123,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
   for (const path of keysAt('paths').filter((each) => !each.startsWith('/{tenant}') && each !== '/cluster/members')) {
-    const reply = await ask(server.node.url, 'GET', path === '/revocations' ? path : `${path}?channel=a`, undefined)
+    const reply = await ask(server.node.url, 'GET', path === '/history' ? `${path}?channel=a` : path, undefined)
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }

@@ -21,7 +21,7 @@ const refused = (action: Route['handle'], body: string): string => {
 const names = (count: number): string => JSON.stringify(Array.from({ length: count }, (_, i) => `c${i}`))
 
 test('a native poll is parsed with all its fields, and missing ones get their defaults', (t) => {
-  t.hasStrict(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5,"other":0}'), {
+  t.hasStrict(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5}'), {
     tenant: 'main',
     channels: ['a', 'b'],
     from: { cursor: '1.x' },
@@ -79,12 +79,13 @@ test('invalid polls are refused', (t) => {
     ['{"channels":["a\\ud800"]}', 'bad_channel'], [`{"channels":["${'x'.repeat(257)}"]}`, 'bad_channel'],
     ['{"channels":["a"],"channels":["b"]}', 'bad_request'], [`{"channels":${names(1001)}}`, 'bad_request'],
     ['{"channels":[bad]}', 'bad_json'], ['{"channels":["__proto__","constructor","..","a/b","é","e\u0301"]}', 'accepted'],
-    [`{"channels":["a"],"x":${'['.repeat(64)}${']'.repeat(64)}}`, 'bad_json'],
   ]
   for (const [body, code] of both) {
     t.equal(refused(poll, body), code, body.slice(0, 60))
     t.equal(refused(pollForTryton, body), code, body.slice(0, 60))
   }
+  const deep = `{"channels":["a"],"info":{"x":${'['.repeat(63)}${']'.repeat(63)}}}`
+  for (const route of [poll, pollForTryton]) t.equal(refused(route, deep), 'bad_json')
   // biome-ignore format: a table
   const native: readonly (readonly [member: string, code: string])[] = [
     ['"limit":0', 'bad_request'], ['"limit":1001', 'bad_request'], ['"limit":-1', 'bad_request'], ['"limit":1.5', 'bad_request'],

@@ -118,7 +118,7 @@ test('the digest depends only on the body and the channel', (t) => {
 test('min_replicas is parsed, and ack has no effect, for a single message and for a batch', (t) => {
   const plain = read(one('{}'))
   t.match(plain, { minReplicas: 1 })
-  t.match(read(one('{}', ',"ack":"local","min_replicas":1,"unknown":[{}]')), { minReplicas: 1 })
+  t.match(read(one('{}', ',"ack":"local","min_replicas":1')), { minReplicas: 1 })
   t.match(read(one('{}', ',"min_replicas":2')), { minReplicas: 2 })
   t.match(read(one('{}', ',"ack":"local","min_replicas":2')), { minReplicas: 2 })
   const many = read(`{"messages":[${one('{"n":1}', ',"key":"k1"')},${one('{"n":2}')}],"min_replicas":2}`)
@@ -166,7 +166,7 @@ test('invalid publishes are refused', (t) => {
     [one(`{"d":"${'x'.repeat(2 ** 20 - 8)}"}`), 'accepted'], [one(`{"d":"${'x'.repeat(2 ** 20 - 7)}"}`), 'too_large'],
     [`{"channel":"${'é'.repeat(128)}","message":{}}`, 'accepted'], ['{"channel":"a/../b %00","message":{}}', 'accepted'],
     ['{"channel":"__proto__","message":{}}', 'accepted'], ['{"channel":"constructor","message":{}}', 'accepted'],
-    ['{"channel":"a","message":{},"toString":1,"__proto__":{"message":1}}', 'accepted'],
+    ['{"channel":"a","message":{},"toString":1,"__proto__":{"message":1}}', 'bad_request'],
   ]
   for (const [body, code] of cases) t.equal(refused(publish, body), code, body.slice(0, 80))
   t.equal(refused(publish, one('{}', ',"key":"k"'), headersOf('other')), 'bad_key')
@@ -205,9 +205,9 @@ test('notify builds a Tryton notification, and refuses invalid fields', (t) => {
   t.end()
 })
 
-test('an unknown field is ignored, but min_replicas inside a batch is refused', (t) => {
-  t.equal(refused(publish, one('{}', ',"colour":"red"')), 'accepted')
-  t.equal(refused(publish, `{"messages":[${one('{}', ',"colour":"red"')}]}`), 'accepted')
+test('an unknown field is refused, and so is min_replicas inside a batch', (t) => {
+  t.equal(refused(publish, one('{}', ',"colour":"red"')), 'bad_request')
+  t.equal(refused(publish, `{"messages":[${one('{}', ',"colour":"red"')}]}`), 'bad_request')
   t.throws(() => read(`{"messages":[${one('{}', ',"min_replicas":2')}]}`), /min_replicas applies to the whole request/)
   t.end()
 })

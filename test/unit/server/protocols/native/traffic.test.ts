@@ -1,8 +1,16 @@
 // The OpenAPI document is valid, and describes the fields and errors that the code has.
 import { test } from 'tap'
 import { pollFields } from '../../../../../src/server/protocols/native/poll.js'
-import { nativeItemFields, publishFields } from '../../../../../src/server/protocols/native/publish.js'
-import { subscribeRequestFields } from '../../../../../src/server/protocols/native/subscriptions.js'
+import {
+  nativeItemFields,
+  publishFields,
+  publishFrameFields,
+} from '../../../../../src/server/protocols/native/publish.js'
+import {
+  subscribeFrameFields,
+  subscribeRequestFields,
+} from '../../../../../src/server/protocols/native/subscriptions.js'
+import { tokenFields, unsubscribeFields } from '../../../../../src/server/protocols/native/websocket.js'
 import { notifyFields, trytonFields } from '../../../../../src/server/protocols/tryton/routes.js'
 import { errorTable } from '../../../../../src/shared/errors.js'
 import { ajv, at, keysAt, text } from './openapi.js'
@@ -39,7 +47,11 @@ test('every field of a request is described, and nothing else', (t) => {
     [['Poll'], pollFields.names],
     [['TrytonPoll'], trytonFields.names],
     [['Notify'], notifyFields.names],
-    [['SubscribeFrame'], ['type', ...subscribeRequestFields.names]],
+    [['Subscription'], subscribeRequestFields.names],
+    [['SubscribeFrame'], subscribeFrameFields.names],
+    [['UnsubscribeFrame'], unsubscribeFields.names],
+    [['AuthenticateFrame'], tokenFields.names],
+    [['PublishFrame'], publishFrameFields.names],
   ]
   for (const [schemas, fields] of cases) {
     const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
