@@ -106,6 +106,8 @@ ingress:
   host: ""
   # tlsSecret names the Secret with the public certificate of the host.
   tlsSecret: ""
+  # insecure allows an Ingress without tlsSecret. Set it if TLS is set up elsewhere, such as in a load balancer in front.
+  insecure: false
   # annotations add to or replace the chart's own.
   annotations: {}
 

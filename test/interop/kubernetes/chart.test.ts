@@ -289,6 +289,19 @@ test('no proxy is trusted by default, and an Ingress or HTTPRoute needs a choice
   t.end()
 })
 
+test('an Ingress serves plain HTTP only on request', (t) => {
+  const annotationsOf = (ingress: object) =>
+    render({ config: guideValues.config, ingress: { ...guideValues.ingress, ...ingress } })['Ingress/carillon'].metadata
+      .annotations
+  const bothPorts = { 'alb.ingress.kubernetes.io/listen-ports': '[{"HTTP": 80}, {"HTTPS": 443}]' }
+  for (const annotations of [{}, bothPorts])
+    t.throws(() => annotationsOf({ tlsSecret: '', annotations }), /set ingress.tlsSecret.*set ingress.insecure/)
+
+  t.strictSame(annotationsOf({ className: 'traefik' }), { 'traefik.ingress.kubernetes.io/router.tls': 'true' })
+  t.equal(annotationsOf({ className: 'traefik', tlsSecret: '', insecure: true }), undefined)
+  t.end()
+})
+
 test('only Traefik gets a ServersTransport, which the Service names', (t) => {
   const annotation = 'traefik.ingress.kubernetes.io/service.serverstransport'
   const renderWith = (ingress: object, more = {}) =>

@@ -13,8 +13,18 @@ nginx.ingress.kubernetes.io/default-backend: {{ include "carillon.fullname" . }}
 {{- if .Values.ingress.enabled }}
 {{- $host := required "set ingress.host, such as push.example.org" .Values.ingress.host }}
 {{- include "carillon.requireTrustedProxy" . }}
+{{- /* An AWS load balancer has its certificate elsewhere, and opens only the ports that this annotation lists. */}}
+{{- $albPorts := get .Values.ingress.annotations "alb.ingress.kubernetes.io/listen-ports" }}
+{{- $listensOnlyForTls := and (contains "\"HTTPS\"" $albPorts) (not (contains "\"HTTP\"" $albPorts)) }}
+{{- if not (or .Values.ingress.tlsSecret $listensOnlyForTls .Values.ingress.insecure) }}
+{{- fail "the Ingress would accept tokens over plain HTTP: set ingress.tlsSecret to the Secret with the certificate of the host. If TLS is set up elsewhere, such as in a load balancer in front of the controller, set ingress.insecure to true" }}
+{{- end }}
 {{- $isNginx := include "carillon.ingressController" . | contains "nginx" }}
 {{- $annotations := $isNginx | ternary (include "carillon.ingressAnnotations" . | fromYaml) dict }}
+{{- /* Without this annotation, Traefik also serves the host on its entry points without TLS. */}}
+{{- if and (include "carillon.ingressController" . | contains "traefik") (not .Values.ingress.insecure) }}
+{{- $annotations = dict "traefik.ingress.kubernetes.io/router.tls" "true" }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
