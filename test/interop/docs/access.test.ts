@@ -1,5 +1,5 @@
 // Runs the node and the API key of the guide to Next.js, with the printed code that erases and bans a user.
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Centrifuge, type Options, UnauthorizedError } from 'centrifuge'
@@ -12,6 +12,7 @@ import { endpointOf } from '../../support/centrifugo.js'
 import { startProcess } from '../../support/node-processes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
+import { requirePackage } from '../debian.js'
 import { argumentsOf, blockWith } from './markdown.js'
 
 const guide = 'docs/guides/serverless.md'
@@ -27,6 +28,15 @@ test('the commands that create the secrets keep existing ones', (t) => {
   const cwd = t.testdir(existing)
   execFileSync('bash', ['-ec', blockWith(guide, 'openssl')], { cwd })
   for (const [name, text] of Object.entries(existing)) t.equal(readFileSync(join(cwd, name), 'utf8'), text)
+  t.end()
+})
+
+test('the webhook receiver in Python does not start with an empty secret', (t) => {
+  const code = blockWith('docs/guides/online-status.md', 'def is_authentic')
+  const start = (secret: string) =>
+    spawnSync(requirePackage('python3'), ['-c', code], { env: { WEBHOOK_SECRET: secret }, encoding: 'utf8' })
+  for (const secret of ['', 'whsec_', '\n']) t.match(start(secret), { status: 1, stderr: /WEBHOOK_SECRET is empty/ })
+  t.equal(start('whsec_c2VjcmV0').status, 0)
   t.end()
 })
 
