@@ -12,8 +12,8 @@ The messages that a transaction publishes are buffered until the transaction
 commits, and are discarded if it rolls back. One background thread per process
 then publishes the messages in order, through any node. A transaction never
 waits for the bus or fails because of it: messages that cannot be published
-within two minutes, or soon after the process begins to exit, are dropped, and
-an error is logged.
+within two minutes, or soon after the process begins to exit or receives
+SIGTERM, are dropped, and an error is logged.
 """
 
 from __future__ import annotations
@@ -23,10 +23,12 @@ import functools
 import json
 import logging
 import os
+import signal
 import threading
 import time
 import uuid
 from collections.abc import Iterable
+from types import FrameType
 from typing import Any, NamedTuple
 
 from trytond import config as config_module
@@ -135,6 +137,13 @@ class _Sender:
         with self._condition:
             return self._condition.wait_for(lambda: not self._waiting and not self._publishing_count, timeout)
 
+    def flush_before_exit(self) -> None:
+        """Wait for the queued messages for up to EXIT_TIMEOUT_SECONDS, and log how many are left."""
+        with self._condition:
+            if not self.flush(EXIT_TIMEOUT_SECONDS):
+                count = len(self._waiting) + self._publishing_count
+                logger.error('bus: %s messages may be lost: the process exits, and no node has confirmed them', count)
+
     def _guard_exit(self) -> None:
         """Delay the exit of the process while messages are unsent, and log those that it leaves behind.
 
@@ -144,9 +153,7 @@ class _Sender:
         with self._condition:
             while threading.main_thread().is_alive() and not self.flush(EXIT_CHECK_SECONDS):
                 pass
-            if not self.flush(EXIT_TIMEOUT_SECONDS):
-                count = len(self._waiting) + self._publishing_count
-                logger.error('bus: %s messages may be lost: the process exits, and no node has confirmed them', count)
+            self.flush_before_exit()
             self._is_guarded = False
 
     def _run(self) -> None:
@@ -271,6 +278,27 @@ def _replace_sender() -> None:
 
 
 os.register_at_fork(after_in_child=_replace_sender)
+
+
+def _on_sigterm(number: int, _frame: FrameType | None) -> None:
+    """Send the queued messages, and then let the signal end the process. A second signal ends it immediately."""
+    signal.signal(number, signal.SIG_DFL)
+    _sender.flush_before_exit()
+    signal.raise_signal(number)
+
+
+def _watch_sigterm() -> None:
+    """Keep SIGTERM from killing the process before its messages are sent.
+
+    A server with a handler of its own, such as gunicorn, exits normally, and `_guard_exit` then delays the exit. Python
+    lets only the main thread set a handler.
+    """
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    if is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, _on_sigterm)
+
+
+_watch_sigterm()
 
 
 def flush(timeout: float = EXIT_TIMEOUT_SECONDS) -> bool:

@@ -1,4 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -15,6 +16,8 @@ const driver = fromRoot('test/interop/tryton/drive_bus.py')
 interface Settings {
   readonly carillon_servers: string
   readonly carillon_token_file?: string
+  readonly handles_sigterm?: boolean
+  readonly imports_in_thread?: boolean
   /** Shorter values for constants of the module. */
   readonly constants?: { readonly [name: string]: number }
 }
@@ -89,7 +92,7 @@ const serve = async (t: Test, script: Script = stored): Promise<FakeServer> => {
 const launch = (t: Test, servers: readonly string[], more: Partial<Settings> = {}): Python => {
   const python = new Python({ carillon_servers: servers.join(', '), ...more })
   t.teardown(() => {
-    python.process.kill()
+    python.process.kill('SIGKILL')
   })
   return python
 }
@@ -245,6 +248,37 @@ test('an ending process logs the messages that it leaves behind, also as the chi
   await python.publish(notices(1, 3))
   t.equal(await python.end(), 0)
   t.strictSame(python.stderr.match(/\d+ messages may be lost/g), ['2 messages may be lost', '3 messages may be lost'])
+})
+
+/** Sends SIGTERM, and resolves with the exit code and the signal with which the process ends. */
+const terminate = ({ process }: Python): Promise<unknown[]> => {
+  process.kill('SIGTERM')
+  return once(process, 'close')
+}
+
+test('at SIGTERM, a process retries its pending messages before it ends', async (t) => {
+  const server = await serve(t, (asked, count) => (count < 4 ? { status: 503 } : stored(asked)))
+  const python = launch(t, [server.url])
+  await python.publish(notices(0, 2))
+  t.strictSame(await terminate(python), [null, 'SIGTERM'])
+  t.equal(server.asked.length, 4)
+  t.notMatch(python.stderr, /lost/)
+})
+
+test('at SIGTERM, a process logs the messages that it leaves behind, and keeps its own handler', async (t) => {
+  const server = await serve(t, () => 'hang')
+  for (const handles_sigterm of [false, true]) {
+    const python = launch(t, [server.url], { handles_sigterm, constants: { EXIT_TIMEOUT_SECONDS: 0.1 } })
+    await python.publish(notices(0, 2))
+    t.strictSame(await terminate(python), handles_sigterm ? [7, null] : [null, 'SIGTERM'])
+    t.match(python.stderr, /2 messages may be lost/)
+  }
+})
+
+test('any thread may import the class', async (t) => {
+  const python = launch(t, [(await serve(t)).url], { imports_in_thread: true })
+  await python.publish(notices(0, 1))
+  t.equal(await python.flush(), true)
 })
 
 test('a fork publishes for itself', async (t) => {

@@ -5,6 +5,7 @@ import json
 import multiprocessing
 import os
 import random
+import signal
 import sys
 import types
 
@@ -58,6 +59,11 @@ module('trytond.protocols')
 module('trytond.protocols.jsonrpc', JSONEncoder=json.JSONEncoder)
 module('werkzeug')
 module('werkzeug.exceptions', ServiceUnavailable=Unavailable)
+
+if settings.get('handles_sigterm'):
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
+if settings.get('imports_in_thread'):
+    concurrent.futures.ThreadPoolExecutor().submit(__import__, 'carillon_bus').result()
 
 import carillon_bus  # noqa: E402
 
