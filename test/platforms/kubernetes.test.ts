@@ -260,7 +260,10 @@ test("behind Traefik's Ingress, a rollout loses nothing", async (t) => {
   const url = await startTraefik(t, release)
   const { ingress, config } = parse(guide('className: nginx'))
   // This Traefik has no public certificate.
-  release.save({ ingress: { ...ingress, className: 'traefik', host: 'localhost', tlsSecret: '', insecure: true }, config })
+  release.save({
+    ingress: { ...ingress, className: 'traefik', host: 'localhost', tlsSecret: '', insecure: true },
+    config,
+  })
   await release.run(guide('helm install'))
   const cluster = await release.connect(t)
 

@@ -26,6 +26,12 @@ export const isMarkerName = (name: string): boolean => name.startsWith(markerMar
 /** The inverse of `markerName`. */
 export const targetOf = (marker: string): string => marker.slice(1)
 
+/**
+ * The target of the marker which says that messages for a tenant were lost before they reached the cluster. No channel
+ * has this name, so the marker purges nothing. Each subscriber of the tenant receives a gap when it passes the marker.
+ */
+export const lossTarget = '\u0002'
+
 const separator = '\n'
 
 /**

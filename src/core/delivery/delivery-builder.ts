@@ -4,7 +4,7 @@
 
 import { missing } from '../../shared/missing.js'
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
-import { isPresenceName } from '../channels/names.js'
+import { isPresenceName, lossTarget } from '../channels/names.js'
 import { retainsOnlyNewest } from '../channels/retention-rules.js'
 import { maxJoinedBytes } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
@@ -211,6 +211,25 @@ export class DeliveryBuilder {
     return found
   }
 
+  /** Returns the reason for a gap before the messages `found`, or undefined if the subscriber has missed none. */
+  findGap(channels: readonly Channel[], reading: ReadPosition, found: readonly Entry[]): GapReason | undefined {
+    return findGap(channels, reading) ?? (this.#passesLoss(channels, reading, found) ? 'data_lost' : undefined)
+  }
+
+  /**
+   * True if the delivery of `found` moves the subscriber past the marker of a loss (see `lossTarget`). That happens
+   * once, so the cursor need not remember the gap.
+   */
+  #passesLoss(channels: readonly Channel[], reading: ReadPosition, found: readonly Entry[]): boolean {
+    const { purges } = this.context.channels
+    if (reading.time >= purges.latest || reading.query.isFresh) return false
+    const tenant = reading.query.request?.tenant ?? channels[0]?.tenant ?? ''
+    const lossTime = purges.timeOf(tenant, lossTarget)
+    const last = reading.scanned ?? found.at(-1)
+    const reachedTime = reading.hasMore && last ? last.time : reading.orderedLog.lastTime
+    return reading.time < lossTime && lossTime <= reachedTime
+  }
+
   /** Returns the current member list of each presence channel in `channels`, as messages whose id is `cursor`. */
   buildMemberLists(channels: readonly Channel[], cursor: string): readonly DeliveredMessage[] {
     return channels.flatMap(({ name, ring }) => {
@@ -226,7 +245,7 @@ export class DeliveryBuilder {
   buildForPoll(request: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(request, channels, before)
     const found = findUnread(channels, reading, this.#createBudget(request.limit))
-    const gap = request.gap ?? findGap(channels, reading)
+    const gap = request.gap ?? this.findGap(channels, reading, found)
     if (found.length === 0 && gap === request.gap) return []
     return [this.build(channels, reading, found, gap)]
   }
@@ -237,7 +256,7 @@ export class DeliveryBuilder {
     const reading = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
       const found = findUnread(channels, reading, page)
-      const gap = findGap(channels, reading)
+      const gap = this.findGap(channels, reading, found)
       // Only the first delivery may consist of a gap alone.
       const hasContent = found.length > 0 || (isFirst && gap)
       if (!hasContent) return

@@ -14,7 +14,6 @@ import type { DeliveredMessage, Delivery, GapReason, Subscribe, Subscriber } fro
 import { type Audience, groupAudiences } from './audiences.js'
 import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
-import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
 
@@ -193,7 +192,9 @@ export class Subscribers {
     const found = this.#find(request, start, channels)
     if (!found) return
     const gap =
-      lenientMs === undefined ? findGap(channels, start) : this.#readLeniently(subscriber, start, channels, found)
+      lenientMs === undefined
+        ? this.builder.findGap(channels, start, found)
+        : this.#readLeniently(subscriber, start, channels, found)
     if (gap === 'deferred') return
 
     const hasNews = found.length > 0 || start.hasMore || (gap && lenientMs === undefined)
@@ -224,7 +225,7 @@ export class Subscribers {
    * poll is deferred to a later engine step, and its gap is saved until then.
    */
   #readLeniently(subscriber: Subscriber, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
-    const gap = this.#owedGaps.get(subscriber) ?? findGap(channels, start)
+    const gap = this.#owedGaps.get(subscriber) ?? this.builder.findGap(channels, start, found)
     if (found.length > 0 || !start.hasMore) return gap
     if (gap) this.#owedGaps.set(subscriber, gap)
     const { cursor } = this.builder.build(channels, start, found, undefined)
@@ -244,7 +245,7 @@ export class Subscribers {
     if (!found) return
 
     // A subscriber that is behind gets one page, and subscribes again for the next page.
-    const gap = findGap(subscription.channels, start)
+    const gap = this.builder.findGap(subscription.channels, start, found)
     const channels = subscription.channels.map(({ name }) => name)
     if (found.length > 0 || start.hasMore || gap) {
       subscription.isBehind = true
@@ -331,8 +332,10 @@ export class Subscribers {
     if (changed.length === 0) return
     const waking: WakeRound = { before, workByPrincipal: new Map(), deferred: [] }
 
-    // Serve as many channels as possible through the fast path, and keep the rest for the general path.
-    if (isInOrder) {
+    // Serve as many channels as possible through the fast path, and keep the rest for the general path. Only that
+    // path reports the marker of a loss.
+    const hasNewMarker = before.time < this.context.channels.purges.latest
+    if (isInOrder && !hasNewMarker) {
       const direct = new DirectPush(this.builder, before)
       changed = changed.filter((channel) => !this.#pushDirectly(channel, direct, waking))
     }

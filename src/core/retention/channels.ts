@@ -4,7 +4,7 @@
 // message silently.
 
 import { Channel, channelsOf, retentionOf, SharedChannels } from '../channels/channel.js'
-import { isJoined, isMarkerName, kindOf, namesIn, occupancyTenant } from '../channels/names.js'
+import { isJoined, isMarkerName, kindOf, lossTarget, markerName, namesIn, occupancyTenant } from '../channels/names.js'
 import { type Marker, Purges } from '../channels/purges.js'
 import { retainsOnlyNewest } from '../channels/retention-rules.js'
 import { rankOf } from '../channels/revocations.js'
@@ -355,6 +355,7 @@ export class Channels extends ChannelRegistry {
    */
   #purgeNew(run: Run): void {
     for (const entry of run) {
+      if (entry.channel === markerName(lossTarget)) this.markAllChanged()
       if (!entry.isRetained) continue
       for (const channel of channelsOf(entry)) {
         const marker = this.purges.findCovering(channel.tenant, channel.name, orderPositionOf(entry).time)

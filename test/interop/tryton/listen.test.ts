@@ -46,6 +46,7 @@ const listen = (t: Test, url: string, options: Partial<DatabaseBridgeOptions> = 
       return bridge.status.published > published
     }
     await until('a notification is published', notify)
+    await until('it listens', () => bridge.status.state === 'listening')
   }
   const loses = (reason: RegExp) => until(`${reason}`, () => reason.test(bridge.status.last_loss ?? ''))
   return { bridge, events, receivesFrom, loses }

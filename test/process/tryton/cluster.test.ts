@@ -20,7 +20,7 @@ test('three nodes that listen to one database store each message once and in ord
   const postgres = await FakePostgres.start(t)
   const nodes = await startNodes(t, 3, { trytonListen: [postgres.url('tryton')] })
   const [one, two, three] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
-  await until('all listen', () => postgres.listeners === 3)
+  await until('all listen', () => nodes.every((node) => node.status().feeds?.[0]?.state === 'listening'))
   const total = 600
   for (let n = 0; n < total; n++) {
     postgres.notify(`user:${1 + (n % 2)}`, { type: 'notification', n, message_id: `uuid-${n}` })

@@ -1,6 +1,7 @@
 // What the two kinds of history read have in common: they scan pages of a JetStream stream, and turn what they find
 // into one delivery, by the same rules as a read from the in-memory ring buffers. `ForwardRead` and `LastRead` decide
 // which pages are scanned, and where the subscriber continues.
+import { lossTarget } from '../../channels/names.js'
 import type { Purges } from '../../channels/purges.js'
 import { onChannels } from '../../delivery/delivery-builder.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
@@ -180,7 +181,14 @@ export abstract class HistoryRead {
   /** True if the ring buffers must serve the poll from its original start, which lets them report its gap. */
   protected get restartsInRings(): boolean {
     if (this.inRings === 'all') return true
-    return this.inRings === 'rest' && this.gap !== undefined && !this.#reportsPurge
+    const hasGap = this.gap !== undefined || this.#passesLoss(this.resumeOffset)
+    return this.inRings === 'rest' && hasGap && !this.#reportsPurge
+  }
+
+  /** True if the subscriber passes the marker of a loss (see `lossTarget`) on its way to `offset`. */
+  #passesLoss(offset: number): boolean {
+    const lossTime = this.purges.timeOf(this.request.tenant, lossTarget)
+    return !this.start.query.isFresh && this.firstOffset < lossTime && lossTime <= offset
   }
 
   /**
@@ -200,7 +208,8 @@ export abstract class HistoryRead {
 
     const messages = page.map((found) => this.#toMessage(found))
     const cursor = this.cursorAfter(offset)
-    const delivery = this.tenant.context.results.buildDelivery(messages, cursor, this.gap, messages[0]?.id)
+    const gap = this.gap ?? (this.#passesLoss(offset) ? 'data_lost' : undefined)
+    const delivery = this.tenant.context.results.buildDelivery(messages, cursor, gap, messages[0]?.id)
     const hasMore = offset < this.tip
     return { ...delivery, ...this.evictedField, ...(hasMore && { more: true }) }
   }

@@ -21,6 +21,8 @@ export const databaseBridgeDefaults = {
   probeMs: 60_000,
   /** How long PostgreSQL may take to respond to a query, or to deliver a test notification. */
   responseTimeoutMs: 10_000,
+  /** How long a node that starts to listen waits for another node to say that it has been listening. */
+  coverMs: 1000,
   /**
    * The maximum time since the last successful health check of the PostgreSQL connection. After a longer time, for
    * example because the process was suspended, the connection is dropped along with its unread notifications. Other
@@ -58,6 +60,12 @@ export const loadPg = async (
 /** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
 const channel = 'bus'
 const probeChannel = 'carillon_probe'
+/**
+ * A node that starts to listen sends `askPrefix` and an id on `probeChannel`. A node that is already listening replies
+ * with `coveredPrefix` and that id.
+ */
+const askPrefix = 'ask '
+const coveredPrefix = 'covered '
 const probeLost =
   'a test notification did not arrive: connect to the primary server directly, or through a pooler in session mode'
 
@@ -79,11 +87,31 @@ export const readNewMessage = (body: Buffer, database: string, options: HttpOpti
   return toNewMessage(item, context)
 }
 
+/** Calls `send`, and resolves with true if `listener` receives the payload `expected` within `waitMs` after that. */
+const awaitNotification = async (
+  listener: pg.Client,
+  expected: string,
+  send: () => Promise<void>,
+  waitMs: number,
+): Promise<boolean> => {
+  const arrival = Promise.withResolvers<boolean>()
+  const onNotification = ({ payload }: pg.Notification): void => {
+    if (payload === expected) arrival.resolve(true)
+  }
+  listener.on('notification', onNotification)
+  try {
+    await send()
+    return await Promise.race([arrival.promise, sleep(waitMs, false, { ref: false })])
+  } finally {
+    listener.off('notification', onNotification)
+  }
+}
+
 /**
  * Publishes the notifications of one Tryton database, which trytond sends with PostgreSQL's NOTIFY when a transaction
  * commits. The payload has the form of a publish: `{"channel":…,"message":{…,"message_id":…}}`. The message id is the
  * idempotency key, so a message is published once, however many nodes listen. A lost connection is retried forever;
- * notifications sent meanwhile reach only the other nodes.
+ * notifications sent meanwhile reach only the other nodes. If no node was listening, subscribers receive a gap.
  */
 export class DatabaseBridge {
   readonly database: string
@@ -112,7 +140,13 @@ export class DatabaseBridge {
     this.#url = url
     this.#dependencies = dependencies
     this.database = parseDatabase(url)
-    this.#queue = new PublishQueue({ node, report, now: () => performance.now(), options: options.queue })
+    this.#queue = new PublishQueue({
+      node,
+      report,
+      now: () => performance.now(),
+      tenant: this.database,
+      options: options.queue,
+    })
   }
 
   start(): void {
@@ -153,7 +187,9 @@ export class DatabaseBridge {
 
       await this.#query(client, disableIdleTimeout)
       await this.#query(client, `LISTEN "${channel}"`)
+      const isCovered = await this.#askIfCovered(client)
       if (socket !== this.#socket) return
+      if (!isCovered) this.#queue.markLoss()
 
       const check = () =>
         this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, getErrorMessage(error)))
@@ -178,24 +214,35 @@ export class DatabaseBridge {
   async #probe(listener: pg.Client, socket: Socket): Promise<void> {
     const id = randomUUID()
     const sender = await this.#createClient(new Socket().unref())
-    let onNotification = (_: pg.Notification): void => {}
-    const arrival = new Promise<boolean>((resolve) => {
-      onNotification = ({ payload }) => {
-        if (payload === id) resolve(true)
-      }
-    })
-    listener.on('notification', onNotification)
-
-    try {
+    const send = async (): Promise<void> => {
       await sender.connect()
       await sender.query(`NOTIFY "${probeChannel}", '${id}'`)
-      const timeout = sleep(this.#dependencies.options.responseTimeoutMs, false, { ref: false })
-      const hasArrived = await Promise.race([arrival, timeout])
+    }
+    try {
+      const hasArrived = await awaitNotification(listener, id, send, this.#dependencies.options.responseTimeoutMs)
       if (!hasArrived) this.#reconnect(socket, probeLost)
     } finally {
-      listener.off('notification', onNotification)
       void sender.end()
     }
+  }
+
+  /**
+   * Resolves with true if another node is listening. That node has either missed nothing, or has marked the loss when
+   * it began to listen. The question goes through PostgreSQL, so the reply proves that the node's session works now.
+   */
+  #askIfCovered(client: pg.Client): Promise<boolean> {
+    const id = randomUUID()
+    const send = (): Promise<void> => this.#query(client, `NOTIFY "${probeChannel}", '${askPrefix}${id}'`)
+    return awaitNotification(client, coveredPrefix + id, send, this.#dependencies.options.coverMs)
+  }
+
+  /** Replies to the question of `#askIfCovered`, unless this node may fail to publish what it has received. */
+  #replyIfCovering(client: pg.Client, payload: string): void {
+    // Any user of the database can send the payload, and the id becomes part of a statement.
+    const id = payload.slice(askPrefix.length)
+    const isQuestion = payload.startsWith(askPrefix) && /^[\w-]+$/.test(id)
+    const isCovering = this.#state === 'listening' && !this.#queue.owesGap && !this.#dependencies.node.draining
+    if (isQuestion && isCovering) client.query(`NOTIFY "${probeChannel}", '${coveredPrefix}${id}'`).catch(() => {})
   }
 
   /**
@@ -216,6 +263,7 @@ export class DatabaseBridge {
     client.on('error', (error) => this.#reconnect(socket, error.message))
     client.on('end', () => this.#reconnect(socket, 'the connection was closed'))
     client.on('notification', ({ channel: name, payload = '' }) => {
+      if (name === probeChannel) this.#replyIfCovering(client, payload)
       if (name !== channel) return
       const isStale = performance.now() - this.#aliveMs > options.staleMs
       if (isStale) this.#reconnect(socket, 'its waiting notifications may be outdated')

@@ -1,4 +1,6 @@
 // Publishes the notifications of one Tryton database in the order in which they arrived.
+import { lossTarget } from '../../../core/channels/names.js'
+import { toMarkers } from '../../../core/channels/purges.js'
 import type { Owned } from '../../../core/log/record.js'
 import type { Effect, Outcome } from '../../../core/step.js'
 import type { Report } from '../../../shared/report.js'
@@ -27,6 +29,7 @@ export interface PublishQueueDependencies {
   readonly node: Pick<NodeHandle, 'step' | 'draining'>
   readonly report: (report: Report) => void
   readonly now: () => number
+  readonly tenant: string
   readonly options: PublishQueueOptions
 }
 
@@ -40,6 +43,7 @@ const isFinal = ({ code }: PublishFailure): boolean => ['key_conflict', 'too_lar
  * 1. Only one publish is in progress at a time, and messages that arrive meanwhile form the next batch. Nodes that
  *    receive the same notifications therefore publish them in the same order.
  * 2. A publish whose result is unknown is retried. The idempotency keys prevent duplicates.
+ * 3. After a loss, a marker precedes the next message, and gives the tenant's subscribers a gap.
  */
 export class PublishQueue implements ResultHandler {
   published = 0
@@ -48,6 +52,10 @@ export class PublishQueue implements ResultHandler {
   #waiting: { readonly message: Owned; readonly atMs: number }[] = []
   /** The number of messages at the front of the queue that belong to the publish in progress. */
   #inProgress = 0
+  /** True if a loss has yet to be marked. */
+  #hasLoss = false
+  /** True while the publish in progress is that of a marker. */
+  #isMarking = false
   #batch: number
   #failures = 0
   #timer: NodeJS.Timeout | undefined
@@ -59,6 +67,17 @@ export class PublishQueue implements ResultHandler {
 
   get size(): number {
     return this.#waiting.length
+  }
+
+  /** True from a loss until its marker is stored. */
+  get owesGap(): boolean {
+    return this.#hasLoss || this.#isMarking
+  }
+
+  /** Gives the tenant's subscribers a gap, because notifications may have been lost. */
+  markLoss(): void {
+    this.#hasLoss = true
+    this.#publish()
   }
 
   /** Queues a message. If the queue is full, drops the oldest message that is not being published. */
@@ -75,6 +94,11 @@ export class PublishQueue implements ResultHandler {
    */
   settle(effect: Effect): void {
     if (effect.type !== 'published') return
+    if (this.#isMarking) {
+      this.#settleMarker(effect.outcome)
+      return
+    }
+
     const count = this.#inProgress
     this.#inProgress = 0
     if (effect.outcome.ok) this.#remove(count, effect.outcome.duplicates)
@@ -82,6 +106,16 @@ export class PublishQueue implements ResultHandler {
     else if (count === 1) this.#drop(0, 1, effect.outcome.code)
     // One message of the batch is invalid. Publish the messages one at a time to find the invalid message.
     else this.#batch = 1
+    this.#publish()
+  }
+
+  /** Retries the marker after a temporary error. A marker that is refused for good must not block the messages. */
+  #settleMarker(outcome: Outcome): void {
+    this.#isMarking = false
+    if (!outcome.ok && !isFinal(outcome)) {
+      this.#hasLoss = true
+      this.#retry()
+    }
     this.#publish()
   }
 
@@ -118,14 +152,27 @@ export class PublishQueue implements ResultHandler {
   /** Publishes the next batch, unless a publish or a retry is pending, or the node is stopping. */
   #publish(): void {
     const isStopping = this.#closed || this.dependencies.node.draining
-    const isWaiting = this.#inProgress > 0 || this.#timer !== undefined
+    const isWaiting = this.#inProgress > 0 || this.#isMarking || this.#timer !== undefined
     if (isStopping || isWaiting) return
 
     this.#expire()
+    if (this.#hasLoss) {
+      this.#publishMarker()
+      return
+    }
+
     const messages = this.#waiting.slice(0, this.#batch).map(({ message }) => message)
     if (messages.length === 0) return
     this.#inProgress = messages.length
     this.dependencies.node.step({ type: 'publish', publisher: this, messages, minReplicas: 1 })
+  }
+
+  #publishMarker(): void {
+    const { node, tenant } = this.dependencies
+    this.#hasLoss = false
+    this.#isMarking = true
+    const messages = toMarkers({ tenant, channels: [lossTarget] })
+    node.step({ type: 'publish', publisher: this, messages, minReplicas: 1 })
   }
 
   /** Drops the messages at the front of the queue that have waited longer than `staleMs`. */
@@ -141,5 +188,6 @@ export class PublishQueue implements ResultHandler {
     this.#waiting.splice(from, count)
     if (this.dropped === 0) this.dependencies.report({ event: 'notifications_dropped', detail: { reason: why } })
     this.dropped += count
+    this.#hasLoss = true
   }
 }

@@ -1,6 +1,9 @@
 // The bridge that publishes the notifications of Tryton's PostgreSQL database.
 import { type Test, test } from 'tap'
+import { lossTarget, markerName } from '../../../../../src/core/channels/names.js'
+import type { Outcome, Publish } from '../../../../../src/core/step.js'
 import { httpDefaults } from '../../../../../src/server/http/limits.js'
+import type { ResultHandler } from '../../../../../src/server/http/node-handle.js'
 import {
   createBridges,
   DatabaseBridge,
@@ -10,12 +13,16 @@ import {
 import type { Report } from '../../../../../src/shared/report.js'
 import { compare } from '../../../../support/compare.js'
 import { FakeNode } from '../../../../support/fake-node.js'
-import { until } from '../../../../support/until.js'
+import { NodeClient } from '../../../../support/node-client.js'
+import { ask } from '../../../../support/request.js'
+import { startNode } from '../../../../support/test-nodes.js'
+import { until, waitLimitMs } from '../../../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'
 
 const quick: DatabaseBridgeOptions = {
   ...databaseBridgeDefaults,
   checkMs: 20,
+  coverMs: 0,
   reconnectMs: { first: 5, max: 20 },
 }
 
@@ -26,8 +33,8 @@ interface Fixture {
   readonly reports: Report[]
 }
 
-const start = async (t: Test, options: DatabaseBridgeOptions = quick): Promise<Fixture> => {
-  const postgres = await FakePostgres.start(t)
+const start = async (t: Test, options: DatabaseBridgeOptions = quick, shared?: FakePostgres): Promise<Fixture> => {
+  const postgres = shared ?? (await FakePostgres.start(t))
   const node = new FakeNode()
   const reports: Report[] = []
   const report = (each: Report): number => reports.push(each)
@@ -43,7 +50,7 @@ const start = async (t: Test, options: DatabaseBridgeOptions = quick): Promise<F
 }
 
 const keysOf = ({ node }: Fixture): readonly unknown[] =>
-  node.publishes.flatMap(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key))
+  node.publishes.flatMap(({ messages }) => messages.flatMap(({ dedupKey }) => dedupKey?.key ?? []))
 
 const listening = (all: Fixture): Promise<boolean> =>
   until('it listens', () => all.feed.status.state === 'listening' && all.postgres.listeners === 1)
@@ -55,13 +62,13 @@ test('a notification is published byte for byte, with its id as the key', async 
   feed.start()
   await listening(all)
   postgres.send(
-    '{"channel": "user:1", "message": {"type":"notification","title":"\\u00e9","message_id":"m-1","n":1.0}}',
+    '{"channel": "user:1", "unknown": 1, "message": {"type":"notification","title":"\\u00e9","message_id":"m-1","n":1.0}}',
   )
-  await until('published', () => node.publishes.length === 1)
-  const [message] = node.publishes[0]?.messages ?? []
+  await until('published', () => feed.status.published === 1)
+  const [message] = node.publishes.at(-1)?.messages ?? []
   t.match(message, { tenant: 'my site', channel: 'user:1', dedupKey: { key: 'm-1' } })
   t.match(message, { head: '{"type":"notification","title":"\\u00e9","message_id":', tail: ',"n":1.0}' })
-  t.match(node.publishes[0], { minReplicas: 1 })
+  t.match(node.publishes.at(-1), { minReplicas: 1 })
   t.match(feed.status, { state: 'listening', heard: 1, published: 1, losses: 0 })
 })
 
@@ -101,8 +108,61 @@ test('a lost connection is opened again', async (t) => {
   t.notMatch(JSON.stringify([reports, feed.status]), /secret/)
 })
 
+test('a bridge marks a loss when it starts to listen, unless another one has been listening', async (t) => {
+  const first = await start(t)
+  const { postgres } = first
+  /** Starts a further bridge until it listens, and returns how many markers it has published. */
+  const countMarkers = async (coverMs: number): Promise<number> => {
+    const { feed, node } = await start(t, { ...quick, coverMs }, postgres)
+    feed.start()
+    await until('it listens', () => feed.status.state === 'listening')
+    feed.close()
+    return node.publishes.length
+  }
+
+  const { outcome } = first.node
+  first.node.outcome = () => undefined
+  first.feed.start()
+  await listening(first)
+  t.match(first.node.publishes, [{ messages: [{ tenant: 'my site', channel: markerName(lossTarget) }] }])
+  t.equal(await countMarkers(100), 1, 'a bridge whose own marker is not stored covers nobody')
+
+  const [marking] = first.node.publishes as [Publish]
+  ;(marking.publisher as ResultHandler).settle({
+    type: 'published',
+    publisher: {},
+    outcome: outcome(marking) as Outcome,
+  })
+  postgres.sendProbe("ask '; DROP TABLE res_user; --")
+  t.equal(await countMarkers(waitLimitMs), 0)
+  t.notMatch(postgres.queries.join(), 'DROP')
+
+  first.node.draining = true
+  t.equal(await countMarkers(100), 1, 'nor does a node that is stopping')
+})
+
+test('after an outage of the database, subscribers receive a gap', async (t) => {
+  const postgres = await FakePostgres.start(t)
+  const node = await startNode(t, { trytonListen: [postgres.url('main')] })
+  const server = new NodeClient(t, node)
+  await until('it listens', () => node.status().feeds?.[0]?.state === 'listening')
+  const before = await server.publish('user:1', {})
+  const socket = server.socket('?channel=user:1')
+  await socket.frames.first(1)
+
+  postgres.cut()
+  t.match(await socket.frames.nth(1), { type: 'gap', reason: 'data_lost' })
+  postgres.notify('user:1', { message_id: 'after' })
+  const poll = async (last_message: string) =>
+    JSON.parse((await ask(node.url, 'POST', '/main/bus', { channels: ['user:1'], last_message })).text)
+  const { gap, message } = await poll(before)
+  t.equal(gap, true)
+  postgres.notify('user:1', { message_id: 'later' })
+  t.equal((await poll(message.message_id)).gap, undefined)
+})
+
 test('a listener stays while the server refuses the connections of its probes', async (t) => {
-  const all = await start(t, { ...databaseBridgeDefaults, probeMs: 20 })
+  const all = await start(t, { ...databaseBridgeDefaults, coverMs: 0, probeMs: 20 })
   all.feed.start()
   await listening(all)
   all.postgres.mode = 'refuses'

@@ -62,6 +62,11 @@ export class FakePostgres {
     for (const socket of this.#listening) socket.write(frame('A', word(1), text('bus'), text(payload)))
   }
 
+  /** Sends a notification on the channel on which the bridges test their connections. */
+  sendProbe(payload: string): void {
+    for (const socket of this.#probed) socket.write(frame('A', word(1), text('carillon_probe'), text(payload)))
+  }
+
   cut(): void {
     for (const socket of this.#sockets) socket.destroy()
   }

@@ -33,7 +33,13 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
   const accept = node.outcome
   node.outcome = () => undefined
   const all = { ...publishQueueDefaults, retryMs: { first: 0, max: 0 }, ...options }
-  const pump = new PublishQueue({ node, report: (each) => reports.push(each), now: () => time.ms, options: all })
+  const pump = new PublishQueue({
+    node,
+    report: (each) => reports.push(each),
+    now: () => time.ms,
+    tenant: 'main',
+    options: all,
+  })
   const add = (...texts: readonly string[]): void => {
     for (const key of texts) pump.add(message('a', key, { key, digest: key }))
   }
@@ -46,7 +52,7 @@ const scene = (options: Partial<PublishQueueOptions> = {}): Scene => {
 }
 
 const batches = ({ node }: Scene): readonly string[] =>
-  node.publishes.map(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key).join(' '))
+  node.publishes.map(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key ?? 'gap').join(' '))
 
 test('sends one publish at a time, with all messages that arrived meanwhile', (t) => {
   const all = scene({ maxBatch: 3 })
@@ -95,11 +101,11 @@ test('a message that is always refused delays no other', (t) => {
       ? failed('key_conflict')
       : { ok: true, replicas: 1, ids, duplicates }
   }
-  for (let i = 0; i < 5; i++) all.answer(judge)
+  for (let i = 0; i < 6; i++) all.answer(judge)
   all.add('4')
   all.answer(judge)
   all.add('5', '6')
-  t.strictSame(batches(all), ['0', '1 bad 2 3', '1', 'bad', '2', '3', '4', '5'])
+  t.strictSame(batches(all), ['0', '1 bad 2 3', '1', 'bad', 'gap', '2', '3', '4', '5'])
   t.match(all.pump, { published: 5, dropped: 1 })
   t.match(all.reports, [{ event: 'notifications_dropped', detail: { reason: 'key_conflict' } }])
   t.end()
@@ -109,7 +115,8 @@ test('a value that exceeds its quota does not block the notifications behind it'
   const all = scene()
   all.add('bad', '1')
   all.answer(() => failed('quota_exceeded'))
-  t.strictSame(batches(all), ['bad', '1'])
+  all.answer(() => failed('quota_exceeded'))
+  t.strictSame(batches(all), ['bad', 'gap', '1'], 'nor does a marker')
   t.end()
 })
 
@@ -120,8 +127,23 @@ test('a full queue drops its oldest messages, and stale ones are dropped, too', 
   all.time.ms = publishQueueDefaults.staleMs + 1
   all.add('6')
   all.answer()
-  t.strictSame(batches(all), ['1', '6'])
+  all.answer()
+  t.strictSame(batches(all), ['1', 'gap', '6'])
   t.equal(all.reports.length, 1, 'told once')
+  t.end()
+})
+
+test('the marker of a loss is retried, and messages wait for it', async (t) => {
+  const all = scene()
+  all.pump.markLoss()
+  all.add('1')
+  t.ok(all.pump.owesGap)
+  all.answer(() => failed('not_ready'))
+  t.ok(all.pump.owesGap)
+  await until('it is retried', () => all.node.publishes.length === 2)
+  all.answer()
+  t.strictSame(batches(all), ['gap', 'gap', '1'])
+  t.notOk(all.pump.owesGap)
   t.end()
 })
 
