@@ -711,7 +711,8 @@ class Tokens(unittest.TestCase):
     @only('asyncio')
     def test_a_stream_uses_no_token_of_another_user(self):
         ann, bob = (carillon.sign_token({'sub': sub}, 'secret') for sub in ('ann', 'bob'))
-        node = Server(STORED)
+        no_frames = 200, '{"frames":[]}'
+        node = Server(lambda handler: handler.respond(no_frames if handler.path.endswith('/poll') else STORED))
         client = connect(node, token=mock.Mock(side_effect=[ann, bob, ann]))
         client.publish('a', {})
         with client.write_stream('s', cancellable=False) as stream:
