@@ -1,14 +1,14 @@
 // What a hook receives before its subscription for a longer list of channels begins. The test plays the lookups.
 import { test } from 'tap'
 import type { Bus, HistoryOptions } from '../../../../src/sdk/client/public.js'
-import { prepareHandover } from '../../../../src/sdk/react/handover.js'
+import { prepareHandover, type SenderId } from '../../../../src/sdk/react/handover.js'
 import type { Names } from '../../../../src/sdk/react/names.js'
 
 const position = { names: { channels: ['a1'], patterns: [] }, cursor: 'old' }
 const added = { channels: [], patterns: ['a*'] }
 
 /** `results` has the messages of each lookup as `channel id`, by the lookup's names and start. */
-const handOver = async (from: string, results: Record<string, readonly string[]>) => {
+const handOver = async (from: string, results: Record<string, readonly string[]>, latestIds?: readonly SenderId[]) => {
   const history = ({ channels, patterns }: Names, options: HistoryOptions) => {
     const texts = results[`${channels}${patterns} ${options.from}`]
     if (!texts) throw new Error(`no lookup from ${options.from} was expected`)
@@ -17,7 +17,11 @@ const handOver = async (from: string, results: Record<string, readonly string[]>
     return { messages, cursor: `after ${options.from}`, gap: texts.includes('gap') ? { type: 'gap' } : undefined }
   }
   const bus = { history } as unknown as Bus
-  const { events, cursor } = await prepareHandover(bus, { position, added, from }, new AbortController().signal)
+  const { events, cursor } = await prepareHandover(
+    bus,
+    { position, added, from, latestIds },
+    new AbortController().signal,
+  )
   return { events: events.map(({ type, id }) => id ?? type), cursor }
 }
 
@@ -32,4 +36,9 @@ test('a replay has nothing that the subscription repeats, and nothing of the cha
     'a* after old': ['a2 4', 'a3 5..second-read', 'a2 6'],
   })
   t.strictSame([events, cursor], [['2', '3'], 'after old'])
+})
+
+test("a list of each sender's latest message gets the gaps first, because a gap empties it", async (t) => {
+  const { events } = await handOver('last', { 'a1 old': ['gap'], 'a* last': ['gap', 'a2 2'], 'a* after old': [] }, [])
+  t.strictSame(events, ['gap', 'gap', '2'])
 })

@@ -58,8 +58,8 @@ const start = (t: Test, options: LiveDataOptions = {}) => {
   const hook: { state?: LiveDataResult<unknown> } = {}
 
   /** Opens a source, as a hook does for each URL. Returns the function that closes it. */
-  const open = (times: number[], history = createLoadHistory(), url = '/data'): (() => void) => {
-    const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url }, history)
+  const open = (times: number[], history = createLoadHistory(), url = '/data', isSignedOut = false): (() => void) => {
+    const source = new LiveDataSource(shared, { names: { channels: ['a'], patterns: [] }, url, isSignedOut }, history)
     const fetch = (_url: string, { signal }: RequestInit): Promise<Response> => {
       times.push(getElapsedMs())
       return api.respond(signal as AbortSignal)
@@ -193,6 +193,16 @@ for (const [name, refuse] of Object.entries({
     await pass(100_000)
     t.strictSame([hook.state?.data, hook.state?.error], [2, undefined])
   })
+
+test("a signed-out user's hook sends no request, which would have the next user's cookie", async (t) => {
+  const { open, hook, connect, sendMessage, pass } = start(t)
+  const times: number[] = []
+  open(times, createLoadHistory(), '/data', true)
+  connect()
+  sendMessage()
+  await pass(100_000)
+  t.strictSame([times, hook.state?.error?.message], [[], 'the user is signed out'])
+})
 
 test('a request that hangs is aborted, and no other is sent meanwhile', async (t) => {
   const { times, api, sendMessage, pass } = await startConnected(t, { jitterMs: 0 })
