@@ -33,3 +33,18 @@ test('a subscriber that reads from NATS receives one gap, and all messages', asy
   t.strictSame(await read(first, 1), [1, 'data_lost', 2, 3, 4, 5])
   t.strictSame(await read('earliest', 100), [0, 1, 2, 3, 4, 5], 'a new subscriber has missed nothing')
 })
+
+test('so does the subscriber of a quiet channel, at a node that has only the newest messages in memory', async (t) => {
+  const jetstream = urlsOf(await startNats(t))
+  const writer = await startNode(t, { jetstream, name: 'writer' })
+  await until('the writer is ready', () => writer.ready)
+  const server = new NodeClient(t, writer)
+  const cursor = await server.publish('quiet', {})
+  await publishChange(writer, toMarkers({ tenant: 'main', channels: [lossTarget] }))
+  for (let n = 0; n < 20; n++) await server.publish(`busy:${n}`, {})
+
+  const reader = await startNode(t, { jetstream, name: 'reader', maxChannels: 5 })
+  await until('the reader is ready', () => reader.ready)
+  const { text } = await ask(reader.url, 'POST', '/main/bus/poll', { channels: ['quiet'], cursor, timeout: 0 })
+  t.match(JSON.parse(text), { gap: true })
+})

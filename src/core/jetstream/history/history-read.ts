@@ -181,8 +181,7 @@ export abstract class HistoryRead {
   /** True if the ring buffers must serve the poll from its original start, which lets them report its gap. */
   protected get restartsInRings(): boolean {
     if (this.inRings === 'all') return true
-    const hasGap = this.gap !== undefined || this.#passesLoss(this.resumeOffset)
-    return this.inRings === 'rest' && hasGap && !this.#reportsPurge
+    return this.inRings === 'rest' && this.gap !== undefined && !this.#reportsPurge
   }
 
   /** True if the subscriber passes the marker of a loss (see `lossTarget`) on its way to `offset`. */
@@ -260,7 +259,8 @@ export abstract class HistoryRead {
    */
   continueInRings(request: Subscribe): Subscribe {
     const { log, context } = this.tenant
-    const keepsStart = this.inRings === 'all' || this.gap !== undefined
+    const hasGap = this.gap !== undefined || this.#passesLoss(this.scanner.offset)
+    const keepsStart = this.inRings === 'all' || hasGap
     const from = keepsStart ? request.from : { cursor: log.idAt(this.scanner.offset) }
     const waitMs = Math.max(0, this.#beganMs + request.waitMs - context.results.nowMs)
     return { ...request, from, waitMs }
