@@ -90,6 +90,11 @@ test('on a single server, a new stream gets one replica, without a warning', asy
   }
 })
 
+test('a single server refuses a number of replicas that the option demands', async (t) => {
+  const node = await start(t, await startNats(t), { jetstreamReplicas: 3 })
+  t.match(await publish(node.http.port, 'main'), { status: 503, text: /replicas > 1/ })
+})
+
 test('only a server that cannot be a leaf node is taken for a single one', (t) => {
   const infos = [{ jetstream: true }, { jetstream: true, cluster: 'a' }, { jetstream: true, domain: 'a' }, {}]
   t.strictSame(

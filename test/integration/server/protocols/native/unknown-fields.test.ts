@@ -118,7 +118,7 @@ test('on a node with tokens', async (t) => {
     t.equal(await post('/events?compact=1&_=1', { subscriptions }), '200')
     t.equal(await post('/publish?_=1', one), '200')
     for (const query of ['from=now', 'lastEventId=now', 't=earliest']) {
-      t.match(await post(`/events?${query}`, { subscriptions }), /^400 the URL/, query)
+      t.match(await post(`/events?${query}`, { subscriptions }), /^400 the URL .*its fields are/, query)
     }
     t.match(await post('/publish?key=k', one), /^400 the URL .*it takes none/)
     t.match(await post('/poll?cursor=earliest', { channels: ['a'], timeout: 0 }), /^400 the URL/)
