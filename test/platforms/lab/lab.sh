@@ -33,11 +33,12 @@ exec 9>"$CARILLON_LAB/lock"
 flock --nonblock 9 || fail 'this lab is already running'
 "$here/prepare.sh" "$CARILLON_UPGRADE_FROM" ${CARILLON_PLATFORMS_REVISION:+"$CARILLON_PLATFORMS_REVISION"}
 
-startSeconds=$SECONDS
 cd "$CARILLON_LAB"
 rm -rf run
 mkdir -p run/{boxes,logs,dist}
 "$here/describe-host.sh" >run/host-before
+# Deleting the images of the last run can take minutes, which must not count towards the start of the box.
+startSeconds=$SECONDS
 
 # The high weight keeps the nodes responsive while other programs use the host.
 CPU_SHARES=4096 "$here/box.sh" lab catatonit -P </dev/null >run/logs/box-lab.log 2>&1 &
