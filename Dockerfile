@@ -31,7 +31,8 @@ COPY --from=build /usr/bin/tini /usr/local/bin/tini
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 RUN ln -s /opt/carillon/dist/bin/carillon.js /usr/local/bin/carillon
-# The folder for --state-file. A new volume that is mounted here inherits its owner.
+# With --auth, a node saves its state here if a volume is mounted. A new volume inherits the owner of this folder.
+ENV _CARILLON_IMAGE_STATE=/var/lib/carillon
 RUN install -d -o 1000 -g 1000 -m 700 /var/lib/carillon
 
 # The numeric id of the user `node`, because Kubernetes can verify runAsNonRoot only with a numeric id.

@@ -1,7 +1,7 @@
 // Reads a saved report, and decides whether a new result is faster, slower, the same, or too noisy to compare.
 
 import { readFile } from 'node:fs/promises'
-import { toKebabCase } from '../src/server/config/sources.js'
+import { toKebabCase } from '../src/server/config/options.js'
 import { getErrorMessage } from '../src/shared/error-message.js'
 import { parseJson } from '../src/shared/parse-json.js'
 import { CommandError } from '../src/tools/cli/terminal.js'

@@ -9,7 +9,8 @@ import { dirname } from 'node:path'
 import { type Command, Option } from 'commander'
 import { requestAnyNode } from '../src/sdk/client/direct-request.js'
 import { optionNames, specOf } from '../src/server/config/options.js'
-import { clusterOptions, toVariableName } from '../src/server/config/sources.js'
+import { clusterOptions } from '../src/server/config/sources.js'
+import { toVariableName } from '../src/server/config/variables.js'
 import type { LocalCluster } from '../src/server/node/local-cluster.js'
 import { awaitOutcome, requestCluster } from '../src/tools/cli/client.js'
 import {
@@ -232,9 +233,9 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
 
 /** Starts a local cluster. The nodes and load generators inherit a new secret and API key through the environment. */
 const startNodes = ({ nodes, observers, workers, tokens, kill }: Settings): Promise<LocalCluster> => {
-  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_API_KEY'])
+  delete process.env['CARILLON_API_KEY']
+  for (const name of ['CARILLON_JWT_SECRET', 'CARILLON_TOKEN'])
     process.env[name] = tokens ? randomBytes(32).toString('hex') : ''
-  process.env['CARILLON_TOKEN'] = process.env['CARILLON_API_KEY']
   // With --kill, log only errors. Otherwise the surviving nodes would print warnings in the middle of the table.
   const logLevel = kill ? 'error' : 'warn'
   return startCluster({ nodes, observers }, { workers, auth: tokens ? 'jwt' : 'none', logLevel })

@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Client } from '../src/sdk/client/client.js'
 import type { CarillonError } from '../src/sdk/client/core/errors.js'
 import type { OpenIo } from '../src/sdk/client/io.js'
-import { optionNames } from '../src/server/config/options.js'
-import { toKebabCase, toVariableName } from '../src/server/config/sources.js'
+import { optionNames, toKebabCase } from '../src/server/config/options.js'
+import { toVariableName } from '../src/server/config/variables.js'
 import { getErrorMessage } from '../src/shared/error-message.js'
 import {
   type Calls,

@@ -9,8 +9,9 @@
 // unit test, with the settings in .taprc.
 import { spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { readFileSync, watch, writeFileSync } from 'node:fs'
-import { dirname, posix, sep } from 'node:path'
+import { mkdtempSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join, posix, sep } from 'node:path'
 import { buildForTests, filesIn as listFiles } from '../build.mjs'
 
 const allFiles = listFiles('test')
@@ -161,10 +162,18 @@ const flagsFor = ({ suite, files }) => [
 /** Resolves with the output and the exit status of one process. */
 const runProcess = ({ suite, files }) =>
   new Promise((resolve) => {
+    // Nodes with `--auth` save their state below this folder, which must be neither the user's nor another test's.
+    const stateHome = mkdtempSync(join(tmpdir(), 'carillon-state-'))
     const child = spawn(process.execPath, [...flagsFor({ suite, files }), scriptFor(files)], {
       // Node.js connects a child by sockets. A top-level bash takes that for a remote login, and reads ~/.bashrc, which
       // may replace the test's PATH. With SHLVL, no bash is top-level.
-      env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env, SHLVL: '2' },
+      env: {
+        TAP_TIMEOUT: `${60 * suite.minutes}`,
+        ...suite.env,
+        ...process.env,
+        SHLVL: '2',
+        XDG_STATE_HOME: stateHome,
+      },
       stdio: ['ignore', 'pipe', 'pipe'],
       // tap ends the process sooner, unless its event loop is blocked.
       timeout: (suite.minutes + 1) * 60_000,
@@ -177,7 +186,10 @@ const runProcess = ({ suite, files }) =>
     for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', collect)
     // A process that the test has left behind may hold the pipes open.
     child.once('exit', () => setTimeout(() => [child.stdout, child.stderr].map((each) => each.destroy()), 5000).unref())
-    child.once('close', (code, signal) => resolve({ output, status: signal ?? code }))
+    child.once('close', (code, signal) => {
+      rmSync(stateHome, { recursive: true, force: true, maxRetries: 3 })
+      resolve({ output, status: signal ?? code })
+    })
   })
 
 /**

@@ -45,7 +45,7 @@ const apiKey = randomBytes(32).toString('hex')
 const ignore = (): void => {}
 
 export const startCarillon = async (): Promise<Cluster> => {
-  Object.assign(process.env, { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey, CARILLON_TOKEN: apiKey })
+  Object.assign(process.env, { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey })
   const cluster = await startCluster({ nodes: 3 }, { auth: 'jwt', quorum: 2 })
   const connectTo = (node: number, token: string) =>
     connect<Record<string, TimedMessage>>({ servers: [cluster.urls[node] ?? ''], token, discover: false })

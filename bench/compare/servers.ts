@@ -77,7 +77,7 @@ const bearer = (token: string, auth: string): string => (auth === 'jwt' ? `Autho
 const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): ComparedServer => ({
   name,
   async start() {
-    const credentials = { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey, CARILLON_TOKEN: apiKey }
+    const credentials = { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey }
     for (const [name, value] of Object.entries(credentials)) process.env[name] = auth === 'jwt' ? value : ''
     const cluster = await startCluster({ nodes }, { workers, auth })
     return { port: Number(new URL(cluster.urls[0] ?? '').port), pids: cluster.pids, stop: () => cluster.stop() }

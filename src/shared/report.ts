@@ -28,12 +28,16 @@ export const reportLevels = {
   log_connected: 'info',
   /** A reload has removed a cluster secret or CA, so peers must authenticate again. */
   peer_trust_removed: 'info',
+  /** The node has `--auth`, but no cluster secret or `--peer-ca`, so it has opened no port for other nodes. */
+  peer_port_closed: 'info',
   /** A peer does not respond, or hangs up while connecting. That is normal in a rollout. If it lasts, check the network. */
   peer_unreachable: 'info',
   /** The configuration was reloaded. The level is `warn` if `needs_restart` lists an option. */
   reloaded: 'info',
   /** The node has opened its ports. It may not be ready yet. */
   started: 'info',
+  /** The node has no `--state-file`, and saves its state in this default file. */
+  state_file_chosen: 'info',
   /** The state file can be written again. */
   state_saved: 'info',
   /** The node has shut down. */
@@ -54,6 +58,8 @@ export const reportLevels = {
   view_installed: 'info',
   /** The endpoint of `--webhook-url` accepts requests again. */
   webhook_delivered: 'info',
+  /** `CARILLON_API_KEY` is set, but only the keys of `--api-key-file` apply. */
+  api_key_ignored: 'warn',
   /** A certificate has expired, or expires within 14 days. */
   certificate_expiring: 'warn',
   /** NATS has not deleted purged messages. They stay hidden, and the node tries again in a minute. */
@@ -108,6 +114,10 @@ export const reportLevels = {
   rooms_evicted: 'warn',
   /** A setting that must be equal on all nodes differs. */
   config_mismatch: 'warn',
+  /** Tokens are dated ahead of this node's clock. Revocations allow for that. */
+  signer_clock_ahead: 'warn',
+  /** The default state file is new, but there is one for the same address or project. If it is this node's, pass it as `--state-file`. */
+  state_file_new: 'warn',
   /** Bans and last values are lost, because the only member that had them stopped without a state file. */
   state_discarded: 'warn',
   /** A JetStream stream cannot be read. The node retries. */

@@ -48,7 +48,11 @@ class LeanUser {
     private readonly onOnline: () => void,
   ) {
     const exp = Math.floor(Date.now() / 1000) + 86_400
-    const token = sign({ sub: `${id}`, subscribe: [`user.${id}`], exp }, Buffer.from(plan.secret), {})
+    const token = sign(
+      { sub: `${id}`, subscribe: [`user.${id}`], iat: Math.floor(Date.now() / 1000), exp },
+      Buffer.from(plan.secret),
+      {},
+    )
     this.#token = Buffer.from(token).toString('base64url')
     this.#random = new Prng(`${seed} user ${id}`)
     this.#connect(id)

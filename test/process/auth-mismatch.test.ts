@@ -1,5 +1,6 @@
 // What a node that is full, or whose access settings differ, tells clients, proxies and operators.
 import { type Test, test } from 'tap'
+import { adminSettings } from '../../src/server/auth/api-key-lines.js'
 import type { NodeRuntime } from '../../src/server/node/node.js'
 import { secret as jwtSecret, mint } from '../support/auth-server.js'
 import { run } from '../support/cli.js'
@@ -11,7 +12,7 @@ import { until } from '../support/until.js'
 
 const limits = { monitor: { checkMs: 20, reloadGraceMs: 0 } }
 const token = 'the-key-of-the-backend'
-const shared = { auth: 'jwt', jwtSecret, apiKey: token, secret, limits } as const
+const shared = { auth: 'jwt', jwtSecret, apiKey: `${token} ${adminSettings}`, secret, limits } as const
 const otherSecret = 'k'.repeat(32)
 
 const statusAt = async ({ http }: NodeRuntime, path = '/readyz?balance'): Promise<number> =>

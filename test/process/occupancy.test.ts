@@ -7,7 +7,7 @@ import type { OccupancyTable } from '../../src/core/occupancy/table.js'
 import { type OccupancyTracker, trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
 import { requestNode } from '../../src/sdk/client/direct-request.js'
-import { parseApiKey } from '../../src/server/auth/api-keys.js'
+import { ApiKey } from '../../src/server/auth/api-keys.js'
 import type { NodeRuntime } from '../../src/server/node/node.js'
 import { occupancyLimits } from '../../src/server/protocols/native/occupancy.js'
 import { freePort, host } from '../support/free-port.js'
@@ -158,8 +158,8 @@ test('a token learns nothing about other tenants or channels', async (t) => {
   await watcher.ready
   await clientOf(t, [url], { revoke: true }).revoke('eve', { ban: 'forever' })
   await t.rejects(watcher.done, { code: 'unauthorized' })
-  const keys = ['K', 'K occupancy', 'K publish=*'].map(parseApiKey)
-  t.equal(`${keys.map((key) => key.seesOccupancy)} ${keys[1]?.subscribe.isEmpty}`, 'true,true,false true')
+  const keys = ['K admin', 'K occupancy', 'K publish=*'].map((line) => new ApiKey(line))
+  t.equal(`${keys.map((key) => key.seesOccupancy)} ${keys[1]?.subscribe.isEmpty}`, 'false,true,false true')
 })
 
 test('any connection makes its user online, but an API key or a short poll does not', async (t) => {

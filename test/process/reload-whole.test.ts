@@ -23,7 +23,7 @@ test('a reload fails if old and new options do not fit, or a protection is gone'
   const node = await startProcess(t, ['--config', file])
   await node.answers('/readyz', 200)
   const { secret_fingerprint: fingerprint } = JSON.parse((await askAnew(node.adminPort, '/cluster')).text)
-  for (const lines of [[], [secretFile], [auth, revoked], [secretFile, auth]]) {
+  for (const lines of [['# nothing'], [secretFile], [auth, revoked], [secretFile, auth]]) {
     configure(...lines)
     t.match(await node.reload(), /restart.*reload_failed/, lines.join())
   }
@@ -52,10 +52,21 @@ test('later workers get the files, the keys and the ticket key of their member',
   let isUp = true
   const provider = await FakeServer.listen(() => (isUp ? { body } : { status: 503 }))
   t.teardown(() => provider.close())
-  const tokenOf = (sub: string) => mint({ ...claims, sub }, { key: privateKey, alg: 'ES256', kid: '1' })
+  const tokenOf = (sub: string) => mint({ ...claims, sub, aud: 'push' }, { key: privateKey, alg: 'ES256', kid: '1' })
   const folder = t.testdir({ revoked: '# none', 'node.json': JSON.stringify({ 'jwks-url': provider.url }) })
   const [revoked, config] = [join(folder, 'revoked'), join(folder, 'node.json')]
-  const flags = ['--workers', '1', '--auth', 'jwt', '--revoked-tokens', revoked, '--config', config]
+  const flags = [
+    '--workers',
+    '1',
+    '--auth',
+    'jwt',
+    '--jwt-audience',
+    'push',
+    '--revoked-tokens',
+    revoked,
+    '--config',
+    config,
+  ]
   const node = await startProcess(t, flags)
   const [worker = 0] = await node.workers(1)
   const { ticket } = JSON.parse((await askAnew(node.port, '/main/bus/ticket', {}, await tokenOf('ann'))).text)

@@ -34,7 +34,7 @@ test('a reload can replace a certificate, but cannot turn TLS or peer certificat
 })
 
 test('SIGHUP: other tokens and origins apply, and clients of old tokens are disconnected', async (t) => {
-  const folder = t.testdir({ key: secret, tokens: 'the-first-operator-token' })
+  const folder = t.testdir({ key: secret, tokens: 'the-first-operator-token publish=*' })
   const file = join(folder, 'node.json')
   const options = {
     listen: '127.0.0.1:0',
@@ -63,7 +63,7 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
   const before = await publish('the-first-operator-token', '{"n":1}')
   t.match([before.status, before.headers.get('access-control-allow-origin')], [200, null])
 
-  writeFileSync(join(folder, 'tokens'), 'the-second-operator-token')
+  writeFileSync(join(folder, 'tokens'), 'the-second-operator-token publish=*')
   writeFileSync(join(folder, 'key'), `${'n'.repeat(40)}\n`)
   configure({ 'cors-origin': 'https://a.example', 'retention-count': 7 })
   cli.process.kill('SIGHUP')

@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pino } from 'pino'
 import { type Test, test } from 'tap'
+import { adminSettings } from '../../src/server/auth/api-key-lines.js'
 import { redaction } from '../../src/server/node/logger.js'
 import { talk } from '../integration/server/node/raw-requests.js'
 import { mint, rsa } from '../support/auth-server.js'
@@ -149,7 +150,11 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
       { key: Buffer.from('canary-of-who-signs-tokens-0123456789') },
     ),
   }
-  const folder = t.testdir({ jwt: `${secrets.jwt}\n`, tokens: `${secrets.server}\n`, peer: `${secrets.peer}\n` })
+  const folder = t.testdir({
+    jwt: `${secrets.jwt}\n`,
+    tokens: `${secrets.server} ${adminSettings}\n`,
+    peer: `${secrets.peer}\n`,
+  })
   const ports = await Promise.all(Array.from({ length: 8 }, freePort))
   const at = (i: number): string => `${host}:${ports[i]}`
   const listen = (i: number, name: string): string[] => ['--listen', at(i), '--peer-listen', at(i + 1), '--name', name]
@@ -162,6 +167,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   const two = await start(t, [...listen(2, 'text'), '--join', at(1), '--log-format', 'text', '--auth', 'jwt'], {
     CARILLON_SECRET: secrets.peer,
     CARILLON_JWKS_URL: `http://${at(6)}/keys`,
+    CARILLON_JWT_AUDIENCE: 'push',
     CARILLON_TRYTON_LISTEN: `postgresql://user:${secrets.database}@${at(7)}/main`,
   })
   await start(t, [...listen(4, 'foreign'), '--join', `${at(1)},${at(3)}`], { CARILLON_SECRET: secrets.otherCluster })
@@ -196,7 +202,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   writeFileSync(join(folder, 'tokens'), secrets.server?.slice(0, 10) ?? '')
   one.process.kill('SIGHUP')
   await one.shows(/reload_failed/, 'stderr')
-  writeFileSync(join(folder, 'tokens'), `${secrets.server}\n${secrets.bad}\n`)
+  writeFileSync(join(folder, 'tokens'), `${secrets.server} ${adminSettings}\n${secrets.bad} admin\n`)
   one.process.kill('SIGHUP')
   await one.shows(/"reloaded"/, 'stderr')
   for (const cli of [one, two]) {

@@ -33,13 +33,13 @@ test('a ban survives SIGKILL as soon as a worker has confirmed it', async (t) =>
   t.equal(readFileSync(file, 'utf8'), 'other content')
 })
 
-test('revoke warns if no node has a state file, and names the nodes that could not save', async (t) => {
+test('revoke names the nodes that have no state file, and those that could not save', async (t) => {
   const folder = scratchFolder()
   const access = { auth: 'jwt', jwtSecret, secret } as const
   const a = await startNode(t, { ...access, name: 'a' })
   t.match(await revoke(a.url, 'eve', '--ban', 'forever'), {
-    code: 0,
-    stderr: /lost if all nodes stop.*--state-file or JetStream/,
+    code: 1,
+    stderr: /not saved to disk by a\b.*--state-file/,
   })
   const joining = ['b', 'c'].map((name) =>
     startNode(t, { ...access, name, join: joinList(a), stateFile: join(folder, name) }),
@@ -50,7 +50,7 @@ test('revoke warns if no node has a state file, and names the nodes that could n
   rmSync(join(folder, 'c'))
   mkdirSync(join(folder, 'c'))
   const ended = await revoke(a.url, 'bob', '--ban', 'forever')
-  t.match(ended, { code: 1, stdout: /Confirmed by a, b, c/, stderr: /^carillon: not saved to disk by c\b/ })
+  t.match(ended, { code: 1, stdout: /Confirmed by a, b, c/, stderr: /^carillon: not saved to disk by a, c\b/ })
   t.match(readFileSync(join(folder, 'b'), 'latin1'), /eve.*bob/s)
   t.ok(b?.ready && c?.ready)
 })

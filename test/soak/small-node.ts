@@ -37,6 +37,7 @@ const maxKeptBytes = 24 * 2 ** 20
 
 const tokenOf = (sub: string): Promise<string> =>
   new SignJWT({ sub, tenants: '*', publish: '*', subscribe: '*' })
+    .setIssuedAt()
     .setProtectedHeader({ alg: 'HS256' })
     .setExpirationTime('1d')
     .sign(Buffer.from(secret))

@@ -25,7 +25,10 @@ interface Signing {
 
 /** A valid token, unless an option says otherwise. */
 export const mint = (claims: Claims, { key, alg = 'HS256', kid, expires = 3600 }: Signing = {}): Promise<string> => {
-  const jwt = new SignJWT(claims).setProtectedHeader({ alg, ...(kid === undefined ? {} : { kid }) })
+  const jwt = new SignJWT({ iat: Math.floor(Date.now() / 1000), ...claims }).setProtectedHeader({
+    alg,
+    ...(kid === undefined ? {} : { kid }),
+  })
   if (expires !== null) jwt.setExpirationTime(Math.floor(Date.now() / 1000) + expires)
   return jwt.sign(key ?? Buffer.from(secret))
 }

@@ -46,9 +46,11 @@ interface Setup {
 }
 
 const secret = 'a secret for tokens that only the tests know'
+const issued = Math.floor(Date.now() / 1000)
+
 export const apiKey = 'an-api-key-that-only-the-tests-know'
 const tokenOf = (sub: string): string =>
-  sign({ sub, subscribe: '*', publish: '*', exp: Math.floor(Date.now() / 1000) + 86_400 }, Buffer.from(secret), {})
+  sign({ sub, subscribe: '*', publish: '*', iat: issued, exp: issued + 86_400 }, Buffer.from(secret), {})
 
 /** Resolves when the socket has emitted this event, or has closed. */
 const settled = (socket: Socket, event: string): Promise<Socket> =>

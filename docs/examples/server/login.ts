@@ -18,11 +18,17 @@ login.post('/login', express.urlencoded(), (request, response) => {
   response.cookie('session', session, { httpOnly: true, sameSite: 'lax' }).redirect('/')
 })
 
+async function revokeTokens(userId: string) {
+  const { missing, unsaved = [] } = await bus.revoke(userId)
+  const unconfirmed = [...missing, ...unsaved]
+  if (unconfirmed.length > 0) throw new Error(`the logout of ${userId} was not confirmed by ${unconfirmed}`)
+}
+
 login.post('/logout', (request, response) => {
   const user = sessions.get(sessionOf(request))
   sessions.delete(sessionOf(request))
   // The user's tabs must then get new tokens. Those of this browser get none, and show the login form.
-  if (user) bus.revoke(user.id).catch(console.error)
+  if (user) revokeTokens(user.id).catch(console.error)
   response.clearCookie('session').redirect('/')
 })
 

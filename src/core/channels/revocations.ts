@@ -16,7 +16,7 @@ const yearMs = 365 * 86_400_000
 
 /** The limits of revocations and bans. */
 export const revocationLimits = {
-  /** How far the clock of a token's signer may be ahead. A revocation covers tokens that are dated this much later. */
+  /** Clocks differ, so a revocation also covers the tokens that are dated up to this much later. */
   maxSkewMs: 1000,
   /** The range of the time for which a client is told to wait before it gets a new token. */
   minRetryMs: 50,
@@ -53,7 +53,7 @@ export interface Revocation {
    * Each of these channels also stands for its presence room.
    */
   readonly target?: string | undefined
-  /** When the revocation was made, in milliseconds since 1970. */
+  /** When the revocation was made, in milliseconds since 1970, by the clock of the signer that is furthest ahead. */
   readonly atMs: number
   /** When the revocation ends, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
   readonly untilMs: number
@@ -72,7 +72,7 @@ export interface StoredRevocation extends Revocation {
   readonly version: number
 }
 
-/** The age of a token or a login session. A token without `iat` has neither field, so every revocation covers it. */
+/** The age of a token or a login session. Every revocation covers a credential that has neither field. */
 export interface Credential {
   /** The claim `iat` of a token, in milliseconds since 1970. */
   readonly issuedMs?: number | undefined
@@ -105,14 +105,13 @@ export const computeRetryMs = ({ atMs }: Revocation, { issuedMs, checkedVersion 
 export interface TokenLimits {
   readonly lifetimeMs: number
   readonly leewayMs: number
+  /** How far the tokens that any node has recently seen were dated ahead of its clock. */
+  readonly aheadMs?: number
 }
 
-/**
- * Returns when all tokens have expired that a revocation of this time covers. The leeway counts twice, because it also
- * applies to the lifetime of a token without `iat`.
- */
+/** Returns when all tokens have expired that a revocation of this time covers. */
 export const computeEndMs = (atMs: number, { lifetimeMs, leewayMs }: TokenLimits): number =>
-  Math.ceil(atMs + revocationLimits.maxSkewMs + lifetimeMs + 2 * leewayMs)
+  Math.ceil(atMs + revocationLimits.maxSkewMs + lifetimeMs + leewayMs)
 
 /**
  * Returns the message that stores a revocation. Its channel names the kind, tenant, user and target, and its payload
@@ -355,8 +354,10 @@ export class Revocations {
   create({ tenant, user, target }: Omit<RevocationKey, 'kind'>, wallMs: number, limits: TokenLimits): Revocation {
     const key = { kind: 'tokens', tenant, user, target } as const
     const stored = this.current(key)
-    const atMs = Math.max(Math.ceil(wallMs), (stored?.atMs ?? 0) + 1)
-    const untilMs = Math.max(computeEndMs(atMs, limits), stored?.untilMs ?? 0)
+    const atMs = Math.max(Math.ceil(wallMs + (limits.aheadMs ?? 0)), (stored?.atMs ?? 0) + 1)
+    // The record is retained for `untilMs - atMs` from now on, so a date in the future must be added once more.
+    const futureMs = Math.floor(atMs - wallMs)
+    const untilMs = Math.max(computeEndMs(atMs, limits) + futureMs, stored?.untilMs ?? 0)
     return { ...key, atMs, untilMs }
   }
 
@@ -371,7 +372,7 @@ export class Revocations {
 
   /**
    * Returns the ban, or else the revocation for all channels, that applies to this credential in a tenant selected by
-   * `isWanted`. An operator who lifts a user's ban also readmits the user's tokens without `iat`.
+   * `isWanted`.
    */
   find(
     user: string,
@@ -386,12 +387,7 @@ export class Revocations {
       return tenant === allTenants || isWanted(tenant, Boolean(caller))
     })
     const ban = active.find(({ kind }) => kind === 'ban')
-    if (ban) return ban
-
-    const isUndated = credential.issuedMs === undefined && credential.checkedVersion === undefined
-    const isLifted = ({ tenant, atMs }: Revocation): boolean =>
-      ofUser.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
-    return latestOf(active.filter((each) => covers(each, credential) && !(isUndated && isLifted(each))))
+    return ban ?? latestOf(active.filter((each) => covers(each, credential)))
   }
 
   /**

@@ -6,7 +6,7 @@
  * copied into the token unchanged.
  */
 export interface TokenClaims {
-  /** The user's id, of 1 to 256 bytes. Rate limits, idempotency keys, presence and revocation all depend on it. */
+  /** The user's id, of 1 to 256 bytes, without `*`. Rate limits, idempotency keys, presence and revocation all depend on it. */
   readonly sub?: string
   /** Patterns of the channels that the user may subscribe to. */
   readonly subscribe?: string | readonly string[]
@@ -58,14 +58,18 @@ export const parseFirstSecret = (text: string, pemHint: string): string => {
   return secret.trim()
 }
 
-/** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if a time is invalid. */
+/** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if `sub` or a time is invalid. */
 export const completeClaims = (claims: TokenClaims, { expiresIn = 3600 }: SignOptions): TokenClaims => {
   const isObject = typeof claims === 'object' && claims !== null && !Array.isArray(claims)
   if (!isObject) throw new TypeError("the claims must be an object, such as { sub: 'alice' }")
   if (!Number.isFinite(expiresIn) || expiresIn <= 0)
     throw new TypeError('expiresIn must be a number of seconds above 0')
-  const iat = Math.floor(Date.now() / 1000)
-  const all: TokenClaims = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
+  if (String(claims.sub).includes('*'))
+    throw new TypeError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
+  const now = Math.floor(Date.now() / 1000)
+  const all: { [claim: string]: unknown } = { iat: now, exp: now + Math.ceil(expiresIn), ...claims }
+  all['iat'] ??= now
+  if (!Number.isFinite(all['iat'])) throw new TypeError('the iat claim must be a number of seconds')
   for (const name of ['exp', 'nbf']) {
     if (all[name] !== undefined && !Number.isInteger(all[name]))
       throw new TypeError(`the ${name} claim must be an integer number of seconds`)

@@ -88,6 +88,7 @@ export const createTokenRoute = (options: TokenRouteOptions): ((request: Request
     const user = await options.user(request)
     if (user === undefined || user === null) return respond(401, { error: 'the user is signed out' })
     const claims = toUserClaims(user)
+    if (claims.sub.includes('*')) return respond(403, { error: 'a user ID must not contain *' })
     const wanted = parseRequest(await readBody(request))
     if (!wanted) {
       const error = `the body must be {"channels": […]} with at most ${tokenRouteLimits.maxChannels} names`

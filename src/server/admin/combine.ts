@@ -44,15 +44,17 @@ const addTraffic = (a: Traffic, b: Traffic): Traffic => ({
   delivered: addValues(a.delivered, b.delivered),
 })
 
-/** Adds a worker's client traffic and subscribers to the state of its node. */
+/** Adds a worker's client traffic, subscribers and warnings to the state of its node. */
 export const addWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
   const { status, traffic, version } = node
   const { counters, gauges, times } = worker.status
+  const warnings = [...new Set([status.warnings ?? [], worker.status.warnings ?? []].flat())]
   return {
     version,
     status: {
       ...status,
       node_internals: status.node_internals === true || worker.status.node_internals === true,
+      ...(warnings.length > 0 && { warnings }),
       counters: addValues(status.counters, counters, isSummedCounter),
       gauges: addValues(status.gauges, gauges, isSummedGauge),
       times: { ...status.times, delivery: addHistograms(status.times.delivery, times.delivery) },
@@ -67,7 +69,7 @@ export const addWorker = (node: Snapshot, worker: Snapshot): Snapshot => {
  */
 export const withoutGauges = ({ version, status, traffic }: Snapshot): Snapshot => ({
   version,
-  status: { ...status, gauges: {} },
+  status: { ...status, gauges: {}, warnings: [] },
   traffic: {
     ...traffic,
     queueDelayMs: 0,

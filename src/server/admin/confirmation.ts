@@ -32,7 +32,7 @@ export const confirmationLimits = {
  * What a process replies once the change is in effect there. It replies with undefined if the change has not arrived.
  */
 interface Confirmation {
-  /** Whether the process has written the change to its state file. Undefined if it has no state file. */
+  /** Whether the process has written the change to disk. Undefined if it does not have to. */
   readonly isSaved: boolean | undefined
 }
 
@@ -81,14 +81,14 @@ export const waitUntil = async (isDone: () => boolean): Promise<boolean> => {
   return isDone()
 }
 
-/** Responds with the nodes that have a change. If any node has a state file, also says which nodes have saved it. */
+/** Responds with the nodes that have a change. If any node has to save it, also says which nodes have done so. */
 export const respondWithCoverage = (request: HttpRequest, replies: Replies<Confirmation | undefined>): void => {
   const { answered, missing, values } = replies
   const saved = answered.filter((_, i) => values[i]?.isSaved === true)
   const unsaved = answered.filter((_, i) => values[i]?.isSaved === false)
-  const hasStateFiles = values.some((each) => each?.isSaved !== undefined)
+  const needsSaving = values.some((each) => each?.isSaved !== undefined)
 
-  const body = hasStateFiles ? { answered, missing, saved, unsaved } : { answered, missing }
+  const body = needsSaving ? { answered, missing, saved, unsaved } : { answered, missing }
   request.respond(200, json, toByteString(JSON.stringify(body)))
 }
 

@@ -191,38 +191,64 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node, authenticator, publishesInFlight } = server.context
 
   // A process confirms revocations once it has them, has ended the subscriptions that they cover, and has no earlier
-  // publish of their users in flight. If it has a state file, it replies whether it has saved them.
+  // publish of their users in flight. It replies whether it has saved them, and how far recent tokens were dated ahead.
   const confirm = async (expected: readonly Revocation[]) => {
     const hasArrived = await waitUntil(() => expected.every((each) => node.revocations?.has(each)))
     if (!hasArrived) return undefined
     const users = new Set(expected.map(({ user }) => user))
     const [isSaved] = await Promise.all([
-      node.stateFile?.flush(),
+      node.saveRevocations?.(),
       server.whenConfirmed(),
       publishesInFlight.whenEnded(users),
     ])
-    return { isSaved }
+    return { isSaved, aheadMs: authenticator?.signerAheadMs ?? 0 }
   }
   const startSurvey = surveys.define('revoked', confirm, true)
   const confirmations = new ConfirmationQueue('revocation')
 
-  /** Stores revocations, confirms them and responds. */
-  const revoke = async (request: HttpRequest, expected: readonly Revocation[], call: string | undefined) => {
+  /** Stores revocations and confirms them. Resolves with the replies, or with undefined after it has refused the request. */
+  const store = async (
+    request: HttpRequest,
+    expected: readonly Revocation[],
+    call: string | undefined,
+    onStored = () => {},
+  ) => {
     const signed = expected.map((each) => withCaller(each, request.identity, node.revocations))
     const messages = signed.map((each) => toKeyedMessage(each, call))
     const outcome = await publishChange(node, messages)
-    if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
+    if (!outcome.ok) return void request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
 
     // After a retry, confirm what the first attempt or a later request has stored.
     const revocations = expected.map((each, i) => {
       const stored = outcome.duplicates[i] ? node.revocations?.current(each) : undefined
       return stored ? { ...each, atMs: stored.atMs, untilMs: stored.untilMs } : each
     })
-    if (!outcome.duplicates[0]) log(request, revocations)
+    if (!outcome.duplicates[0]) onStored()
 
-    const coverage = await confirmations.run(request.principal, () => startSurvey(revocations))
-    if (coverage) respondWithCoverage(request, await outwaitLeases(coverage))
-    else request.refuse(createUnconfirmedError('revocation'))
+    const replies = await confirmations.run(request.principal, () => startSurvey(revocations))
+    if (!replies) request.refuse(createUnconfirmedError('revocation'))
+    return replies
+  }
+
+  /**
+   * Stores and confirms revocations, and responds. Any process may have seen tokens that are dated ahead, so only the
+   * confirmation tells how far the revocations must reach. If that is further, they are stored again with a later time.
+   */
+  const revoke = async (
+    request: HttpRequest,
+    expected: readonly Revocation[],
+    call: string | undefined,
+    wallMs: number,
+  ) => {
+    let replies = await store(request, expected, call, () => log(request, expected))
+    const aheadMs = Math.max(0, ...(replies?.values ?? []).map((value) => value?.aheadMs ?? 0))
+    const tokens = expected.filter(({ kind }) => kind === 'tokens')
+    if (aheadMs > 0 && tokens.length > 0) {
+      const { revocations = missing(), tokenLimits = missing() } = node
+      const extended = tokens.map((each) => revocations.create(each, wallMs, { ...tokenLimits, aheadMs }))
+      replies = await store(request, extended, call && `${call} ahead`)
+    }
+    if (replies) respondWithCoverage(request, await outwaitLeases(replies))
   }
 
   const handle = (request: HttpRequest, body: JsonReader): void => {
@@ -242,7 +268,7 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
       targets.map((target) => revocations.create({ tenant, user, target }, checkedWallMs, tokenLimits)),
     )
     const expected = ban === undefined ? tokens : tokens.flatMap((each) => applyBan(each, ban, call, revocations))
-    revoke(request, expected, call).catch((error) => request.fail(error))
+    revoke(request, expected, call, checkedWallMs).catch((error) => request.fail(error))
   }
 
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxBatchBytes', handle }

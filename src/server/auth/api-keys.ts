@@ -1,13 +1,12 @@
-// API keys: long-lived secrets with which trusted backends publish and subscribe. One line of the key file holds a key
-// and, optionally, settings that limit it.
+// API keys: long-lived secrets with which trusted backends publish and subscribe. `api-key-lines.ts` parses them.
 import { hash, timingSafeEqual } from 'node:crypto'
 import { allTenants, type Revocations } from '../../core/channels/revocations.js'
 import type { CounterValues } from '../../core/metric-names.js'
-import { refuseOption } from '../../shared/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
+import { parseApiKeyLine } from './api-key-lines.js'
 import { attachIdentity, insufficientScope, invalidToken, readBearer } from './bearer.js'
-import { Permissions, type RawClaims } from './permissions.js'
+import { Permissions } from './permissions.js'
 import { createBanError, createRevocationError } from './revocation-errors.js'
 import type { Secrets } from './secrets.js'
 
@@ -18,70 +17,12 @@ export class ApiKey extends Permissions {
   override readonly isServer = true
   readonly digest: Buffer
 
-  constructor(
-    /** The key's line in the key file. After a reload, an unchanged line keeps the same `ApiKey` object. */
-    readonly line: string,
-    key: string,
-    claims: RawClaims,
-  ) {
+  /** After a reload, an unchanged `line` of the key file keeps the same `ApiKey` object. */
+  constructor(readonly line: string) {
+    const { key, claims } = parseApiKeyLine(line)
     super({ tenants: '*', ...claims })
     this.digest = hashKey(key)
   }
-}
-
-const lists = ['tenants', 'publish', 'subscribe'] as const
-const switches = ['patterns', 'occupancy', 'revoke', 'purge', 'admin']
-
-/**
- * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
- * refused: the second setting would be ignored, and the key could end up with unrestricted access.
- */
-const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
-
-/**
- * Converts the settings after an API key, such as `publish=a,b` or `admin`, to claims as a token would have them.
- * Throws NodeError `bad_option` for an unknown, repeated or malformed setting.
- */
-const parseClaims = (settings: readonly string[]): RawClaims => {
-  const claims: { [name: string]: unknown } = {}
-  for (const setting of settings) {
-    const [name = '', value] = setting.split(/=(.*)/s)
-    const isList = (lists as readonly string[]).includes(name)
-    const needsValue = isList || name === 'name'
-    const isKnown = value === undefined ? switches.includes(name) : needsValue && value !== ''
-    if (!isKnown)
-      refuseOption(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
-    if (hiddenSetting.test(setting)) refuseOption(`has another setting inside ${name}: separate settings by spaces`)
-    if (claims[name] !== undefined) refuseOption(`names ${name} twice`)
-    claims[name] = isList ? value?.split(',') : (value ?? true)
-  }
-  return claims
-}
-
-/**
- * Parses a line such as `KEY name=shop tenants=shop publish=orders:*,news`. A key without settings may do everything.
- * Throws NodeError `bad_option`, whose message the caller prefixes with the file name and line number.
- */
-export const parseApiKey = (line: string): ApiKey => {
-  const [key = '', ...settings] = line.trim().split(/\s+/)
-  const { name, ...claims } = parseClaims(settings)
-  const sub = name === undefined ? 'api-key' : `api-key:${name}`
-
-  // A key that names no permission gets all of them. If it is limited in any other way, such as to some tenants, that
-  // excludes `admin` and `purge`.
-  const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
-  const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'purge', 'admin'].some(
-    (permission) => permission in claims,
-  )
-  const everything = {
-    publish: '*',
-    subscribe: '*',
-    patterns: true,
-    occupancy: true,
-    ...(isLimited ? {} : { admin: true, purge: true }),
-  }
-  const defaults = namesPermission ? {} : everything
-  return new ApiKey(line, key, { ...defaults, ...claims, sub })
 }
 
 /**
@@ -97,7 +38,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     tokens: readonly string[],
     private readonly next: Authenticator & { applyConfig?(secrets: Secrets): void },
   ) {
-    this.#keys = tokens.map(parseApiKey)
+    this.#keys = tokens.map((line) => new ApiKey(line))
   }
 
   /** Admits a client by its API key if it has one, and otherwise as a user. */
@@ -228,13 +169,17 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   applyConfig(secrets: Secrets): void {
     const before = this.#keys
-    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? parseApiKey(line))
+    this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? new ApiKey(line))
     this.next.applyConfig?.(secrets)
     this.#onChange()
   }
 
   get validMs(): number {
     return this.next.validMs
+  }
+
+  get signerAheadMs(): number {
+    return this.next.signerAheadMs ?? 0
   }
 
   close(): void {

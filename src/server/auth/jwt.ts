@@ -154,7 +154,7 @@ export class Verifier {
  * number.
  */
 export const readTimeClaim = (claims: RawClaims, name: string): number | undefined => {
-  const value = claims[name]
+  const value = claims[name] ?? undefined
   if (value === undefined || typeof value === 'number') return value
   throw invalidToken(wrongClaim(name))
 }

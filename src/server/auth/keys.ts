@@ -5,6 +5,8 @@ import { createHash, createPublicKey, KeyObject, type webcrypto } from 'node:cry
 import { LRUCache } from 'lru-cache'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
+import { normalizePem } from '../runtime/pem.js'
+import { countLines } from '../runtime/text-file.js'
 import { algorithmOf } from './jwt.js'
 import type { Key, KeySource, TokenHeader } from './secrets.js'
 
@@ -42,16 +44,26 @@ const isAccepted = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject)
 
 const badFile = (file: string, why: string): NodeError => new NodeError('bad_option', `the key file ${file} ${why}`)
 
+/** Returns the key of one PEM block, or undefined if the block is damaged. */
+const parsePublicKey = (block: string): KeyObject | undefined => {
+  try {
+    return createPublicKey(normalizePem(block))
+  } catch {
+    return undefined
+  }
+}
+
 /**
  * Reads the public keys or certificates in a PEM text. Throws NodeError `bad_option` if there is none, or if one is
  * private or of an unsupported kind.
  */
 const parsePemKeys = (text: string, file: string): KeySource => {
-  const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
+  const blocks = [...text.matchAll(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g)]
   if (blocks.length === 0) throw badFile(file, 'holds neither PEM nor a JSON Web Key Set')
-  const keys = blocks.map((block) => {
+  const keys = blocks.map(({ 0: block, index }) => {
     if (block.includes('PRIVATE KEY')) throw badFile(file, 'holds a private key: nodes need only the public key')
-    const key = createPublicKey(block)
+    const key = parsePublicKey(block)
+    if (!key) throw badFile(file, `has a damaged key from line ${countLines(text, index)} on: copy the key again`)
     if (isAccepted(key)) return key
     throw badFile(file, `holds a key that is neither RSA of ${minRsaBits} bits at least nor EC P-256`)
   })
@@ -106,7 +118,8 @@ export const parseKeyFile = (text: string, file: string): KeySource => {
   const set = parseKeySet(text)
   if (!set) throw badFile(file, 'holds no JSON Web Key Set')
   // Refuse a JSON Web Key Set without usable keys at start-up, because a node without keys would refuse every token.
-  if (set.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
+  if (!set.some(({ key }) => key))
+    throw badFile(file, `holds no public signing key that is RSA of ${minRsaBits} bits at least, or EC P-256`)
   return { algorithms: asymmetric, keysFor: (header) => findMatchingKeys(set, header) }
 }
 

@@ -52,7 +52,7 @@ export interface RawClaims {
 
 /** Reads a claim that holds one pattern or a list of them. Throws NodeError `unauthorized` if it has any other type. */
 const readPatternsClaim = (claims: RawClaims, name: string): Patterns | undefined => {
-  const value = claims[name]
+  const value = claims[name] ?? undefined
   if (value === undefined) return undefined
   if (typeof value === 'string') return new Patterns([value])
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return new Patterns(value)
@@ -70,6 +70,18 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
 }
 
 /**
+ * Throws NodeError if the permissions that an application builds from user ids would overlap. The id `*` matches all
+ * others. With permissions such as `response:ann:*`, the channels of the user `ann:b` would also belong to `ann`.
+ */
+const refuseAmbiguousUser = (user: string, claims: RawClaims): void => {
+  if (user.includes('*')) throw invalidToken('the claim sub must not contain *: encode it in user IDs, such as by %2A')
+  if (!user.includes(':')) return
+  const patterns = ['subscribe', 'publish'].flatMap((name) => readPatternsClaim(claims, name)?.all ?? [])
+  if (patterns.some((pattern) => pattern.endsWith(`${user}:*`)))
+    throw invalidToken('the claim sub must not contain : if a permission ends in SUB:*: encode it, such as by %3A')
+}
+
+/**
  * Throws NodeError if a revocation could not name a token's `sub`, or if `sub` looks like one of the user names that
  * the node generates for API keys and for tokens without `sub`. Such a user would share quotas and idempotency keys
  * with those clients, and be logged under their name.
@@ -78,6 +90,7 @@ export const checkUserSub = (claims: RawClaims): void => {
   const user = readIdClaim(claims, 'sub')
   if (user !== undefined && !isValidName(user, maxUserBytes))
     throw invalidToken(`the claim sub must have 1 to ${maxUserBytes} bytes without control characters`)
+  if (user !== undefined) refuseAmbiguousUser(user, claims)
   if (reservedPublisher.test(user ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
@@ -239,7 +252,7 @@ export class TokenPermissions extends Permissions {
   readonly expires: number
   readonly untilMs: number
   readonly source: TokenSource
-  readonly issuedMs: number | undefined
+  readonly issuedMs: number
   readonly ticketKey: string | undefined
   /**
    * The value of the authenticator's `generation` counter when this token was last checked. The counter increases
@@ -252,7 +265,7 @@ export class TokenPermissions extends Permissions {
     this.expires = expires
     this.untilMs = untilMs
     this.source = source
-    this.issuedMs = source.iat === undefined ? undefined : 1000 * source.iat
+    this.issuedMs = 1000 * source.iat
     this.ticketKey = ticketKey
   }
 }

@@ -8,7 +8,7 @@ export interface RevocableClaims {
   readonly sub?: string | undefined
   readonly jti?: string | undefined
   /** When the token was issued, in seconds since 1970. */
-  readonly iat?: number | undefined
+  readonly iat: number
 }
 
 const forms = '"jti ID", "sub USER", "sub USER before TIME" or "before TIME", with a time such as 2026-12-18T10:00:00Z'
@@ -64,8 +64,8 @@ export class RevokedTokens {
     return true
   }
 
-  /** True if a rule revokes the token. A token without `iat` is treated as older than any time in a rule. */
-  has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: RevocableClaims): boolean {
+  /** True if a rule revokes the token. */
+  has({ jti, sub, iat }: RevocableClaims): boolean {
     if (jti !== undefined && this.#ids.has(jti)) return true
     if (iat < this.#before) return true
     const before = sub === undefined ? undefined : this.#users.get(sub)

@@ -36,10 +36,10 @@ export interface Secrets {
    */
   readonly secrets: readonly Uint8Array[]
   /**
-   * A random secret for signing tickets (short-lived credentials for URLs), used if the cluster has no shared secret.
-   * All worker processes of a node share this secret.
+   * A random secret that all processes of a node with workers share. If the cluster has no secret, it signs tickets
+   * (short-lived credentials for URLs), and with `--auth` it authenticates the workers.
    */
-  readonly ticketSecret?: Uint8Array
+  readonly localSecret?: Uint8Array
   /** API keys of trusted backends. */
   readonly apiKeys: readonly string[]
   /** The keys that verify user tokens. */

@@ -11,7 +11,7 @@ const typ = 'carillon-ticket'
  * A placeholder for the details of the original token, used if a ticket does not say which token it stands in for. The
  * placeholder matches no signing key, so the ticket is refused.
  */
-const unknownSource: TokenSource = { alg: '', key: '' }
+const unknownSource: TokenSource = { alg: '', key: '', iat: 0 }
 
 /** Converts a wall-clock time in seconds since 1970 to milliseconds on the monotonic clock. */
 export const toMonotonicMs = (seconds: number): number => performance.now() + seconds * 1000 - Date.now()

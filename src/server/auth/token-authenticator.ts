@@ -24,6 +24,7 @@ import { computeFingerprint, KeysUnavailable } from './keys.js'
 import { checkUserSub, neverChecked, readIdClaim, TokenPermissions } from './permissions.js'
 import type { RevokedTokens } from './revoked-tokens.js'
 import type { Key, KeySource, Secrets, TokenHeader } from './secrets.js'
+import { describeSkew, SignerClock } from './signer-clock.js'
 import { type TicketOptions, Tickets, toMonotonicMs } from './tickets.js'
 
 /** The node's options for user tokens. `src/server/config/options.ts` describes each of them. */
@@ -50,6 +51,12 @@ export const refusedTokens = { max: 1000, ttl: 1000 }
 const issuedInFuture =
   "the claim iat is in the future: it must be in seconds, and the issuer's clock may be ahead by at most --jwt-leeway"
 
+/** Why a token without a time of issue is refused. Nobody could tell whether it is older than a revocation. */
+const undated = 'the token has no claim iat: add the time of issue, in seconds since 1970'
+
+const unexpectedAudience =
+  'the token has a claim aud, so it may be meant for another application: give the nodes that value as --jwt-audience'
+
 /** Why a token with a long lifetime is refused. It would still be valid when its revocation has ended. */
 const tooLong = ({ maxTokenLifetime }: JwtOptions): string =>
   `the token is valid for more than ${maxTokenLifetime} seconds: sign shorter tokens, use an API key for a backend, or raise --max-token-lifetime`
@@ -60,6 +67,7 @@ export class TokenAuthenticator implements Authenticator {
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets
   readonly #verifier: Verifier
+  readonly #signerClock = new SignerClock()
   /** True if the port on which the node serves clients uses TLS. */
   readonly #isTls: boolean
   #keys: KeySource
@@ -79,13 +87,13 @@ export class TokenAuthenticator implements Authenticator {
   constructor(
     private readonly options: JwtOptions,
     keys: KeySource,
-    { secrets, ticketSecret, revoked, tls }: Secrets,
+    { secrets, localSecret, revoked, tls }: Secrets,
     private readonly report: (report: Report) => void,
   ) {
     this.#keys = keys
     this.#revoked = revoked
     this.#isTls = tls !== undefined
-    this.#tickets = new Tickets(secrets, options, ticketSecret)
+    this.#tickets = new Tickets(secrets, options, localSecret)
     const { jwtIssuer: issuer, jwtAudience: audience, jwtLeeway: leewaySeconds } = options
     this.#verifier = new Verifier({ issuer, audience, leewaySeconds })
     this.#watchKeys()
@@ -168,11 +176,17 @@ export class TokenAuthenticator implements Authenticator {
     return Math.floor(ms / 1000) > Math.ceil(Date.now() / 1000 + this.options.jwtLeeway)
   }
 
-  /** True if a token would outlive a revocation. Without `iat`, its lifetime is counted from now. */
-  #isTooLong(issued: number | undefined, expires: number): boolean {
-    const { maxTokenLifetime, jwtLeeway } = this.options
-    const start = issued ?? Date.now() / 1000 + jwtLeeway
-    return expires - start > maxTokenLifetime
+  get signerAheadMs(): number {
+    return this.#signerClock.getAheadMs(performance.now())
+  }
+
+  /** Records the date of a correctly signed token, and logs when signers begin to be ahead of this node. */
+  #observeSigner(issuedMs: number): void {
+    const wasAhead = this.signerAheadMs > 0
+    this.#signerClock.observe(issuedMs - Date.now(), performance.now())
+    const aheadMs = this.signerAheadMs
+    if (aheadMs > 0 && !wasAhead)
+      this.report({ event: 'signer_clock_ahead', detail: { reason: describeSkew(aheadMs) } })
   }
 
   counters(): CounterValues {
@@ -304,21 +318,22 @@ export class TokenAuthenticator implements Authenticator {
     this.#reportAvailable()
     const { claims, key } = this.#verifier.verify(token, keys)
     checkUserSub(claims)
-    const source = {
-      alg,
-      kid,
-      key: computeFingerprint(key),
-      jti: readIdClaim(claims, 'jti'),
-      iat: readTimeClaim(claims, 'iat'),
+    const refuse = (why: string): never => {
+      throw Object.assign(invalidToken(why), { user: readIdClaim(claims, 'sub') })
     }
 
-    const issuedMs = 1000 * (source.iat ?? 0)
-    if (this.#isInFuture(issuedMs))
-      throw Object.assign(invalidToken(issuedInFuture), { user: readIdClaim(claims, 'sub') })
+    // Whoever issues public keys also signs tokens for other applications (RFC 7519, section 4.1.3).
+    const hasAudience = (claims['aud'] ?? undefined) !== undefined
+    if (hasAudience && alg !== 'HS256' && this.options.jwtAudience === '') refuse(unexpectedAudience)
 
+    const iat = readTimeClaim(claims, 'iat') ?? refuse(undated)
     const expires = readTimeClaim(claims, 'exp') ?? 0
-    if (this.#isTooLong(source.iat, expires))
-      throw Object.assign(invalidToken(tooLong(this.options)), { user: readIdClaim(claims, 'sub') })
+    if (expires - iat > this.options.maxTokenLifetime) refuse(tooLong(this.options))
+    // A token from the future becomes valid later, so its date counts even if it is refused now.
+    this.#observeSigner(1000 * iat)
+    if (this.#isInFuture(1000 * iat)) refuse(issuedInFuture)
+
+    const source = { alg, kid, key: computeFingerprint(key), jti: readIdClaim(claims, 'jti'), iat }
     const untilMs = toMonotonicMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })
     this.#refuseRevoked(permissions)

@@ -3,7 +3,7 @@
 import { coreDefaults as core } from '../../core/options.js'
 import { httpDefaults as http } from '../http/limits.js'
 
-export type OptionKind = keyof Types | 'text' | 'word' | 'choice' | 'address' | 'url' | 'servers' | 'auth'
+export type OptionKind = keyof Types | 'text' | 'file' | 'word' | 'choice' | 'address' | 'url' | 'servers' | 'auth'
 
 /**
  * Describes one option of a node: its type, default, valid range and help text. Internal limits become options only if
@@ -51,7 +51,7 @@ const node = {
   workers: { kind: 'processes', default: 0, min: 0, max: 256,
     help: 'Number of worker processes that serve clients on the same port. With auto, it is the number of CPU cores minus one. With 0, the main process serves clients.' },
   name: { kind: 'text', default: '', blank: true, max: 128,
-    help: 'Node name. It must be unique in the cluster and stable across restarts. Defaults to the peer address.' },
+    help: 'Node name. It must be unique in the cluster and stable across restarts. Defaults to the peer address, or without one to --listen.' },
   machine: { kind: 'text', default: '', blank: true, max: 253,
     advanced: true, help: 'Name of the host that runs this node. With it, carillon doctor warns if the loss of one host would stop the cluster.' },
   drainTimeout: { kind: 'seconds', default: 10, min: 0, max: 3600,
@@ -65,7 +65,7 @@ const node = {
 // biome-ignore format: a table with two lines per option
 const cluster = {
   peerListen: { kind: 'address', default: '127.0.0.1:7500',
-    help: 'Address and port for other nodes. Port 0 picks a free port. A host name binds all of its addresses.' },
+    help: 'Address and port for other nodes. Port 0 picks a free port. A host name binds all of its addresses. With --auth, it opens only with --secret-file or --peer-ca.' },
   advertise: { kind: 'address', default: '', blank: true,
     help: 'Address that other nodes connect to, if it differs from --peer-listen.' },
   join: { kind: 'addresses', reload: true, default: [],
@@ -100,11 +100,11 @@ const jetstream = {
     advanced: true, help: 'How long clients can read messages from JetStream. 0 uses --retention-seconds.' },
   jetstreamRetentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 1024 * gib,
     advanced: true, help: 'Maximum size of each JetStream stream. The NATS servers reserve this much space.' },
-  jetstreamCredentials: { kind: 'text', reload: true, default: '', blank: true,
+  jetstreamCredentials: { kind: 'file', reload: true, default: '', blank: true,
     advanced: true, help: 'NATS credentials file (.creds).' },
-  jetstreamTokenFile: { kind: 'text', reload: true, default: '', blank: true,
+  jetstreamTokenFile: { kind: 'file', reload: true, default: '', blank: true,
     advanced: true, help: 'File with the NATS authentication token.' },
-  jetstreamTlsCa: { kind: 'text', reload: true, default: '', blank: true,
+  jetstreamTlsCa: { kind: 'file', reload: true, default: '', blank: true,
     advanced: true, help: 'PEM file with the CA certificates of the NATS servers.' },
 } as const satisfies Specs
 
@@ -112,21 +112,21 @@ const jetstream = {
 const access = {
   secret: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 32, max: 4096,
     help: 'Shared cluster secret.' },
-  secretFile: { kind: 'text', reload: true, default: '', blank: true,
+  secretFile: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File with the shared cluster secret. Additional lines hold old secrets that are still accepted, for rotation.' },
-  tlsCert: { kind: 'text', reload: true, default: '', blank: true,
+  tlsCert: { kind: 'file', reload: true, default: '', blank: true,
     help: 'PEM file with the certificate chain of this node. Enables TLS on the client and peer ports, and is also the client certificate for NATS.' },
-  tlsKey: { kind: 'text', reload: true, default: '', blank: true,
+  tlsKey: { kind: 'file', reload: true, default: '', blank: true,
     help: 'PEM file with the private key for --tls-cert.' },
-  peerCa: { kind: 'text', reload: true, default: '', blank: true,
+  peerCa: { kind: 'file', reload: true, default: '', blank: true,
     help: 'PEM file with the CA that signs node certificates. Enables mutual TLS between nodes, which replaces --secret-file.' },
   auth: { kind: 'auth', default: 'none',
     help: 'Client authentication: none, jwt (signed tokens) or trytond=URL (sessions of a Tryton ERP server, subscribe only).' },
   jwtSecret: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 32, max: 4096,
     help: 'Token signing secret (HS256).' },
-  jwtSecretFile: { kind: 'text', reload: true, default: '', blank: true,
+  jwtSecretFile: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File with the token signing secret (HS256). Secrets on additional lines are also accepted, for rotation.' },
-  jwtKeyFile: { kind: 'text', reload: true, default: '', blank: true,
+  jwtKeyFile: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File with the public keys that verify tokens (RS256, ES256), in PEM or JWKS format.' },
   jwksUrl: { kind: 'url', reload: true, default: '', blank: true, max: 2048,
     help: 'URL of the JWKS that verifies tokens (RS256, ES256).' },
@@ -135,8 +135,8 @@ const access = {
   jwtIssuer: { kind: 'text', default: '', blank: true, max: 2048,
     help: 'Required value of the iss claim. If empty, any issuer is accepted.' },
   jwtAudience: { kind: 'text', default: '', blank: true, max: 2048,
-    help: 'Required value of the aud claim. If empty, any audience is accepted.' },
-  revokedTokens: { kind: 'text', reload: true, default: '', blank: true,
+    help: 'Required value of the aud claim. --jwks-url needs it. Without it, public keys verify only tokens that have no aud.' },
+  revokedTokens: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File that lists revoked tokens by ID (jti), user or issue time.' },
   maxTokenLifetime: { kind: 'seconds', default: 86_400, min: 1, max: 315_360_000,
     help: 'Longest lifetime of a token. A revocation is retained for this long.' },
@@ -147,11 +147,11 @@ const access = {
   authCacheTtl: { kind: 'seconds', default: 30, min: 0, max: 300,
     advanced: true, help: 'How long a session is cached after trytond, or the authenticate function of an embedded node, has accepted it.' },
   apiKey: { kind: 'text', reload: true, default: '', blank: true, secret: true, min: 16, max: 4096,
-    help: 'API key for trusted backends, sent as a Bearer token. It can publish and subscribe to all channels.' },
-  apiKeyFile: { kind: 'text', reload: true, default: '', blank: true,
-    help: 'File with API keys for trusted backends, one per line. Settings after a key define its permissions.' },
+    help: 'API key for trusted backends, sent as a Bearer token. It has every permission but admin, and is ignored beside --api-key-file.' },
+  apiKeyFile: { kind: 'file', reload: true, default: '', blank: true,
+    help: 'File with API keys for trusted backends, one per line. Each key has only the permissions that its line names.' },
   insecure: { kind: 'flag', default: false,
-    help: 'Allow unauthenticated clients on a public address.' },
+    help: 'Allow a public --listen or --admin-listen without --auth.' },
   example: { kind: 'flag', default: http.example,
     advanced: true, help: 'Serve the demo chat at /example even though clients must authenticate.' },
   allowHost: { kind: 'hosts', reload: true, default: http.allowHost,
@@ -170,8 +170,8 @@ const retention = {
     help: 'How long messages and idempotency keys are retained.' },
   retentionBytes: { kind: 'bytes', default: 0, min: 0, max: 64 * gib,
     help: "Maximum total size of the messages that the node retains. Each counts with its channel name and 200 bytes. 0 uses the free memory of the container, or 256 MiB without a memory limit and in an embedded node." },
-  stateFile: { kind: 'text', default: '', blank: true,
-    help: 'File in which this node saves bans, revocations and last values, so that they survive a stop of all nodes. Each node needs its own.' },
+  stateFile: { kind: 'file', default: '', blank: true,
+    help: 'File in which this node saves bans, revocations and last values, so that they survive a stop of all nodes, or off. Each node needs its own. With --auth, carillon start chooses one by default.' },
   memoryLimit: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
     help: 'Memory limit of the container, for platforms that hide it from the process. 0 reads it from the cgroup and its parents. The lower of the two applies.' },
   maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
@@ -212,7 +212,7 @@ const subscribing = {
     help: 'Track which users are online, for occupancy queries and events.' },
   webhookUrl: { kind: 'url', default: '', blank: true, max: 2048,
     help: 'URL to which the cluster posts occupancy events.' },
-  webhookSecretFile: { kind: 'text', reload: true, default: '', blank: true,
+  webhookSecretFile: { kind: 'file', reload: true, default: '', blank: true,
     help: 'File with the secret that signs webhooks. Secrets on additional lines also sign them, for rotation.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
     advanced: true, help: 'Maximum time that a long poll waits for a message.' },
@@ -292,6 +292,9 @@ export type Options = { readonly [Name in keyof typeof table]: Value<(typeof tab
 
 export const optionNames = Object.keys(table) as readonly OptionName[]
 
+/** Converts an option's name to its flag or file key: `retentionCount` becomes `retention-count`. */
+export const toKebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+
 export const specOf = (name: OptionName): Spec => table[name]
 
 export const defaults = Object.fromEntries(optionNames.map((name) => [name, table[name].default])) as unknown as Options
@@ -301,6 +304,9 @@ export const optionGroups = Object.entries(groups).map(([title, group]) => ({
   title,
   names: Object.keys(group) as readonly OptionName[],
 }))
+
+/** True if `stateFile` names a file, and is neither unset nor `off`. */
+export const hasStateFile = ({ stateFile = '' }: Partial<Options>): boolean => stateFile !== '' && stateFile !== 'off'
 
 /** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
 export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]

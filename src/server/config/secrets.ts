@@ -3,15 +3,16 @@
 import type { X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { getErrorMessage } from '../../shared/error-message.js'
-import { NodeError } from '../../shared/errors.js'
-import { parseApiKey } from '../auth/api-keys.js'
 import { parseKeyFile, RemoteKeys, secretKeys } from '../auth/keys.js'
 import { readRevokedTokens } from '../auth/revoked-tokens.js'
 import type { KeySource, Secrets } from '../auth/secrets.js'
 import type { NatsLogin } from '../cluster/transport.js'
+import { normalizePem } from '../runtime/pem.js'
 import { readText } from '../runtime/text-file.js'
 import { certificateEnds, formatDay, parseCertificates, parsePrivateKey, type Tls } from '../runtime/tls.js'
-import type { Options } from './options.js'
+import { parseApiKeyFile, parseApiKeyVariable } from './api-key-file.js'
+import { type Options, optionNames } from './options.js'
+import { explainUnreadable } from './unreadable-file.js'
 import { findBrokenRule, refuse } from './validate.js'
 
 /** Returns the text of a file. */
@@ -30,8 +31,8 @@ const isAuthority = (certificate: X509Certificate): boolean => certificate.ca ||
  */
 const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
   if (tlsCert === '') return undefined
-  const cert = await read(tlsCert)
-  const key = await read(tlsKey)
+  const cert = normalizePem(await read(tlsCert))
+  const key = normalizePem(await read(tlsKey))
   const [certificate] = parseCertificates(cert)
   if (!certificate) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
 
@@ -39,7 +40,7 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
   if (!certificate.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
 
-  const ca = peerCa === '' ? undefined : await read(peerCa)
+  const ca = peerCa === '' ? undefined : normalizePem(await read(peerCa))
   if (ca !== undefined && !parseCertificates(ca).some(isAuthority))
     refuse(peerCa, 'holds no CA certificate (--peer-ca)')
   try {
@@ -50,36 +51,16 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   return { cert, key, peerCa: ca }
 }
 
-type Secret = 'secret' | 'apiKey' | 'jwtSecret'
+type Secret = 'secret' | 'jwtSecret'
 
-const refuseSecret = (name: Secret, file: string, rule: string): never =>
-  refuse(`the ${name} in ${file}`, `${rule}: make one with "openssl rand -base64 32 > ${file}"`)
+const secretCommand = (file: string): string => `make one with "openssl rand -base64 32 > ${file}"`
 
-const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
+/** Matches a full line of the base64 that `openssl` or `base64` prints. A longer secret continues on the next line. */
+const fullLine = /^(?:whsec_)?(?:[A-Za-z0-9+/]{64}|[A-Za-z0-9+/]{76})$/
 
-/** Throws if a line with an API key is invalid. `location` names the line in the error message. */
-const checkApiKey = (line: string, location: string): void => {
-  const rule = findBrokenRule('apiKey', keyOf(line))
-  if (rule) refuse(`${location}: the key`, rule)
-  try {
-    parseApiKey(line)
-  } catch (error) {
-    throw error instanceof NodeError ? new NodeError(error.code, `${location} ${error.message}`) : error
-  }
-}
-
-/**
- * Refuses a key file that lists an API key twice. Only the first line would apply, so limits on the later line would be
- * ignored.
- */
-const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
-  const lineNumberByKey = new Map<string, number>()
-  for (const [i, key] of lines.map(keyOf).entries()) {
-    const first = lineNumberByKey.get(key)
-    if (first !== undefined) refuse(`line ${i + 1} of ${file}`, `repeats the key of line ${first}: keep one of them`)
-    if (key !== '') lineNumberByKey.set(key, i + 1)
-  }
-}
+/** Returns the cause and remedy if the line at this index may be the rest of the line before it. */
+const describeWrapping = (lines: readonly string[], index: number): string | undefined =>
+  fullLine.test(lines[index - 1] ?? '') ? `seems to continue line ${index}: write each secret on one line` : undefined
 
 /**
  * True if the text is a certificate or key in PEM format. Such a file must not be used as a secrets file, where each
@@ -93,25 +74,41 @@ const isPem = (text: string): boolean => text.trimStart().startsWith('-----BEGIN
  */
 const readLines = async (name: Secret, text: string, file: string, read: ReadFile): Promise<readonly string[]> => {
   if (isPem(text)) refuse(name, 'must not be a certificate or a key')
-  if (name === 'apiKey' && text !== '') checkApiKey(text, name)
   if (file === '') return text === '' ? [] : [text]
 
-  const lines = (await read(file)).split('\n').map((line) => line.trim())
+  const lines = splitLines(await read(file))
   const found = lines.filter((line) => line !== '')
-  if (found.length === 0) refuseSecret(name, file, 'is missing')
-  // Refuse a file with `#` comments. A comment line would be accepted as a guessable secret, and a trailing comment
-  // would become part of the secret.
-  if (found.some((line) => /(?:^|\s)#/.test(line)))
-    refuse(file, 'has a comment, but each line counts as a secret: no line may begin with #, or have # after a space')
-  if (found.some(isPem)) refuseSecret(name, file, 'must not be a certificate or a key')
-
-  for (const each of found) {
-    const rule = findBrokenRule(name, each)
-    if (rule) refuseSecret(name, file, rule)
-    if (name === 'apiKey') checkApiKey(each, `line ${lines.indexOf(each) + 1} of ${file}`)
+  if (found.length === 0) refuse(`the ${name} in ${file}`, `is missing: ${secretCommand(file)}`)
+  for (const [index, line] of lines.entries()) {
+    if (line === '') continue
+    const location = `line ${index + 1} of ${file}`
+    // Signers take the first line as it is, so a comment would be a guessable secret, or a part of the secret.
+    if (/(?:^|\s)#/.test(line)) refuse(location, 'has a comment, but each line counts as a secret: remove it')
+    if (isPem(line)) refuse(location, `must not be a certificate or a key: ${secretCommand(file)}`)
+    const rule = findBrokenRule(name, line)
+    if (rule) refuse(location, describeWrapping(lines, index) ?? `${rule}: ${secretCommand(file)}`)
   }
-  if (name === 'apiKey') refuseRepeatedKeys(lines, file)
   return found
+}
+
+const splitLines = (text: string): readonly string[] => text.split('\n').map((line) => line.trim())
+
+/**
+ * Returns the secrets that verify tokens. Full lines of base64 may be several secrets, or one that `openssl` has
+ * wrapped. The file cannot tell, so their concatenation is accepted too.
+ */
+const addUnwrapped = (secrets: readonly string[]): readonly string[] => {
+  const mayBeWrapped = secrets.length > 1 && secrets.slice(0, -1).every((line) => fullLine.test(line))
+  return mayBeWrapped ? [...secrets, secrets.join('')] : secrets
+}
+
+/** Returns the lines of the API keys. Beside a key file, the variable holds the key of a backend, and is ignored. */
+export const readApiKeys = async (
+  { apiKey, apiKeyFile }: Pick<Options, 'apiKey' | 'apiKeyFile'>,
+  read: ReadFile,
+): Promise<readonly string[]> => {
+  if (apiKeyFile !== '') return parseApiKeyFile(await read(apiKeyFile), apiKeyFile)
+  return apiKey === '' ? [] : [parseApiKeyVariable(apiKey)]
 }
 
 /** The timeout of a request for the token issuer's JSON Web Key Set, and the minimum time between two such requests. */
@@ -125,7 +122,7 @@ const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | un
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
   if (auth !== 'jwt') return undefined
   if (jwtKeyFile !== '') return parseKeyFile(await read(jwtKeyFile), jwtKeyFile)
-  if (jwksUrl === '') return secretKeys(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read))
+  if (jwksUrl === '') return secretKeys(addUnwrapped(await readLines('jwtSecret', jwtSecret, jwtSecretFile, read)))
   return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
 }
 
@@ -145,7 +142,7 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
     servers,
     token: (await readChecked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
     credentials: await readChecked(jetstreamCredentials, 'NATS credentials', isCredentials),
-    ca: await readChecked(jetstreamTlsCa, 'certificate', (text) => parseCertificates(text).length > 0),
+    ca: normalizePem(await readChecked(jetstreamTlsCa, 'certificate', (text) => parseCertificates(text).length > 0)),
   }
 }
 
@@ -156,9 +153,11 @@ const webhookSecret = /^(?:whsec_)?((?:[A-Za-z0-9+/]{4}){8,21}(?:[A-Za-z0-9+/]{2
 const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly Uint8Array[]> => {
   if (file === '') return []
   const rule = `must be 24 to 64 bytes in base64: make one with "echo whsec_$(openssl rand -base64 32) > ${file}"`
-  const lines = (await read(file)).trim().split(/\s*\n\s*/)
-  return lines.map((line) => {
-    const base64 = webhookSecret.exec(line)?.[1] ?? refuse(`each line of ${file}`, rule)
+  const lines = splitLines((await read(file)).trimEnd())
+  return lines.flatMap((line, index) => {
+    if (line === '' && index < lines.length - 1) return []
+    const base64 =
+      webhookSecret.exec(line)?.[1] ?? refuse(`line ${index + 1} of ${file}`, describeWrapping(lines, index) ?? rule)
     return Buffer.from(base64, 'base64')
   })
 }
@@ -168,17 +167,21 @@ const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly U
  * process has read.
  */
 export const readSecrets = async (options: Options, readFile: ReadFile = readText): Promise<Secrets> => {
-  const { secret, secretFile, apiKey, apiKeyFile, revokedTokens } = options
+  const { secret, secretFile, revokedTokens } = options
   const files = new Map<string, string>()
   const read = async (file: string): Promise<string> => {
-    const text = files.get(file) ?? (await readFile(file))
+    const fail = (error: unknown): never => {
+      const option = optionNames.find((name) => options[name] === file)
+      throw explainUnreadable(error, file, option)
+    }
+    const text = files.get(file) ?? (await readFile(file).catch(fail))
     files.set(file, text)
     return text
   }
   const secrets = await readLines('secret', secret, secretFile, read)
   return {
     secrets: secrets.map((each) => Buffer.from(each)),
-    apiKeys: await readLines('apiKey', apiKey, apiKeyFile, read),
+    apiKeys: await readApiKeys(options, read),
     jwt: await readJwt(options, read),
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),
@@ -193,7 +196,8 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
  * the keys that verify tokens cannot be fetched from a new `--jwks-url`.
  */
 export const rereadSecrets = async (options: Options, before: Secrets): Promise<Secrets> => {
-  const secrets = await readSecrets(options)
+  const { localSecret } = before
+  const secrets = { ...(await readSecrets(options)), ...(localSecret && { localSecret }) }
   const { tls, jwt } = secrets
   const oldEnds = before.tls ? certificateEnds(before.tls) : []
   const newEnds = tls ? certificateEnds(tls) : []

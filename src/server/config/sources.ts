@@ -1,24 +1,18 @@
 // Collects a node's options from their three sources. Flags override environment variables, which override the
 // configuration file. It also decides which changed options a running node can apply on a reload. The commands call it;
 // `validate.ts` checks the values. Error messages never repeat a secret.
+import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { userInfo } from 'node:os'
-import { extname } from 'node:path'
+import { dirname, extname, resolve } from 'node:path'
 import { didYouMean } from '../../shared/did-you-mean.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError } from '../../shared/errors.js'
 import { readTextSync } from '../runtime/text-file.js'
-import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { findBrokenRule, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
-
-export type Environment = { readonly [name: string]: string | undefined }
-
-/** Converts an option's name to its flag or file key: `retentionCount` becomes `retention-count`. */
-export const toKebabCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
-
-/** Returns an option's environment variable: `retentionCount` becomes `CARILLON_RETENTION_COUNT`. */
-export const toVariableName = (name: string): string =>
-  `CARILLON_${toKebabCase(name).replaceAll('-', '_').toUpperCase()}`
+import { hasStateFile, type OptionName, type Options, optionNames, specOf, toKebabCase } from './options.js'
+import { withholdsPeerPort } from './peer-port.js'
+import { explainUnreadable } from './unreadable-file.js'
+import { findBrokenRule, isSensitive, normalizeOption, parseOption, refuse, resolveOptions } from './validate.js'
+import { type Environment, refuseMisspeltVariables, toVariableName } from './variables.js'
 
 /**
  * True for options that may contain secrets. They must not be passed as command-line arguments, because every user of
@@ -44,31 +38,12 @@ export const asVariables = (given: Partial<Options>): { readonly [name: string]:
 
 const badOption = (message: string): NodeError => new NodeError('bad_option', message)
 
-/**
- * Returns the name of the user that runs this process, or the numeric id if the user has no name, as in many
- * containers.
- */
-const userName = (): string => {
-  try {
-    return userInfo().username
-  } catch {
-    return String(process.getuid?.())
-  }
-}
-
-/** Returns the error for a file that can't be read. */
-export const unreadableFile = (path: string, code: string | undefined): NodeError => {
-  if (code !== 'EACCES') return badOption(`the file ${path} can't be read (${code})`)
-  const user = userName()
-  return badOption(`user ${user} may not read ${path}: chgrp ${user} ${path}; chmod 640 ${path}`)
-}
-
 /** Reads a configuration file. Throws NodeError `bad_option` if the file cannot be read. */
 const read = (file: string): string => {
   try {
     return readTextSync(file)
   } catch (error) {
-    throw unreadableFile(file, (error as NodeJS.ErrnoException).code)
+    throw explainUnreadable(error, file, 'config')
   }
 }
 
@@ -98,17 +73,20 @@ const findOption = (key: string, location: string): OptionName => {
 /** Loads the TOML parser on first use, so that a node without a TOML file starts sooner. */
 const toml = (): typeof import('smol-toml') => createRequire(import.meta.url)('smol-toml')
 
+const typeOf = (file: string): string => extname(file).toLowerCase()
+
 /**
  * Parses a TOML or JSON file. The message of `JSON.parse` is not passed on, because it quotes the text, which may hold
  * a password.
  */
 const parse = (file: string, text: string): unknown => {
   try {
-    return extname(file) === '.toml' ? toml().parse(text) : JSON.parse(text)
+    return typeOf(file) === '.toml' ? toml().parse(text) : JSON.parse(text)
   } catch (error) {
-    const why =
-      error instanceof toml().TomlError ? `line ${error.line}: ${error.message.split('\n')[0]}` : 'invalid JSON'
-    throw badOption(`${file}: ${why}`)
+    if (error instanceof toml().TomlError)
+      throw badOption(`${file}: line ${error.line}: ${error.message.split('\n')[0]}`)
+    const line = /\((line \d+) column \d+\)$/.exec(getErrorMessage(error))?.[1]
+    throw badOption(line ? `${file}: ${line}: invalid JSON` : `${file}: invalid JSON`)
   }
 }
 
@@ -118,20 +96,38 @@ const parse = (file: string, text: string): unknown => {
  * a list.
  */
 const parseValue = (name: OptionName, raw: unknown, subject: string): unknown => {
-  const value = typeof raw === 'string' ? parseOption(name, raw) : raw
+  const value = typeof raw === 'string' ? parseOption(name, raw) : normalizeOption(name, raw)
   const rule = findBrokenRule(name, value)
   if (rule) refuse(subject, isSensitive(name, raw) ? rule : `${rule}, not ${JSON.stringify(raw)}`)
   return value
 }
 
+/** True if a node has saved its state under this path. `carillon cluster` appends the name of each node. */
+const holdsState = (path: string): boolean => existsSync(path) || existsSync(`${path}.node-1`)
+
 /**
- * Reads a TOML or JSON configuration file. Its keys are the flags without the leading dashes. Throws NodeError
- * `bad_option`.
+ * Returns the full path of a file that a configuration file names. Throws if that is a state file which exists only
+ * below the working folder, because the node would start without its bans.
+ */
+const resolvePath = (name: OptionName, path: string, file: string, subject: string): string => {
+  const isStateFile = name === 'stateFile'
+  if (path === '' || (isStateFile && !hasStateFile({ stateFile: path }))) return path
+  // `resolve` drops a final slash, by which a folder is told from a file.
+  const full = resolve(dirname(file), path) + (path.endsWith('/') ? '/' : '')
+  if (isStateFile && holdsState(path) && !holdsState(full))
+    refuse(subject, `is relative to the config file, but the state is in ${resolve(path)}: move it to ${full}`)
+  return full
+}
+
+/**
+ * Reads a TOML or JSON configuration file. Its keys are the flags without the leading dashes, and its paths are relative
+ * to its folder. Throws NodeError `bad_option`.
  */
 export const readConfig = (file: string): Partial<Options> => {
-  if (!['.toml', '.json'].includes(extname(file)))
+  if (!['.toml', '.json'].includes(typeOf(file)))
     throw badOption(`${file}: a config file must be a .toml or .json file`)
   const text = read(file)
+  if (text.trim() === '') throw badOption(`${file} is empty: write options into it, or leave out --config`)
   const content = parse(file, text)
   const isObject = typeof content === 'object' && content !== null && !Array.isArray(content)
   if (!isObject) throw badOption(`${file}: must contain option names and their values`)
@@ -140,7 +136,9 @@ export const readConfig = (file: string): Partial<Options> => {
   for (const [key, raw] of Object.entries(content)) {
     const location = `${file}:${findLine(key, text)}`
     const name = findOption(key, location)
-    given[name] = parseValue(name, raw, `${location} ${key}`)
+    const subject = `${location} ${key}`
+    const value = parseValue(name, raw, subject)
+    given[name] = specOf(name).kind === 'file' ? resolvePath(name, String(value), file, subject) : value
   }
   return given
 }
@@ -163,9 +161,20 @@ interface Setting {
  */
 export const imageListenVariable = '_CARILLON_IMAGE_LISTEN'
 
+/** Returns the path of the configuration file, or '' if there is none. */
+export const findConfigFile = (flags: ParsedFlags, environment: Environment): string =>
+  flags.config ?? environment.CARILLON_CONFIG ?? ''
+
+/**
+ * True if a value is empty, like the option's default. It then sets nothing, and so does not override a lower source:
+ * an unset variable in a shell or in Compose must not switch off a setting of the file.
+ */
+const isBlank = ({ name, value }: Setting): boolean => String(value) === '' && String(specOf(name).default) === ''
+
 /** Returns the settings of each source, in rising priority: the image, the file, the environment, the flags. */
 const readLayers = (flags: ParsedFlags, environment: Environment): readonly (readonly Setting[])[] => {
-  const file = flags.config ?? environment.CARILLON_CONFIG ?? ''
+  refuseMisspeltVariables(environment)
+  const file = findConfigFile(flags, environment)
   const config = file === '' ? {} : readConfig(file)
   const readVariable = (name: OptionName): Setting => {
     const source = toVariableName(name)
@@ -177,14 +186,16 @@ const readLayers = (flags: ParsedFlags, environment: Environment): readonly (rea
     optionNames.map((name) => ({ name, source: file, value: config[name] })),
     optionNames.map(readVariable),
     optionNames.map((name) => ({ name, source: `--${toKebabCase(name)}`, value: flags[name] })),
-  ].map((layer) => layer.filter(({ value }) => value !== undefined))
+  ].map((layer) => layer.filter((setting) => setting.value !== undefined && !isBlank(setting)))
 }
 
 /**
- * True if both settings set the same option. A secret may be given directly or as a file, such as `apiKey` and
- * `apiKeyFile`. Either form overrides both forms from a source of lower priority.
+ * True if both settings set the same option. A secret may be given directly or as a file, such as `secret` and
+ * `secretFile`. Either form overrides both forms from a source of lower priority. But `apiKey` never overrides the key
+ * file, because a backend keeps its own, limited key in the same variable.
  */
-const isSameOption = (a: Setting, b: Setting): boolean => a.name.replace(/File$/, '') === b.name.replace(/File$/, '')
+const isSameOption = (a: Setting, b: Setting): boolean =>
+  a.name === b.name || (!a.name.startsWith('apiKey') && a.name.replace(/File$/, '') === b.name.replace(/File$/, ''))
 
 /** Combines the sources: flags override variables, which override the file. Missing options are left out. */
 const mergeLayers = (flags: ParsedFlags, environment: Environment): readonly Setting[] =>
@@ -214,6 +225,9 @@ export interface Reload {
  * a restart.
  */
 const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsKey', 'peerCa'], ['jetstreamTlsCa']]
+
+/** The options that need a restart if the node has started without its peer port. */
+const peerOptions: readonly OptionName[] = ['secret', 'secretFile', 'join', 'quorum']
 
 /**
  * Groups of related security options. A reload is refused if it would clear every option of a group that was in use,
@@ -246,7 +260,9 @@ export const planReload = (before: Options, after: Options): Reload => {
     return wasSet !== isSet
   }
   const toggledTlsOptions = certificateGroups.filter((group) => group.some(isTurnedOnOrOff)).flat()
+  const opensPeerPort = withholdsPeerPort(before) && !withholdsPeerPort(after)
   const canApply = (name: OptionName): boolean => {
+    if (opensPeerPort && peerOptions.includes(name)) return false
     // A running node can change the credentials in the URLs of its NATS servers, but not the servers themselves.
     if (name === 'jetstream') return withoutLogins(before.jetstream) === withoutLogins(after.jetstream)
     return specOf(name).reload === true && !toggledTlsOptions.includes(name)

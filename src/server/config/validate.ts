@@ -10,6 +10,7 @@ import { isOrigin } from '../http/access/cors.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
 import {
   defaults,
+  hasStateFile,
   type OptionKind,
   type OptionName,
   type Options,
@@ -18,6 +19,7 @@ import {
   type Spec,
   specOf,
 } from './options.js'
+import { authenticatesPeers, refusePeers, secretAdvice, withholdsPeerPort } from './peer-port.js'
 
 type Range = Pick<Spec, 'min' | 'max'>
 
@@ -71,6 +73,28 @@ const isInteger = (value: unknown, range: Range): boolean => Number.isSafeIntege
 
 const isHost = (text: string): boolean => text === '*' || /^[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/.test(text)
 
+/**
+ * True for a channel pattern that has none of the signs of a mistyped list or rule: a comma, a space, a quote, or a
+ * count after `=`. Such a pattern would silently match nothing. A `*` matches any of these characters in a name.
+ */
+const isPattern = (text: string): boolean => text !== '' && !/[\s,"'“”‘’]|;$|=(?:\d|newest)/.test(text)
+
+const isRetentionRule = (text: string): boolean =>
+  parseRetentionRule(text) !== undefined && isPattern(text.slice(0, text.lastIndexOf('=')))
+
+const patternAdvice = 'each an item of its own, without spaces or quotes'
+
+/** Converts true and false to the words of a choice between `on` and `off`. */
+const normalizeChoice = (value: unknown, { choices = [] }: Spec): unknown => {
+  const truth = truths.get(String(value).toLowerCase())
+  if (truth === undefined || !choices.includes('off')) return value
+  return truth ? 'on' : 'off'
+}
+
+/** Removes the final slash that an address has when it is copied from a browser. */
+const normalizeOrigins = (value: unknown): unknown =>
+  Array.isArray(value) ? value.map((each) => (isText(each) ? each.replace(/(?<=[^/])\/$/, '') : each)) : value
+
 export const splitList = (text: string): readonly string[] =>
   text
     .split(',')
@@ -108,6 +132,8 @@ interface KindRules {
    * text, it returns a value that the later validation (`isValid`) rejects.
    */
   parse?(text: string): unknown
+  /** Converts another spelling of a value to the one that `isValid` accepts. Returns any other value as it is. */
+  normalize?(value: unknown, spec: Spec): unknown
   isValid(value: unknown, spec: Spec): boolean
   /** Describes the valid values, to complete the error message "… must be …". */
   rule(spec: Spec): string
@@ -135,9 +161,11 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
     isValid: (value, spec) => isText(value) && inRange(value.length, spec),
     rule: (spec) => (spec.max === undefined ? 'text' : `text, ${range(spec)} characters long`),
   },
+  file: { placeholder: 'file', isValid: isText, rule: () => 'the path of a file' },
   word: { placeholder: 'word', isValid: isWord, rule: (spec) => `${range(spec)} letters, digits, - or _` },
   choice: {
     placeholder: 'word',
+    normalize: normalizeChoice,
     isValid: (value, { choices = [] }) => isText(value) && choices.includes(value),
     rule: ({ choices = [] }) => `one of ${choices.join(', ')}`,
   },
@@ -169,21 +197,31 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   },
   auth: { placeholder: 'none|jwt|trytond=url', isValid: isAuth, rule: () => 'none, jwt, or trytond=URL' },
   addresses: createListRules('host:port', isAddress, addressForm),
-  origins: createListRules('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
+  origins: {
+    ...createListRules('origin', isOrigin, 'origins such as https://example.org or http://localhost:*, or *'),
+    normalize: normalizeOrigins,
+  },
   hosts: createListRules('host', isHost, 'host names such as push.example.org, in lower case and without a port, or *'),
   networks: createListRules('network', isNetwork, 'addresses or networks such as 10.0.0.0/8'),
   retentions: createListRules(
     'rule',
-    (text) => parseRetentionRule(text) !== undefined,
-    'rules such as answer:*=100000, user:*=100:24h, state:*=newest or sensor:*=newest:30d',
+    isRetentionRule,
+    `rules such as answer:*=100000, user:*=100:24h, state:*=newest or sensor:*=newest:30d, ${patternAdvice}`,
   ),
-  patterns: createListRules('pattern', (text) => text !== '', 'channel patterns such as feed:*'),
+  patterns: createListRules('pattern', isPattern, `channel patterns such as feed:*, ${patternAdvice}`),
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
+}
+
+/** Returns the usual spelling of an option's value, such as `off` for false. */
+export const normalizeOption = (name: OptionName, value: unknown): unknown => {
+  const spec = specOf(name)
+  const { normalize } = kinds[spec.kind]
+  return normalize ? normalize(value, spec) : value
 }
 
 export const parseOption = (name: OptionName, text: string): unknown => {
   const { parse } = kinds[specOf(name).kind]
-  return parse ? parse(text) : text
+  return normalizeOption(name, parse ? parse(text) : text)
 }
 
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
@@ -210,6 +248,12 @@ const formatValue = (name: OptionName, value: unknown): string =>
 export const checkAddress = (text: string): Address =>
   parseAddress(text) ?? refuse('address', `must be ${addressForm}, not ${text}`)
 
+/** True if other machines can connect to this `host:port`, because its host is not a loopback address. */
+export const isPublicAddress = (address: string): boolean => {
+  const parsed = parseAddress(address)
+  return parsed !== undefined && !isLoopback(parsed.host)
+}
+
 /** Returns the address on which the node listens for peers, or undefined on JetStream, where nodes have no peers. */
 const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
   jetstream === '' ? parseAddress(peerListen) : undefined
@@ -219,30 +263,27 @@ const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
  * refuses conflicting access options, and a wildcard peer address without `--advertise`.
  */
 const refuseOpenAccess = (options: Options): void => {
-  const client = parseAddress(options.listen)
   const peer = peerOf(options)
-  const isClientPortPublic = client !== undefined && !isLoopback(client.host)
   const isPeerPortPublic = peer !== undefined && !isLoopback(peer.host)
   const hasApiKeys = options.apiKey !== '' || options.apiKeyFile !== ''
-  const authenticatesPeers = options.secret !== '' || options.secretFile !== '' || options.peerCa !== ''
 
-  if (isClientPortPublic && !options.insecure && options.auth === 'none') {
-    const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
-    refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
+  for (const [name, access] of Object.entries({ listen: 'publish and read', adminListen: 'read messages' })) {
+    const address = options[name as 'listen' | 'adminListen']
+    if (!isPublicAddress(address) || options.insecure || options.auth !== 'none') continue
+    const advice = 'require tokens with --auth jwt, or accept that with --insecure'
+    refuse(name, `${address} is open to other machines, and everyone may ${access}: ${advice}`)
   }
   if (options.auth === 'none' && hasApiKeys) {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
 
-  if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey are mutually exclusive')
   if (options.proxyHops > 0 && options.trustProxy.length > 0)
     refuse('proxyHops', 'and trustProxy are mutually exclusive')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret are mutually exclusive')
 
-  if (isPeerPortPublic && !authenticatesPeers) {
-    const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
-    refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
-  }
+  if (isPeerPortPublic && !authenticatesPeers(options))
+    refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${secretAdvice}`)
+  if (withholdsPeerPort(options)) refusePeers(options)
   if (peer && isWildcard(peer.host) && options.advertise === '') {
     refuse(
       'advertise',
@@ -281,16 +322,31 @@ const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
  * could select the key that is used to verify it.
  */
 const refuseMissingKeys = (options: Options): void => {
-  const given = jwtKeys.filter((name) => options[name] !== '')
-  const [first, second] = given
-  if (options.auth !== 'jwt') {
-    if (first) refuse(first, 'has no effect without --auth jwt')
-    if (options.revokedTokens !== '') refuse('revokedTokens', 'has no effect without --auth jwt')
-  } else if (second) refuse(second, `and ${first} are mutually exclusive`)
-  else if (!first) {
+  if (options.auth !== 'jwt') return
+  const [first, second] = jwtKeys.filter((name) => options[name] !== '')
+  if (second) refuse(second, `and ${first} are mutually exclusive`)
+  if (!first) {
     const keyOptions = '--jwt-secret-file, --jwt-key-file or --jwks-url'
     refuse('auth', `jwt needs a key that signs tokens: give ${keyOptions}; "carillon token" signs tokens for testing`)
   }
+  if (first === 'jwksUrl' && options.jwtAudience === '')
+    refuse(
+      first,
+      "needs --jwt-audience, because a provider signs other applications' tokens with the same keys: set it to the claim aud of your tokens",
+    )
+}
+
+/** Throws if an option differs from its default, but only configures a feature that is off. */
+const refuseIneffective = (options: Options): void => {
+  const check = (isOn: boolean, flag: string, names: readonly OptionName[]): void => {
+    const changed = names.find((name) => options[name] !== defaults[name])
+    if (changed && !isOn) refuse(changed, `has no effect without ${flag}: add that, or remove this option`)
+  }
+  check(options.auth === 'jwt', '--auth jwt', [...jwtKeys, 'jwtIssuer', 'jwtAudience', 'revokedTokens'])
+  check(options.jwksUrl !== '', '--jwks-url', ['jwksCacheTtl'])
+  check(options.publishRate > 0, '--publish-rate', ['publishBurst'])
+  const jetstreamOptions = optionNames.filter((name) => name.startsWith('jetstream'))
+  check(options.jetstream !== '', '--jetstream', jetstreamOptions)
 }
 
 /**
@@ -313,7 +369,7 @@ const refuseContradictions = (options: Options): void => {
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   const isMeshMember = jetstream === '' && observe.length === 0
-  if (options.stateFile !== '' && !isMeshMember)
+  if (hasStateFile(options) && !isMeshMember)
     refuse(
       'stateFile',
       '(--state-file) must be removed with --jetstream or --observe: NATS or the members save the state',
@@ -338,20 +394,23 @@ const refuseContradictions = (options: Options): void => {
 /** Fills in the defaults and checks all options. Throws NodeError `bad_option` with option, rule and value. */
 export const resolveOptions = (given: Partial<Options>): Options => {
   const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
-  for (const [name, value] of entries) {
+  const checked = entries.map(([name, written]) => {
     if (!optionNames.includes(name)) {
       const hint = didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`
       refuse(name, `is not an option${hint}`)
     }
+    const value = normalizeOption(name, written)
     const rule = findBrokenRule(name, value)
-    if (rule) refuse(name, `${rule}, not ${formatValue(name, value)}`)
-  }
+    if (rule) refuse(name, `${rule}, not ${formatValue(name, written)}`)
+    return [name, value]
+  })
 
-  const options = { ...defaults, ...Object.fromEntries(entries) }
+  const options: Options = { ...defaults, ...Object.fromEntries(checked) }
   refuseOpenAccess(options)
   refuseIncompleteTls(options)
   refuseIncompleteWebhooks(options)
   refuseMissingKeys(options)
+  refuseIneffective(options)
   refuseContradictions(options)
   return options
 }

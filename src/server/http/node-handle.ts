@@ -47,8 +47,13 @@ export interface NodeHandle {
   readonly checkedWallMs?: number
   /** Present with `--track-channels` or `--track-users`. */
   readonly occupancy?: OccupancyTracker | undefined
-  /** Present with `--state-file`. `flush` resolves with whether all revocations of this node are on disk. */
+  /** Present with `--state-file`. `flush` resolves with whether all purges of this node are on disk. */
   readonly stateFile?: { flush(): Promise<boolean> } | undefined
+  /**
+   * Resolves with whether this node's revocations would outlast a stop of all nodes, or with undefined if that is up to
+   * others: the members that it follows, or NATS.
+   */
+  saveRevocations?(): Promise<boolean | undefined>
   /** Returns the markers of purges, or undefined if the node has no messages of this tenant in memory. */
   purgesOf?(tenant: string): Purges | undefined
   status(): Status

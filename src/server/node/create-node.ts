@@ -6,11 +6,12 @@ import { Mesh, type MeshOptions } from '../cluster/mesh/mesh.js'
 import type { CreateClusterTransport } from '../cluster/transport.js'
 import { type LimitOverrides, type Limits, limitsFor, limitsVariable } from '../config/limits.js'
 import type { Options } from '../config/options.js'
+import { withholdsPeerPort } from '../config/peer-port.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/index.js'
 import { parseAddress } from '../runtime/address.js'
-import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
+import { type NodeParts, NodeRuntime } from './node.js'
 
 /**
  * The parts that a caller may give to a node. `secrets` is given only to a worker process, which gets them from the
@@ -18,6 +19,7 @@ import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
  */
 interface OptionalParts extends Partial<Omit<NodeParts, 'options' | 'limits' | 'createTransport'>> {
   readonly overrides?: LimitOverrides | undefined
+  readonly localSecret?: Uint8Array
 }
 
 export const meshOptionsFor = (
@@ -33,9 +35,18 @@ export const meshOptionsFor = (
 })
 
 /** Returns the factory of the transport that the options choose. The JetStream code is loaded only if it is needed. */
-const loadTransport = async (options: Options, limits: Limits, role?: ProcessRole): Promise<CreateClusterTransport> => {
+const loadTransport = async (
+  options: Options,
+  limits: Limits,
+  { role, authenticate }: OptionalParts,
+): Promise<CreateClusterTransport> => {
   const mesh = meshOptionsFor(options, limits)
   if (role?.part === 'worker') return createWorkerTransport(mesh, role.member)
+  if (withholdsPeerPort(options, authenticate !== undefined)) {
+    // Workers still need a port. Only they know its secret: see `LiveConfig.peerSecrets`.
+    const listen = role && { host: '127.0.0.1', port: 0 }
+    return (parts) => new Mesh({ ...mesh, listen }, parts)
+  }
   if (options.jetstream === '') return (parts) => new Mesh(mesh, parts)
   const { loadJetStream } = await import('../cluster/jetstream/jetstream-transport.js')
   return loadJetStream({ ...options, ...limits.jetStream })
@@ -53,14 +64,17 @@ const createWorkerTransport =
   }
 
 /** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */
-export const startWith = async (options: Options, { overrides, ...parts }: OptionalParts): Promise<NodeRuntime> => {
+export const startWith = async (
+  options: Options,
+  { overrides, localSecret, ...parts }: OptionalParts,
+): Promise<NodeRuntime> => {
   // Bun replaces the `ws` package by an implementation that reorders the frames between nodes.
   if (process.versions['bun'])
     refuseOption('a node cannot run on Bun: start it with Node.js, and connect with carillon/client')
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides ?? JSON.parse(process.env[limitsVariable] || '{}'))
-  const createTransport = await loadTransport(options, limits, parts.role)
-  const secrets = parts.secrets ?? (await readSecrets(options))
+  const createTransport = await loadTransport(options, limits, parts)
+  const secrets = parts.secrets ?? { ...(await readSecrets(options)), ...(localSecret && { localSecret }) }
   const node = new NodeRuntime({ ...parts, options, limits, secrets, createTransport })
   await node.start()
   return node

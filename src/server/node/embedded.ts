@@ -11,6 +11,7 @@ import { type ConnectOptions, checkOptions } from '../../sdk/client/core/options
 import { NodeError } from '../../shared/errors.js'
 import type { Authenticate } from '../auth/sessions.js'
 import type { Options } from '../config/options.js'
+import { refusePeers, withholdsPeerPort } from '../config/peer-port.js'
 import { resolveOptions } from '../config/validate.js'
 import { attach } from '../http/attach.js'
 import { checkTenant } from '../http/names.js'
@@ -31,7 +32,7 @@ type GivenOptions = Optional<Omit<Options, 'workers' | 'listen' | 'peerListen' |
 interface EmbeddedDefaults {
   /** Address and port for clients, such as `127.0.0.1:7400`; port 0 takes a free one. Default: no port. */
   readonly listen?: string | undefined
-  /** Address and port for other nodes, which a member of a cluster needs. Default: no port. */
+  /** Address and port for other nodes, which a member of a cluster needs. With `auth` or `authenticate`, it opens only with `secret` or `peerCa`. Default: no port. */
   readonly peerListen?: string | undefined
   /** Minimum level to log. Default: `warn`, or `info` with a `logger`. */
   readonly logLevel?: Options['logLevel'] | undefined
@@ -230,14 +231,16 @@ const resolveEmbeddedOptions = (
     // `authenticate` checks every client.
     ...(nodeOptions.authenticate && { insecure: true }),
   })
-  const name = options.name || (peerListen ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)
+  const isWithheld = withholdsPeerPort(options, nodeOptions.authenticate !== undefined)
+  if (isWithheld) refusePeers(options)
+  const name = options.name || (peerListen && !isWithheld ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)
   return { ...options, name, listen: listen ?? '', peerListen: peerListen ?? '' }
 }
 
 /**
  * Starts a node inside the program. The promise resolves before the node is ready; see {@link Node.whenReady}.
  * `createNode<{ orders: Order }>(…)` sets the type of each channel's messages. Rejects with CarillonError `bad_option`,
- * or with the system's error if a port cannot be opened or a file cannot be read.
+ * or with the system's error if a port cannot be opened.
  *
  * @example
  * ```ts

@@ -6,6 +6,7 @@ import type { SharedSettings } from '../../core/peer-messages.js'
 import { computeFingerprint, RemoteKeys } from '../auth/keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import type { Options } from '../config/options.js'
+import { withholdsPeerPort } from '../config/peer-port.js'
 import { digestSettings } from '../config/shared-settings.js'
 import { clock } from '../runtime/clock.js'
 import { type CertificateEnd, certificateEnds, certificateWarnings } from '../runtime/tls.js'
@@ -15,7 +16,10 @@ const fingerprintLength = 6
 const gaugeNames = { '--tls-cert': 'tls_cert_seconds', '--peer-ca': 'peer_ca_seconds' } as const
 
 export class LiveConfig {
-  /** The secrets that authenticate peers. The transport keeps a reference to this array, so it is changed in place. */
+  /**
+   * The secrets that authenticate peers. A node that admits only its own workers uses its `localSecret`. The transport
+   * keeps a reference to this array, so it is changed in place.
+   */
   readonly peerSecrets: Uint8Array[] = []
   secrets: Secrets = { secrets: [], apiKeys: [] }
   #certificateEnds: readonly CertificateEnd[] = []
@@ -36,7 +40,9 @@ export class LiveConfig {
     this.options = options
     this.secrets = secrets
     this.#settings = undefined
-    this.peerSecrets.splice(0, this.peerSecrets.length, ...secrets.secrets)
+    const { localSecret } = secrets
+    const accepted = localSecret && withholdsPeerPort(options) ? [localSecret] : secrets.secrets
+    this.peerSecrets.splice(0, this.peerSecrets.length, ...accepted)
     this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
     this.remoteKeys?.adopt(fetchedKeys)
     if (this.remoteKeys) this.remoteKeys.onNewKeySet = this.onKeysFetched
@@ -49,7 +55,7 @@ export class LiveConfig {
   }
 
   get secretFingerprint(): string | undefined {
-    const [secret] = this.peerSecrets
+    const [secret] = this.secrets.secrets
     return secret && computeFingerprint(secret).slice(0, fingerprintLength)
   }
 

@@ -19,10 +19,13 @@ import type { Siblings } from '../admin/siblings.js'
 import { ApiKeyAuthenticator } from '../auth/api-keys.js'
 import type { Secrets } from '../auth/secrets.js'
 import { type Authenticate, SessionAuthenticator } from '../auth/sessions.js'
+import { describeSkew } from '../auth/signer-clock.js'
 import { TokenAuthenticator } from '../auth/token-authenticator.js'
 import type { ClusterTransport, CreateClusterTransport, Self } from '../cluster/transport.js'
+import type { DefaultStateFile } from '../config/default-state-file.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
-import { type Options, parseTrytondUrl } from '../config/options.js'
+import { hasStateFile, type Options, parseTrytondUrl } from '../config/options.js'
+import { withholdsPeerPort } from '../config/peer-port.js'
 import { rereadSecrets } from '../config/secrets.js'
 import { findTokenLimits, identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
@@ -76,6 +79,8 @@ export interface NodeParts {
   readonly createTransport: CreateClusterTransport
   readonly role?: ProcessRole | undefined
   readonly siblings?: Siblings
+  /** The file in which the node saves its state, since the options name none. */
+  readonly defaultStateFile?: DefaultStateFile | undefined
   /** True if the node runs inside an application, whose memory it must leave free. */
   readonly isEmbedded?: boolean
   /** Called when the node's readiness, configuration or token keys have changed. */
@@ -102,10 +107,12 @@ export class NodeRuntime implements NodeHandle {
   #webhooks: WebhookSender | undefined
   /** Base URL for clients. It is known once the ports are open. */
   url = ''
+  /** Where the peer port listens. It is known once the ports are open. */
+  peerPort: Address | undefined
   readonly http: ClientPort
   readonly monitor: Monitor
   readonly stateFile: StateFile | undefined
-  readonly #parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'authenticate'>
+  readonly #parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'authenticate' | 'defaultStateFile'>
   #reloading: Promise<unknown> = Promise.resolve()
   #wasReady = false
   /** The time until which a stopping node keeps serving, so that health checks can notice the stop. */
@@ -119,7 +126,8 @@ export class NodeRuntime implements NodeHandle {
     this.config = new LiveConfig(options, secrets, onChange)
     this.#log = createLogger(options, logger)
     const report = (report: Report): void => this.report(report)
-    this.stateFile = options.stateFile === '' ? undefined : new StateFile(options.stateFile, report)
+    const statePath = hasStateFile(options) ? options.stateFile : parts.defaultStateFile?.path
+    this.stateFile = statePath ? new StateFile(statePath, report, !hasStateFile(options)) : undefined
     this.#authenticator = authenticate
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
@@ -231,6 +239,14 @@ export class NodeRuntime implements NodeHandle {
     return Math.max(Date.now(), this.#engine?.checkedWallMs ?? 0)
   }
 
+  saveRevocations(): Promise<boolean | undefined> {
+    if (this.stateFile) return this.stateFile.flush()
+    const { jetstream, jetstreamStorage, observe } = this.config.options
+    const isFollower = observe.length > 0 || this.#parts.role?.part === 'worker'
+    const othersSave = jetstream === '' ? isFollower : jetstreamStorage === 'file'
+    return Promise.resolve(othersSave ? undefined : false)
+  }
+
   purgesOf(tenant: string): Purges | undefined {
     return this.#engine?.purgesOf(tenant)
   }
@@ -256,7 +272,9 @@ export class NodeRuntime implements NodeHandle {
     const engine = this.#engine.status(clock.now())
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const failure = this.stateFile?.failure
-    const failures = [engine.warnings, failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
+    const aheadMs = this.#authenticator?.signerAheadMs ?? 0
+    const signerSkew = aheadMs > 0 ? describeSkew(aheadMs) : undefined
+    const failures = [engine.warnings, failure, this.#webhooks?.failure, signerSkew].flatMap((each) => each ?? [])
     const warnings = [...this.#transport.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
 
     const feeds = this.#bridges.map((bridge) => bridge.status)
@@ -301,13 +319,14 @@ export class NodeRuntime implements NodeHandle {
    */
   async start(): Promise<void> {
     try {
-      await this.stateFile?.open()
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
       const configuredPort = client?.port ?? 0
       const portToOpen =
         this.#parts.role?.part === 'member' ? await reservePort(configuredPort, addresses[0]) : configuredPort
       const { port } = await this.http.listen(this.#parts.role ? [] : addresses, portToOpen)
+      // A node that is started twice should report its port, and not its state file.
+      await this.stateFile?.open()
       this.#setIdentity(client && { ...client, port }, await this.#transport.listen())
       this.#startEngine()
     } catch (error) {
@@ -426,7 +445,10 @@ export class NodeRuntime implements NodeHandle {
    */
   #setIdentity(client: Address | undefined, peer: Address | undefined): void {
     const { options } = this.config
-    const address = options.advertise || (peer ? formatAddress(peer) : '')
+    // The port that a node opens only for its workers is no address of the node.
+    const isForWorkers = withholdsPeerPort(options)
+    this.peerPort = peer
+    const address = options.advertise || (peer && !isForWorkers ? formatAddress(peer) : '')
     let forClients = ''
     if (client) {
       const usesPeerHost = isWildcard(client.host) && address !== ''
@@ -458,7 +480,7 @@ export class NodeRuntime implements NodeHandle {
     this.report({ event: 'started', detail: { id: engine.id, pid: process.pid, url, address } })
     // All processes of a node have the same budget, so only the main process logs it.
     if (!isWorker) {
-      for (const report of reports) this.report(report)
+      for (const report of [...reports, ...listDefaults(this.config.options, this.#parts)]) this.report(report)
     }
     this.#reportCertificates()
 
@@ -514,6 +536,27 @@ export class NodeRuntime implements NodeHandle {
     const members = this.#engine?.status(clock.now()).members
     return members?.find((member) => member.id === id)?.name ?? id
   }
+}
+
+/** Returns the log events that say what a starting node has decided by itself. */
+const listDefaults = (options: Options, parts: Pick<NodeParts, 'authenticate' | 'defaultStateFile'>): Report[] => {
+  const reports: Report[] = []
+  if (options.apiKey !== '' && options.apiKeyFile !== '') {
+    const reason = `CARILLON_API_KEY (apiKey) is ignored: only the keys in ${options.apiKeyFile} apply`
+    reports.push({ event: 'api_key_ignored', detail: { reason } })
+  }
+  if (options.peerListen !== '' && withholdsPeerPort(options, parts.authenticate !== undefined)) {
+    const reason = 'it would serve messages without a credential: set --secret-file to admit members and observers'
+    reports.push({ event: 'peer_port_closed', detail: { reason } })
+  }
+
+  const { path: file, similar = [] } = parts.defaultStateFile ?? {}
+  if (file) reports.push({ event: 'state_file_chosen', detail: { file } })
+  if (similar.length > 0) {
+    const remedy = "if one of the similar files has this node's bans and last values, restart it with --state-file"
+    reports.push({ event: 'state_file_new', detail: { file, similar, remedy } })
+  }
+  return reports
 }
 
 /** Returns the names of the other members that have not left, whether they are running or not. */

@@ -1,6 +1,6 @@
 // The file of `--state-file` on a real disk: locks and reads it at the start, and saves to it once a second.
 // `state-journal.ts` defines its content, and `core/mesh/durable-state.ts` decides what is saved and restored.
-import { type FileHandle, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../../core/retention/saved-state.js'
@@ -36,11 +36,14 @@ export class StateFile {
   constructor(
     private path: string,
     private readonly report: (report: Report) => void,
+    /** True if the node has chosen this path itself. */
+    private readonly isDefault = false,
   ) {}
 
   /**
    * Locks and reads the file, if it exists. Throws NodeError if it cannot be read, or if saving can never work here.
-   * Saving may work later on a disk that is full or failing, so the node starts then, even without the lock.
+   * Saving may work later on a disk that is full or failing, so the node starts then, even without the lock. It also
+   * starts if it cannot write a default file, which nobody has asked for.
    */
   async open(): Promise<void> {
     try {
@@ -50,13 +53,15 @@ export class StateFile {
 
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
       this.path = await followLinks(this.path)
-      await this.#lock().catch(ignore(temporary))
-      this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
+      const tolerated = this.isDefault ? systemError : temporary
+      await this.#lock().catch(ignore(tolerated))
+      const isAbsent = this.isDefault && !existing
+      this.#content = await readFile(this.path).catch(ignore(isAbsent ? systemError : /ENOENT/))
 
       // Check the format before the trial save, so that another program's file is never replaced. An empty file is not
       // checked: it is probably a mount point, and the trial save reports that with a more helpful error.
       if (this.#content?.length) parseFile(this.#content)
-      if (this.#unlock) await this.#trySaving().catch(ignore(temporary)).finally(this.#removeNext)
+      if (this.#unlock) await this.#trySaving().catch(ignore(tolerated)).finally(this.#removeNext)
     } catch (error) {
       this.#refuse(explain(error, 'used'))
     }
@@ -64,6 +69,7 @@ export class StateFile {
 
   /** Locks the file, unless this node has the lock already. Throws NodeError if another node has it. */
   async #lock(): Promise<void> {
+    if (this.isDefault && !this.#unlock) await mkdir(dirname(this.path), { recursive: true, mode: 0o700 })
     this.#unlock ??=
       (await lockFile(this.path)) ?? refuseOption('is in use by another node: give each node its own --state-file')
   }
@@ -189,6 +195,7 @@ const describeFile = async (path: string): Promise<string> => {
 const notAFile = 'is a folder or a device: let --state-file name a file in a folder, and mount only the folder'
 
 // The following patterns match the text of `describe`. Node.js has no name for EDQUOT, which is -122 on Linux.
+const systemError = / -\d+$/
 /** The errors of a disk that is full or failing, or of a lost network volume. */
 const temporary = /ENOSPC|EDQUOT|-122|EFBIG|EIO|ESTALE|ENOTCONN|ETIMEDOUT|EHOSTDOWN/
 /** The cause and remedy of each error. The first match applies. */

@@ -1,7 +1,7 @@
 // Tells systemd when a node has started, and that it still runs: the protocol sd_notify(3), for a unit with
 // `Type=notify` and `WatchdogSec`.
 import { type ChildProcess, spawn } from 'node:child_process'
-import type { Environment } from '../config/sources.js'
+import type { Environment } from '../config/variables.js'
 import type { NodeRuntime } from './node.js'
 
 /** How often a starting node is checked, in milliseconds. */

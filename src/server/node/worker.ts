@@ -38,7 +38,7 @@ export interface WorkerConfiguration {
   readonly role: ProcessRole
   readonly options: Options
   readonly files: Secrets['files']
-  readonly ticketSecret: Uint8Array
+  readonly localSecret: Uint8Array
 }
 
 /**
@@ -123,9 +123,9 @@ const send = (message: WorkerMessage): void => {
 }
 
 /** Parses the secrets from the file contents that the main process has sent, without reading any file. */
-const loadSecrets = async ({ options, files, ticketSecret }: WorkerConfiguration): Promise<Secrets> => ({
+const loadSecrets = async ({ options, files, localSecret }: WorkerConfiguration): Promise<Secrets> => ({
   ...(await readSecrets(options, async (file) => files?.get(file) ?? '')),
-  ticketSecret,
+  localSecret,
 })
 
 const silent: Refusal = { code: 'not_ready', reason: 'the main process of the node does not respond' }

@@ -12,6 +12,7 @@ import { missing } from '../../shared/missing.js'
 import { addWorker, withoutGauges } from '../admin/combine.js'
 import type { Snapshot } from '../admin/metrics.js'
 import type { Siblings } from '../admin/siblings.js'
+import type { DefaultStateFile } from '../config/default-state-file.js'
 import { type Options, specOf } from '../config/options.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
 import { type Address, formatAddress } from '../runtime/address.js'
@@ -52,7 +53,7 @@ export class Workers implements Siblings {
   wholeNode: Snapshot | undefined
   unready: Refusal | undefined
   #node: NodeRuntime | undefined
-  readonly #ticketSecret = randomBytes(32)
+  readonly #localSecret = randomBytes(32)
   readonly #running = new Map<SupervisedProcess, RunningWorker>()
   readonly #processes: readonly SupervisedProcess[]
   /** The counters of workers that have exited, so that the node's totals never decrease. */
@@ -73,14 +74,16 @@ export class Workers implements Siblings {
   }
 
   /** Starts the node's main process, and launches its workers without waiting for them; see `started`. */
-  static async start(given: Partial<Options>, count: number): Promise<Workers> {
+  static async start(given: Partial<Options>, count: number, defaultStateFile?: DefaultStateFile): Promise<Workers> {
     if (cluster.isWorker) refuseOption('workers cannot start in node:cluster or the cluster mode of pm2: use fork mode')
     const siblings = new Workers(count)
     const role = { part: 'member', processes: count + 1 } as const
     const onChange = (): void => {
       if (siblings.#node) siblings.#sendState()
     }
-    siblings.#launch(await startNode(given, { role, siblings, onChange }))
+    siblings.#launch(
+      await startNode(given, { role, siblings, onChange, defaultStateFile, localSecret: siblings.#localSecret }),
+    )
     return siblings
   }
 
@@ -159,7 +162,7 @@ export class Workers implements Siblings {
     if (!running || running.options === options) return
     running.options = options
 
-    const member = localAddressOf(node, checkAddress(options.peerListen))
+    const member = localAddressOf(node.peerPort ?? missing())
     // Name the worker after its node. Cut the result to the maximum length, which the node's name alone may already
     // have.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? missing()))
@@ -180,7 +183,7 @@ export class Workers implements Siblings {
       role,
       options: workerOptions,
       files: secrets.files,
-      ticketSecret: this.#ticketSecret,
+      localSecret: this.#localSecret,
     } satisfies PrimaryMessage)
   }
 
@@ -304,8 +307,8 @@ export const workerCount = (workers: Options['workers'], memoryLimit = 0): numbe
 }
 
 /** Returns the address at which the workers connect to the main process. */
-const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>
-  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port: port || checkAddress(node.address).port })
+const localAddressOf = ({ host, port }: Address): string =>
+  formatAddress({ host: isWildcard(host) ? '127.0.0.1' : host, port })
 
 /**
  * Ensures that a worker is killed when the main process crashes. A suspended or hung worker cannot exit by itself, and

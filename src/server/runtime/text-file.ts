@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { TextDecoder } from 'node:util'
+import { refuseOption } from '../../shared/errors.js'
 
 /** The byte order marks of UTF-16, with which Windows programs such as PowerShell begin text files. */
 const marks = [
@@ -15,8 +16,21 @@ export const decoderFor = (start: Uint8Array, options?: { readonly fatal: boolea
   return new TextDecoder(mark?.encoding, options)
 }
 
-const decode = (bytes: Uint8Array): string => decoderFor(bytes).decode(bytes)
+/** Returns the number of the line in which the character at this index stands. */
+export const countLines = (text: string, index: number): number => text.slice(0, index).split('\n').length
 
-export const readText = async (file: string): Promise<string> => decode(await readFile(file))
+/** Throws NodeError `bad_option` for invalid text, because a replaced character would silently change a name. */
+const decode = (bytes: Uint8Array, file: string): string => {
+  try {
+    return decoderFor(bytes, { fatal: true }).decode(bytes)
+  } catch {
+    const lossy = decoderFor(bytes).decode(bytes)
+    return refuseOption(
+      `line ${countLines(lossy, lossy.indexOf('\ufffd'))} of ${file} is not UTF-8: save the file as UTF-8`,
+    )
+  }
+}
 
-export const readTextSync = (file: string): string => decode(readFileSync(file))
+export const readText = async (file: string): Promise<string> => decode(await readFile(file), file)
+
+export const readTextSync = (file: string): string => decode(readFileSync(file), file)

@@ -1,6 +1,7 @@
 // The TLS certificates of a node, and the warnings before they expire.
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
+import { normalizePem } from './pem.js'
 
 /** Certificate and private key of a node, as PEM. */
 export interface Tls {
@@ -51,7 +52,7 @@ const pattern = /-----BEGIN (?:X509 )?CERTIFICATE-----[^-]+-----END (?:X509 )?CE
 
 /** Returns the certificates in a PEM text, leaving out any that cannot be parsed. */
 export const parseCertificates = (pem: string): readonly X509Certificate[] =>
-  (pem.match(pattern) ?? []).flatMap((block) => {
+  (normalizePem(pem).match(pattern) ?? []).flatMap((block) => {
     try {
       return new X509Certificate(block)
     } catch {
@@ -62,7 +63,7 @@ export const parseCertificates = (pem: string): readonly X509Certificate[] =>
 /** Returns the private key in a PEM text, or undefined if there is none or it has a passphrase. */
 export const parsePrivateKey = (pem: string): KeyObject | undefined => {
   try {
-    return createPrivateKey(pem)
+    return createPrivateKey(normalizePem(pem))
   } catch {
     return undefined
   }

@@ -87,7 +87,8 @@ export const createStatusReporter = (channels: readonly string[]): ((status: Sub
 export const requireConfirmation = ({ missing, unsaved }: Revoked, what: string): void => {
   const problems = [
     missing.length > 0 && `not confirmed by ${missing.join(', ')}. Those nodes apply the ${what} when they rejoin.`,
-    unsaved?.length && `not saved to disk by ${unsaved.join(', ')}. Read the logs of those nodes.`,
+    unsaved?.length &&
+      `not saved to disk by ${unsaved.join(', ')}. Give those nodes a --state-file, or read in their logs why it fails.`,
   ].filter(Boolean)
   if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
 }

@@ -4,18 +4,22 @@ import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { TrialRequest } from '../../server/admin/routes.js'
-import { type OptionName, type Options, optionNames, specOf } from '../../server/config/options.js'
-import { clusterOptions, readOptions, toKebabCase, toVariableName } from '../../server/config/sources.js'
+import { adminSettings } from '../../server/auth/api-key-lines.js'
+import { type OptionName, type Options, optionNames, specOf, toKebabCase } from '../../server/config/options.js'
+import { readApiKeys } from '../../server/config/secrets.js'
+import { clusterOptions, listSources, readOptions } from '../../server/config/sources.js'
+import { explainUnreadable } from '../../server/config/unreadable-file.js'
+import { toVariableName } from '../../server/config/variables.js'
 import type { LocalCluster } from '../../server/node/local-cluster.js'
 import { readText } from '../../server/runtime/text-file.js'
 import { DemoBackend } from './demo-backend.js'
 import { addNodeFlags, configOption, createCommand, localServers, numberParser } from './flags.js'
 import { choosePlacements, fetchView, host, type Layout, planNodes, runNodes } from './local-nodes.js'
-import { ignoreClosedOutput, print, printMessage } from './terminal.js'
+import { CommandError, ignoreClosedOutput, print, printMessage } from './terminal.js'
 
 interface ClusterFlags extends Layout {
   readonly config?: string
@@ -39,13 +43,13 @@ const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'cari
  */
 const formatHints = (
   urls: readonly string[],
-  { auth, apiKey: key, example }: Partial<Options>,
+  { example }: Partial<Options>,
+  adminKey: string | undefined,
   joinCommand: string | undefined,
 ): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const serverFlag = isDefault ? '' : ` --server ${urls.join(',')}`
-  const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key from --api-key-file'
-  const tokenHint = auth === undefined || auth === 'none' ? '' : `\nThese commands need an API key: ${advice}`
+  const tokenHint = adminKey ? `\nThese commands need an API key: export CARILLON_TOKEN=${adminKey}` : ''
   return [
     tokenHint === '' || example ? `Open the live demo: ${urls[0]}/example` : `Open the status page: ${urls[0]}`,
     'Or run these commands in two other terminals, from this directory:',
@@ -66,20 +70,28 @@ const deleteAtExit = (folder: string): void => {
   guard.on('error', () => {}).unref()
 }
 
+/** Writes a file that only this user can read, and returns its path. */
+type SaveFile = (name: string, text: string) => string
+
 /**
- * Returns the command line with which a user can add a node to this cluster. The options and secrets are written to a
- * private temporary folder, because every user can read a process's arguments. The folder is deleted when this process
- * ends.
+ * Creates a temporary folder for options and secrets, because every user can read a process's arguments. The folder is
+ * deleted when this process ends.
  */
-const prepareJoining = (options: Partial<Options>, name: string): string => {
+const createPrivateFolder = (): SaveFile => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
   deleteAtExit(folder)
-  const save = (file: string, text: string): string => {
-    writeFileSync(join(folder, file), text)
-    return join(folder, file)
+  return (name, text) => {
+    writeFileSync(join(folder, name), text)
+    return join(folder, name)
   }
+}
+
+/** Returns the command line with which a user can add a node to this cluster. */
+const prepareJoining = (options: Partial<Options>, name: string, save: SaveFile): string => {
   const entries = Object.entries(options).flatMap(([option, value]) => {
-    if (!specOf(option as OptionName).secret) return [[toKebabCase(option), value]]
+    const { secret, kind } = specOf(option as OptionName)
+    const isPath = kind === 'file' && value !== ''
+    if (!secret) return [[toKebabCase(option), isPath ? resolve(String(value)) : value]]
     return value === '' ? [] : [[`${toKebabCase(option)}-file`, save(option, String(value))]]
   })
   const configFile = save('join.json', JSON.stringify(Object.fromEntries(entries)))
@@ -127,20 +139,40 @@ const waitForStopSignal = (nodes: LocalCluster): Promise<number> =>
     process.on('SIGHUP', () => end(0))
   })
 
-/**
- * With `--auth`, this command needs an API key to read the nodes' status, so it generates a key unless the user has
- * configured one.
- */
-const withKey = (options: Partial<Options>): Partial<Options> => {
-  const { auth = 'none', apiKey, apiKeyFile } = options
-  if (auth === 'none' || apiKey || apiKeyFile) return options
-  return { ...options, apiKey: randomBytes(24).toString('base64url') }
+/** Writes a key file with the user's API keys and the admin key, and returns the options that name it. */
+const addAdminKey = async (options: Partial<Options>, adminKey: string, save: SaveFile): Promise<Partial<Options>> => {
+  const { apiKey = '', apiKeyFile = '', ...others } = options
+  const read = (file: string): Promise<string> =>
+    readText(file).catch((error) => Promise.reject(explainUnreadable(error, file, 'apiKeyFile')))
+  const lines = await readApiKeys({ apiKey, apiKeyFile }, read)
+  if (apiKey && apiKeyFile) printMessage(`carillon: CARILLON_API_KEY is ignored: only the keys in ${apiKeyFile} apply`)
+  const adminLine = `${adminKey} name=cluster ${adminSettings}`
+  return { ...others, apiKeyFile: save('api-keys', [...lines, adminLine].join('\n')) }
 }
 
-/** Puts the cluster's API key into CARILLON_TOKEN, so that this process's own status requests send it. */
-const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promise<void> => {
-  const key = apiKeyFile === '' ? apiKey : (await readText(apiKeyFile)).trim().split(/\s/)[0]
-  if (key) process.env['CARILLON_TOKEN'] = key
+const tlsOptions: readonly OptionName[] = ['tlsCert', 'tlsKey', 'peerCa']
+
+/**
+ * Returns the options that apply to all nodes, and says which others are ignored. It refuses TLS instead, because the
+ * user would take the plain connections for encrypted ones.
+ */
+const readSharedOptions = (flags: ClusterFlags): Partial<Options> => {
+  for (const [name, source] of listSources(flags, process.env)) {
+    const setting = `${toKebabCase(name)} from ${source}`
+    if (tlsOptions.includes(name))
+      throw new CommandError(
+        2,
+        `this command serves only HTTP: remove ${setting}, or run the nodes with carillon start`,
+      )
+    if (clusterOptions.includes(name)) printMessage(`carillon: ${setting} is ignored, because this command chooses it`)
+  }
+
+  const given = readOptions(flags, process.env)
+  return {
+    logLevel: 'warn',
+    ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
+    corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
+  }
 }
 
 /**
@@ -149,14 +181,15 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
  */
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
-  const explicitOptions = readOptions(flags, process.env)
-  const shared = withKey({
-    logLevel: 'warn',
-    ...Object.fromEntries(
-      Object.entries(explicitOptions).filter(([name]) => !clusterOptions.includes(name as OptionName)),
-    ),
-    corsOrigin: [...new Set([...localPages, ...(explicitOptions.corsOrigin ?? [])])],
-  })
+  const given = readSharedOptions(flags)
+  const save = createPrivateFolder()
+  // With `--auth`, this command needs an admin key to read the nodes' status.
+  const adminKey = (given.auth ?? 'none') === 'none' ? undefined : randomBytes(24).toString('base64url')
+  const shared = adminKey ? await addAdminKey(given, adminKey, save) : given
+  if (adminKey) {
+    process.env['CARILLON_TOKEN'] = adminKey
+    delete process.env['CARILLON_API_KEY']
+  }
   const placements = await choosePlacements(flags)
   const plans = planNodes(placements, shared)
 
@@ -177,8 +210,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   }
   const mayGrow = placements.length > 1 || shared.jetstream
   const joinerName = `node-${placements.length + 1}`
-  const joinCommand = mayGrow ? prepareJoining({ ...joinerOptions, stateFile: '' }, joinerName) : undefined
-  await useKey(shared)
+  const joinCommand = mayGrow ? prepareJoining({ ...joinerOptions, stateFile: '' }, joinerName, save) : undefined
 
   // Start the nodes with `--trial`, which lets their example page stop nodes and request responses.
   const trialPlans = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
@@ -188,7 +220,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   for (const { name, url } of plans) await print(`${name}  ${url}`)
 
   const watching = new AbortController()
-  void watchViews(nodes.urls, formatHints(nodes.urls, shared, joinCommand), watching.signal)
+  void watchViews(nodes.urls, formatHints(nodes.urls, shared, adminKey, joinCommand), watching.signal)
   try {
     const exitCode = await Promise.race([ended, failed])
     printMessage('carillon: stopping the nodes')

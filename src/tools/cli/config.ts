@@ -4,31 +4,24 @@
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
 import { isClusterOfOne } from '../../server/cluster/mesh/minimum.js'
-import { limitsVariable } from '../../server/config/limits.js'
+import { chooseDefaultStateFile } from '../../server/config/default-state-file.js'
 import {
   defaults,
+  hasStateFile,
   type OptionName,
   type Options,
   optionGroups,
-  optionNames,
   parseTrytondUrl,
   specOf,
+  toKebabCase,
 } from '../../server/config/options.js'
 import { readSecrets } from '../../server/config/secrets.js'
-import {
-  type Environment,
-  isPrivate,
-  listSources,
-  type ParsedFlags,
-  readOptions,
-  toKebabCase,
-  toVariableName,
-} from '../../server/config/sources.js'
-import { resolveOptions } from '../../server/config/validate.js'
-import { isLoopback, parseAddress } from '../../server/runtime/address.js'
+import { findConfigFile, isPrivate, listSources, type ParsedFlags, readOptions } from '../../server/config/sources.js'
+import { isPublicAddress, resolveOptions } from '../../server/config/validate.js'
+import { listUnknownVariables, toVariableName } from '../../server/config/variables.js'
+import { isLoopback } from '../../server/runtime/address.js'
 import { readTextSync } from '../../server/runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../../server/runtime/tls.js'
-import { didYouMean } from '../../shared/did-you-mean.js'
 import { addNodeFlags, choosePlaceholder, configOption, createCommand, formatValue } from './flags.js'
 import { toCommandError } from './start.js'
 import { CommandError, print, printMessage } from './terminal.js'
@@ -121,12 +114,6 @@ export const formatOptionReference = (): string => {
   return ['## Common options\n', formatOptionTable('Option', common), '## More options\n', ...others].join('\n')
 }
 
-/** True if other machines can connect to this `host:port`, because its host is not a loopback address. */
-const isPublicAddress = (address: string): boolean => {
-  const parsed = parseAddress(address)
-  return parsed !== undefined && !isLoopback(parsed.host)
-}
-
 /** True if a URL uses plain HTTP and points to another machine. */
 const isPlainRemote = (url: string): boolean => url.startsWith('http://') && !isLoopback(new URL(url).hostname)
 
@@ -145,7 +132,7 @@ const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file
 
 /** Checks the options for production use, and yields one text per problem, each with its remedy. */
 function* findProblems(options: Options): Generator<string> {
-  const { auth, listen, peerListen, adminListen, tlsCert, jetstream, observe, jwksUrl, jwtKeyFile } = options
+  const { auth, listen, peerListen, adminListen, tlsCert, jetstream, observe, jwksUrl } = options
   if (auth === 'none')
     yield 'authentication is off, so anyone can publish and subscribe: use --auth jwt, or --auth trytond=URL for Tryton sessions'
   if (isPublicAddress(listen) && tlsCert === '')
@@ -153,13 +140,9 @@ function* findProblems(options: Options): Generator<string> {
   if (jetstream === '' && isPublicAddress(peerListen) && tlsCert === '')
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
 
-  const authenticatesPeers = options.secret !== '' || options.secretFile !== '' || options.peerCa !== ''
-  if (jetstream === '' && peerListen !== '' && !authenticatesPeers)
-    yield 'any process on this machine can read and publish through the peer port, without a token: set --secret-file'
-
   if (jetstream === '' && observe.length === 0 && isClusterOfOne(options))
     yield 'a single node loses its messages when it stops: run three nodes, and list their peer addresses in --join'
-  if (jetstream === '' && observe.length === 0 && options.stateFile === '')
+  if (jetstream === '' && observe.length === 0 && !hasStateFile(options))
     yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
   const hasFewReplicas = options.jetstreamReplicas === 1 || options.jetstreamReplicas === 2
   if (jetstream !== '' && hasFewReplicas)
@@ -172,9 +155,6 @@ function* findProblems(options: Options): Generator<string> {
   if (isPlainRemote(parseTrytondUrl(auth) ?? ''))
     yield 'Tryton sessions are sent without TLS: use https:// in --auth trytond=URL'
 
-  const usesPublicKeys = jwksUrl !== '' || jwtKeyFile !== ''
-  if (usesPublicKeys && options.jwtAudience === '')
-    yield 'tokens issued for other applications are accepted: set --jwt-audience'
   if (options.publishRate === 0) yield 'publishing has no rate limit: set --publish-rate'
   if (isPublicAddress(adminListen))
     yield 'the admin port has no authentication: bind --admin-listen to 127.0.0.1, or protect the port with a firewall'
@@ -190,27 +170,13 @@ function* findProblems(options: Options): Generator<string> {
 
 export const listProductionProblems = (options: Options): readonly string[] => [...findProblems(options)]
 
-/** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
-const otherVariables = ['CARILLON_SERVER', 'CARILLON_TENANT', 'CARILLON_CONFIG', 'CARILLON_TOKEN', limitsVariable]
-
-/**
- * Warns about `CARILLON_` variables that match no option, which are probably typos. They are not errors, because users
- * may define their own.
- */
-const warnOfVariables = (environment: Environment): void => {
-  const knownNames = [...optionNames.map(toVariableName), ...otherVariables]
-  for (const name of Object.keys(environment)) {
-    if (!name.startsWith('CARILLON_') || knownNames.includes(name)) continue
-    printMessage(`carillon: unknown environment variable ${name}${didYouMean(name, knownNames)}`)
-  }
-}
-
-/** Returns a node's effective options. Ends the command if an option or a secret file is invalid. */
+/** Returns a node's effective options, with its default state file. Ends the command if an option or a secret file is invalid. */
 const loadOptions = async (flags: ParsedFlags): Promise<Options> => {
   try {
     const options = resolveOptions(readOptions(flags, process.env))
     await readSecrets(options)
-    return options
+    const chosen = chooseDefaultStateFile(options, findConfigFile(flags, process.env), process.env)
+    return chosen ? { ...options, stateFile: chosen.path } : options
   } catch (error) {
     throw toCommandError(error)
   }
@@ -240,7 +206,7 @@ const config = async (action: string, flags: ConfigFlags): Promise<void> => {
   }
 
   const options = await loadOptions(flags)
-  warnOfVariables(process.env)
+  for (const name of listUnknownVariables(process.env)) printMessage(`carillon: unknown environment variable ${name}`)
   if (action === 'show') return print(formatEffectiveConfig(options, listSources(flags, process.env)).trimEnd())
   if (flags.production) await checkForProduction(options)
   printMessage('carillon: the configuration is valid')

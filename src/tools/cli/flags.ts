@@ -1,8 +1,7 @@
 // Building blocks for the commands: flags generated from the table of options, parsers for flag values, and the layout
 // of `--help`.
 import { Command, Help, type HelpConfiguration, InvalidArgumentError, Option } from 'commander'
-import { type OptionName, optionGroups, optionNames, specOf } from '../../server/config/options.js'
-import { toKebabCase } from '../../server/config/sources.js'
+import { type OptionName, optionGroups, optionNames, specOf, toKebabCase } from '../../server/config/options.js'
 import {
   findBrokenRule,
   kinds,
@@ -13,6 +12,7 @@ import {
   splitList,
 } from '../../server/config/validate.js'
 import { readText } from '../../server/runtime/text-file.js'
+import { NodeError } from '../../shared/errors.js'
 import { parseJson } from '../../shared/parse-json.js'
 import { CommandError } from './terminal.js'
 
@@ -163,8 +163,8 @@ export const numberListParser =
 
 /** Reads the text file whose path was given in a flag. Ends the command with an error if the file cannot be read. */
 export const readFlagFile = (file: string): Promise<string> =>
-  readText(file).catch(({ code }: NodeJS.ErrnoException) => {
-    throw new CommandError(1, `cannot read ${file} (${code})`)
+  readText(file).catch((error: NodeJS.ErrnoException) => {
+    throw new CommandError(1, error instanceof NodeError ? error.message : `cannot read ${file} (${error.code})`)
   })
 
 /** A flag parser that collects the values of a repeated flag in a list. */

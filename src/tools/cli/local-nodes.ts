@@ -3,15 +3,17 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { computeMaxMembers } from '../../core/cluster/quorum.js'
 import type { Status } from '../../core/status.js'
-import type { Options } from '../../server/config/options.js'
-import { asArguments, asVariables, clusterOptions, toVariableName } from '../../server/config/sources.js'
+import { adminSettings } from '../../server/auth/api-key-lines.js'
+import { hasStateFile, type Options } from '../../server/config/options.js'
+import { asArguments, asVariables, clusterOptions } from '../../server/config/sources.js'
+import { toVariableName } from '../../server/config/variables.js'
 import { LocalCluster, type NodePlan } from '../../server/node/local-cluster.js'
 import { localNodesVariable } from '../../server/node/process-memory.js'
 import { freePort } from '../../server/runtime/listening.js'
 import { resolveInDist } from '../../server/runtime/package-files.js'
 import { execArgvOfNode } from '../../server/runtime/supervised-process.js'
 import { missing } from '../../shared/missing.js'
-import { requestCluster } from './client.js'
+import { readUserToken, requestCluster } from './client.js'
 import { CommandError, printMessage } from './terminal.js'
 
 export const host = '127.0.0.1'
@@ -33,6 +35,8 @@ interface LocalPlacement {
   readonly port: number
   readonly peerPort: number
   readonly observes: boolean
+  /** True if the client port was picked for this run. A default state file would never be found again. */
+  readonly isTemporary?: boolean
 }
 
 /** Returns `port` if it is free, or any free port if `port` is 0. Otherwise ends the command with advice. */
@@ -63,6 +67,7 @@ export const choosePlacements = async ({
     port: free[i] ?? missing(),
     peerPort: free[count + i] ?? missing(),
     observes: i >= nodes,
+    isTemporary: port === 0,
   }))
 }
 
@@ -75,6 +80,12 @@ const createEnvironment = (nodeOptions: Partial<Options>, inherited: NodeJS.Proc
   for (const name of clusterOptions) delete env[toVariableName(name)]
   delete env.CARILLON_CONFIG
   return { ...env, [toVariableName('secret')]: randomBytes(32).toString('base64url'), ...asVariables(nodeOptions) }
+}
+
+/** Returns the `stateFile` of one node, which is '' for the default. */
+const chooseStateFile = ({ name, observes, isTemporary }: LocalPlacement, options: Partial<Options>): string => {
+  if (hasStateFile(options) && !observes) return `${options.stateFile}.${name}`
+  return observes || isTemporary || options.stateFile ? 'off' : ''
 }
 
 const startProgram = [...execArgvOfNode, resolveInDist('bin/carillon.js'), 'start']
@@ -120,11 +131,7 @@ export const planNodes = (
   return placements.map((placement) => {
     const { name, observes } = placement
     const listen = `${host}:${placement.port}`
-    const own = {
-      name,
-      listen,
-      ...(nodeOptions.stateFile && { stateFile: observes ? '' : `${nodeOptions.stateFile}.${name}` }),
-    }
+    const own = { name, listen, stateFile: chooseStateFile(placement, nodeOptions) }
     const options = { drainTimeout: 3, logFormat: 'text', ...nodeOptions, ...own, ...listPeers(placement) } as const
     const args = [...program, '--tethered', ...asArguments(options)]
     return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
@@ -167,9 +174,12 @@ export const fetchView = async (url: string): Promise<readonly string[]> => {
 const formationTimeoutMs = 60_000
 const checkMs = 100
 
-/** Starts nodes on free ports, and resolves when they have formed one cluster. */
+/** Starts nodes on free ports, and resolves when they have formed one cluster. CARILLON_TOKEN is their admin key. */
 export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
-  const { cluster, failed } = runNodes(planNodes(await choosePlacements(layout), { logLevel: 'warn', ...options }))
+  const { auth = 'none' } = options
+  const access = auth === 'none' ? {} : { apiKey: `${readUserToken()} ${adminSettings}` }
+  const plans = planNodes(await choosePlacements(layout), { logLevel: 'warn', ...access, ...options })
+  const { cluster, failed } = runNodes(plans)
   const deadline = performance.now() + formationTimeoutMs
   const isFormed = async (): Promise<boolean> => {
     const views = await Promise.all(cluster.urls.map(fetchView))

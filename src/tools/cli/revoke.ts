@@ -81,10 +81,6 @@ const revoke = async (users: readonly string[], flags: RevokeFlags): Promise<voi
   await print(json ? JSON.stringify(result) : `${describe(users, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (!ban && !lift && !json)
     printMessage('carillon: a new token works again, so change the permissions in your backend first')
-  if (ban && !result.saved)
-    printMessage(
-      'carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage',
-    )
   requireConfirmation(result, 'change')
 }
 

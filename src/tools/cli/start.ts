@@ -2,8 +2,8 @@
 // configuration.
 import { setFlagsFromString } from 'node:v8'
 import { type Command, Option } from 'commander'
-import type { Options } from '../../server/config/options.js'
-import { type ParsedFlags, readOptions, unreadableFile } from '../../server/config/sources.js'
+import { chooseDefaultStateFile } from '../../server/config/default-state-file.js'
+import { findConfigFile, type ParsedFlags, readOptions } from '../../server/config/sources.js'
 import { resolveOptions } from '../../server/config/validate.js'
 import { startNode } from '../../server/node/create-node.js'
 import type { NodeRuntime } from '../../server/node/node.js'
@@ -40,11 +40,10 @@ const listenErrorAdvice: { readonly [code: string]: string } = {
  */
 export const toCommandError = (error: unknown): unknown => {
   if (error instanceof NodeError) return new CommandError(2, error.message, { cause: error })
-  const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
+  const { code, address, port, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
   const words = listenErrorAdvice[code ?? '']
   if (syscall === 'listen' && words) return new CommandError(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
-  if (syscall === 'open' && path && code) return toCommandError(unreadableFile(path, code))
   return error
 }
 
@@ -53,7 +52,7 @@ export const toCommandError = (error: unknown): unknown => {
  */
 const responseMs = 50
 
-type StartFunction = (explicitOptions: Partial<Options>) => Promise<NodeRuntime>
+type StartFunction = typeof startNode
 
 interface RunningNode {
   readonly node: NodeRuntime
@@ -91,11 +90,13 @@ const create = async (flags: StartFlags, startSingleNode: StartFunction): Promis
     }
     const explicitOptions = readOptions(flags, process.env)
     limitGarbage(explicitOptions.memoryLimit)
-    if (!explicitOptions.workers) return { node: await startSingleNode(explicitOptions) }
+    const configFile = findConfigFile(flags, process.env)
+    const defaultStateFile = chooseDefaultStateFile(resolveOptions(explicitOptions), configFile, process.env)
+    if (!explicitOptions.workers) return { node: await startSingleNode(explicitOptions, { defaultStateFile }) }
     const { Workers, workerCount } = await import('../../server/node/workers.js')
     const count = workerCount(explicitOptions.workers, explicitOptions.memoryLimit)
-    if (count === 0) return { node: await startNode(explicitOptions) }
-    const workers = await Workers.start(explicitOptions, count)
+    if (count === 0) return { node: await startNode(explicitOptions, { defaultStateFile }) }
+    const workers = await Workers.start(explicitOptions, count, defaultStateFile)
     return { node: workers.node, workers, started: workers.started }
   } catch (error) {
     throw toCommandError(error)

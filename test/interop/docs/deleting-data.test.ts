@@ -13,7 +13,7 @@ const guide = 'docs/guides/deleting-data.md'
 const channelsOf = (user: number): string[] => [`user:${user}`, `response:${user}:a`, `cancel:response:${user}:a`]
 
 test("the guide's example deletes the messages of one user, and of no other", async (t) => {
-  const { name, url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  const { name, url } = await startNode(t, { auth: 'jwt', jwtSecret, stateFile: join(t.testdir({}), 'state') })
   const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true, purge: true }
   const bus = clientAt(t, { name, url, transport: 'ws' }, claims)
   for (const channel of [42, 421].flatMap(channelsOf)) await bus.publish(channel, {})
@@ -76,7 +76,12 @@ test("the example in Python does the same, with the guide's permissions", async 
     'main.py': erasing,
     'bus.py': `import os, carillon\nbus = carillon.Client(os.environ['SERVER'], token='${apiKey}')`,
   })
-  const { name, url } = await startNode(t, { auth: 'jwt', jwtSecret, apiKeyFile: join(cwd, 'api-keys') })
+  const { name, url } = await startNode(t, {
+    auth: 'jwt',
+    jwtSecret,
+    apiKeyFile: join(cwd, 'api-keys'),
+    stateFile: join(cwd, 'state'),
+  })
   const bus = clientAt(t, { name, url, transport: 'ws' }, { publish: '*', subscribe: '*', patterns: true })
   for (const channel of [42, 421].flatMap(channelsOf)) await bus.publish(channel, {})
 

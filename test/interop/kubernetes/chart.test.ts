@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { test } from 'tap'
 import { parse } from 'yaml'
-import { optionNames, specOf } from '../../../src/server/config/options.js'
-import { toKebabCase, toVariableName } from '../../../src/server/config/sources.js'
+import { optionNames, specOf, toKebabCase } from '../../../src/server/config/options.js'
+import { toVariableName } from '../../../src/server/config/variables.js'
 import { compare } from '../../support/compare.js'
 import { readText } from '../../support/paths.js'
 import { expectGenerated } from '../../support/recorded.js'
@@ -94,6 +94,7 @@ test('the values become valid options', (t) => {
     'publish-rate': 0,
     'jwt-secret-file': null,
     'jwks-url': 'https://a/b',
+    'jwt-audience': 'push',
   }
   t.has(readOptions({ config }), { retentionBytes: 100_000_000, example: true, publishRate: 0, jwtSecretFile: '' })
   t.end()

@@ -5,7 +5,7 @@ import { type Test, test } from 'tap'
 import { connect } from '../../../src/sdk/client/index.js'
 import '../../../src/sdk/client/opentelemetry.js'
 import { fromRoot } from '../../support/paths.js'
-import { embed, startNode, startNodes } from '../../support/test-nodes.js'
+import { embed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { clients, pythons, run, runCases, source } from './python.js'
 
@@ -103,10 +103,10 @@ test('an embedded node does not inherit the span in which it was created', async
   const { seen, listener, leaks } = watchListeners()
   const authenticate = () => listener('authenticate')()
   const node = await inRequest(() =>
-    embed(t, { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', quorum: 2, authenticate }),
+    embed(t, { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', quorum: 2, authenticate, secret }),
   )
   node.on('peerJoined', listener('peerJoined'))
-  await embed(t, { peerListen: '127.0.0.1:0', join: [node.address] })
+  await embed(t, { peerListen: '127.0.0.1:0', join: [node.address], secret })
   await node.whenReady()
   await (await fetch(`${node.url}/main/bus/poll`, { method: 'POST', body: '{}' })).text()
   await until('all listeners are called', () => seen.size === 2)

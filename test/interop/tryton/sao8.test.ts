@@ -27,7 +27,7 @@ test('the web client of Tryton 8 authenticates with its cookie, and receives eac
     '--auth',
     `trytond=${trytond.url}`,
     '--api-key-file',
-    site.write('token', token),
+    site.write('api-keys', `${token} publish=* subscribe=*`),
   ])
   t.teardown(async () => {
     hangUp()

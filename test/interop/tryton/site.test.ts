@@ -21,7 +21,11 @@ const server = async (t: Test): Promise<Stage> => {
   const site = await Site.found(t)
   const trytond = await site.trytond('trytond', {})
   const flags = ['--auth', `trytond=${trytond.url}`, '--tryton-listen', `${site.databaseUrl}/${database}`]
-  const cluster = await ProcessCluster.launch(3, [...flags, '--api-key-file', site.write('token', token)])
+  const cluster = await ProcessCluster.launch(3, [
+    ...flags,
+    '--api-key-file',
+    site.write('api-keys', `${token} publish=* subscribe=*`),
+  ])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()

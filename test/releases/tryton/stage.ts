@@ -36,7 +36,13 @@ export const startStage = async (t: Test, site: Site): Promise<Stage> => {
   t.teardown(() => committer.kill())
 
   const listen = ['--tryton-listen', `${site.databaseUrl}/${database}`]
-  const flags = ['--auth', `trytond=${trytond.url}`, ...listen, '--api-key-file', site.write('api-key', apiKey)]
+  const flags = [
+    '--auth',
+    `trytond=${trytond.url}`,
+    ...listen,
+    '--api-key-file',
+    site.write('api-key', `${apiKey} publish=* subscribe=* admin`),
+  ]
   const cluster = await ProcessCluster.launch(3, flags)
   t.teardown(async () => {
     hangUp()

@@ -46,7 +46,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   /** A record lasts until the tokens that it covers have expired. */
   duration: {
     file: 'core/channels/revocations.ts',
-    edits: [['revocationLimits.maxSkewMs + lifetimeMs + 2 * leewayMs', 'revocationLimits.maxSkewMs + 2 * leewayMs']],
+    edits: [['revocationLimits.maxSkewMs + lifetimeMs + leewayMs', 'revocationLimits.maxSkewMs + leewayMs']],
     seed: 1,
   },
   /** A removal ends the subscriptions of WebSockets and SSE connections. */
@@ -82,7 +82,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   /** No token lasts longer than a record. */
   lifetime: {
     file: 'server/auth/token-authenticator.ts',
-    edits: [['return expires - start > maxTokenLifetime', 'return false']],
+    edits: [['expires - iat > this.options.maxTokenLifetime', 'false']],
     seed: 12,
   },
   /** A removed user leaves the room without a grace period. */

@@ -85,7 +85,7 @@ class TokenRoute:
         return request.respond(permitted, self._secret, self._expires_in)
 
     def _call_authorize(self, request: _Request) -> Any:
-        if self._authorize is None or request.claims is None or not request.channels:
+        if self._authorize is None or request.claims is None or '*' in request.claims['sub'] or not request.channels:
             return []
         return self._authorize(request.claims['sub'], request.channels)
 
@@ -104,6 +104,8 @@ class _Request:
         """Return the status and the JSON of the response, given the result of `authorize`."""
         if self.claims is None:
             return 401, {'error': 'the user is signed out'}
+        if '*' in self.claims['sub']:
+            return 403, {'error': 'a user ID must not contain *'}
         if self.channels is None:
             return 400, {'error': f'the body must be {{"channels": […]}} with at most {MAX_CHANNELS} names'}
         if isinstance(permitted, (str, bytes)) or not isinstance(permitted, Iterable):

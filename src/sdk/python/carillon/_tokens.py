@@ -51,7 +51,13 @@ def _complete_claims(claims: Mapping[str, Any], expires_in: float) -> dict[str, 
         refuse_type('claims', claims, 'a dict')
     check_duration('expires_in', expires_in)
     now = int(time.time())
+    if '*' in str(claims.get('sub')):
+        raise ValueError("sub must not contain *, which would match other users' channels: encode it, such as by %2A")
     completed = {'iat': now, 'exp': now + math.ceil(expires_in), **claims}
+    if completed['iat'] is None:
+        completed['iat'] = now
+    if isinstance(completed['iat'], bool) or not isinstance(completed['iat'], int | float):
+        refuse_type('the iat claim', completed['iat'], 'a number of seconds')
     for name in ('exp', 'nbf'):
         seconds = completed.get(name, 0)
         if isinstance(seconds, float) and seconds.is_integer():
@@ -65,7 +71,7 @@ def read_signing_key(secret: str | bytes) -> str:
     """Return the first line of a secret file. During a rotation, further lines hold secrets that no longer sign."""
     if not isinstance(secret, str | bytes):
         refuse_type('the secret', secret, 'a str or bytes')
-    text = secret if isinstance(secret, str) else secret.decode(errors='replace')
+    text = secret if isinstance(secret, str) else secret.decode()
     lines = text.strip(_SPACES).split('\n')
     key = lines[0].strip(_SPACES)
     if not key:

@@ -137,6 +137,8 @@ export interface Authenticator {
   issueTicket?(identity: Identity): Promise<Ticket>
   /** Starts to enforce these revocations, which the core keeps up to date. */
   enforce?(revocations: Revocations): void
+  /** How far recent tokens were dated ahead of this node's clock, in milliseconds. See `SignerClock`. */
+  readonly signerAheadMs?: number
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close?(): void

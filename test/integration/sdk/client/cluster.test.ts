@@ -102,7 +102,7 @@ test('a node that starts during a rotation has the id of each secret that it acc
 
 const key = 'a'.repeat(32)
 for (const [what, line] of [
-  ['lacks an API key', 'b'.repeat(32)],
+  ['lacks an API key', `${'b'.repeat(32)} publish=*`],
   ['gives an API key fewer permissions', `${key} subscribe=b publish=b`],
 ] as const)
   test(`a node that ${what} fails no publish and ends no subscription`, async (t) => {

@@ -3,7 +3,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../../../src/sdk/client/index.js'
 import { host } from '../../../support/free-port.js'
 import { TcpProxy } from '../../../support/tcp-proxy.js'
-import { embed, embedCluster } from '../../../support/test-nodes.js'
+import { embed, embedCluster, secret } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 import { startServer, Visitor } from './servers.js'
 import { checkTwoNodes, nodeOptions } from './two-nodes.js'
@@ -13,11 +13,11 @@ tap.jobs = 2
 const portOf = (address: string): number => Number(address.split(':').at(-1))
 
 test('the adapter and attach work at observers, also when their member is unreachable for a while', async (t) => {
-  const [member] = await embedCluster(t, 2)
+  const [member] = await embedCluster(t, 2, { secret })
   const proxy = await TcpProxy.open(t)
   const port = portOf(member?.address ?? '')
   proxy.lay(port)
-  const start = (name: string) => embed(t, { ...nodeOptions, name, observe: [`${host}:${proxy.port}`] })
+  const start = (name: string) => embed(t, { ...nodeOptions, name, secret, observe: [`${host}:${proxy.port}`] })
   const nodes = [await start('a'), await start('b')] as const
   await Promise.all(nodes.map((node) => node.whenReady()))
   await checkTwoNodes(t, nodes, async () => {

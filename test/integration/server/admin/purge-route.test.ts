@@ -5,7 +5,7 @@ import { type Test, test } from 'tap'
 import { purgeLimits } from '../../../../src/core/channels/purges.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
-import { parseApiKey } from '../../../../src/server/auth/api-keys.js'
+import { ApiKey } from '../../../../src/server/auth/api-keys.js'
 import { run } from '../../../support/cli.js'
 import { scratchFolder } from '../../../support/scratch-folder.js'
 import { TcpProxy } from '../../../support/tcp-proxy.js'
@@ -40,11 +40,11 @@ test('a purge needs its own permission, and that to publish to each channel and 
   t.match(await admin.history('u:1'), { messages: { length: 0 }, gap: { reason: 'purged' } })
 })
 
-test('an unrestricted API key may purge, and naming the permission grants nothing else', (t) => {
-  const keys = ['', 'tenants=a', 'admin', 'publish=*', 'purge'].map((settings) => parseApiKey(`key ${settings}`))
+test('an API key may purge only if its line says so, and that permission grants nothing else', (t) => {
+  const keys = ['admin', 'publish=*', 'purge'].map((settings) => new ApiKey(`key ${settings}`))
   t.strictSame(
     keys.map(({ mayPurge }) => mayPurge),
-    [true, false, false, false, true],
+    [false, false, true],
   )
   t.match(keys.at(-1), { isAdmin: false, mayRevoke: false, publish: { isEmpty: true }, subscribe: { isEmpty: true } })
   t.end()
@@ -113,7 +113,7 @@ test('a purge and a revocation name an observer that has lost its link, but not 
   await until('no observer is linked', () => [a, b].flatMap(observersAt).length === 0)
   const result = { answered: [a.name, b.name], missing: ['lost'] }
   t.strictSame(await bus.purge({ channels: 'u:1' }), result)
-  t.strictSame(await bus.revoke('eve'), result)
+  t.strictSame(await bus.revoke('eve'), { ...result, saved: [], unsaved: result.answered })
   t.ok(lost.ready, 'it still serves')
   t.notMatch(`${lost.status().warnings}`, /max-observer-lag/, 'its limit may differ from that of the members')
 })

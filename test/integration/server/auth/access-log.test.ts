@@ -93,7 +93,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 
 test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   const key = 'k'.repeat(32)
-  const apiKeyFile = join(t.testdir({ keys: key }), 'keys')
+  const apiKeyFile = join(t.testdir({ keys: `${key} subscribe=*` }), 'keys')
   const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, apiKeyFile }))
   const lines = watchAccess(t, server.node)
   await expectStatus(

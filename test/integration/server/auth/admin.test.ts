@@ -17,7 +17,7 @@ const proxied = 'X-Forwarded-For: 10.0.0.1'
 const views = ['/', '/metrics', '/cluster'] as const
 
 test('with access control, the state of the node is for admins only, also on its own machine', async (t) => {
-  const { server } = await startAuthServer(t, { tokens: ['an-operators-token'] })
+  const { server } = await startAuthServer(t, { tokens: ['an-operators-token admin'] })
   const [user, admin] = [await mint({ subscribe: ['a'] }), await mint({ admin: true })]
   for (const view of views) {
     t.equal((await server.ask('GET', view)).status, 401, `${view} from here`)

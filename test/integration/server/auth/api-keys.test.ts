@@ -12,9 +12,8 @@ test('settings after an API key limit its permissions', async (t) => {
     read: ['/shop/bus/poll', '{"channels":["orders:1"],"timeout":0}'],
   } as const
   const cases = [
-    ['', [200, 200, 200, 200], 200],
-    ['name=shop', [200, 200, 200, 200], 200],
-    ['tenants=shop,archive', [200, 200, 403, 200], 403],
+    ['name=shop publish=* subscribe=* admin', [200, 200, 200, 200], 200],
+    ['tenants=shop,archive publish=* subscribe=*', [200, 200, 403, 200], 403],
     ['publish=orders:*,news', [200, 403, 200, 403], 403],
     ['subscribe=orders:* tenants=shop', [403, 403, 403, 200], 403],
     ['admin', [403, 403, 403, 403], 200],

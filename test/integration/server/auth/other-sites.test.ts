@@ -106,7 +106,7 @@ test('a cookie counts for pages of the same origin only, scheme included', async
 })
 
 test('the settings of an API key count on all transports', async (t) => {
-  const keys = ['publish=a subscribe=a tenants=main', 'tenants=other', 'publish=b subscribe=b']
+  const keys = ['publish=a subscribe=a tenants=main', 'publish=a subscribe=a tenants=other', 'publish=b subscribe=b']
   const apiKeyFile = join(t.testdir({ keys: keys.map((rest, i) => `a-key-of-server-${i} ${rest}`).join('\n') }), 'keys')
   const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile }))
   const statuses = (i: number): Promise<readonly number[]> =>

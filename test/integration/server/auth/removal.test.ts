@@ -99,7 +99,6 @@ test('waiting polls and connections with one subscription are ended too', async 
 test('a covered token cannot publish or read there, and a token that is dated later can', async (t) => {
   const { backend, post } = await start(t, { trackChannels: ['*'] })
   const covered = await tokenOf({ tenants: '*', occupancy: true }, 0.9)
-  const undated = await tokenOf({ iat: undefined })
   const message = { channel: 'doc:7:carets', message: {} }
   const history = { channels: ['doc:7'], cursor: 'earliest', timeout: 0 }
   t.match(await post('publish', message, covered), { status: 200 })
@@ -115,7 +114,6 @@ test('a covered token cannot publish or read there, and a token that is dated la
   const messages = [{ channel: 'news', message: {} }, message]
   t.match(await post('publish', { messages }, covered), { error: { errors: [{ index: 1, retry_after: Number }] } })
   t.match(await post('publish', message, covered, 'other'), { status: 200 }, 'another tenant')
-  t.match(await post('poll', history, undated), { status: 403, retry_after: undefined })
   t.match(await post('poll', history, await tokenOf({}, 1.01)), { status: 200 })
 })
 
@@ -205,7 +203,7 @@ test('a revocation outlasts the tokens of the node with the longest lifetime', a
   await until('its settings are known', () => first.tokenLimits.leewayMs === 5000)
   await backend.revoke('ann')
   const [revocation] = first.revocations?.byUser.get('ann') ?? []
-  t.equal(revocation && revocation.untilMs - revocation.atMs, 1000 * (1 + 86_400 + 2 * 5))
+  t.equal(revocation && revocation.untilMs - revocation.atMs, 1000 * (1 + 86_400 + 5))
 })
 
 test('after a removal, a login session is checked again, also if its check was running', async (t) => {
@@ -255,6 +253,4 @@ test('a token that would outlive a revocation is refused with advice', async (t)
   t.match(await publish({ iat }, 590), { status: 200 })
   t.match(await publish({ iat }, 601), refused)
   t.match(await publish({ iat: iat - 100 }, 590), refused)
-  t.match(await publish({}, 605), { status: 200 }, 'without iat, the leeway applies')
-  t.match(await publish({}, 700), refused)
 })

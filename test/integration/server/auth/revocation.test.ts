@@ -96,7 +96,8 @@ bothWays('a removed secret ends its SSE connections, sockets and polls', async (
 })
 
 bothWays('a removed API key ends its SSE connections, sockets and polls', async (t, start) => {
-  const file = join(t.testdir({ keys: 'the-first-key-of-a-server\nthe-second-key-of-a-server' }), 'keys')
+  const all = 'publish=* subscribe=*'
+  const file = join(t.testdir({ keys: `the-first-key-of-a-server ${all}\nthe-second-key-of-a-server ${all}` }), 'keys')
   const options = { auth: 'jwt', jwtSecret: secret, apiKeyFile: file } as const
   const server = await start(t, options)
   const [first, second] = [
@@ -104,7 +105,7 @@ bothWays('a removed API key ends its SSE connections, sockets and polls', async 
     new Clients(server, 'the-second-key-of-a-server'),
   ]
   await Clients.open(server, [first, second])
-  writeFileSync(file, 'the-second-key-of-a-server')
+  writeFileSync(file, `the-second-key-of-a-server ${all}`)
   await reload(server.node, options)
   t.strictSame(await first.refused(), ended)
   for (const text of await second.received()) t.match(text, /"n":7|published/, 'those of the other key stay')
@@ -153,9 +154,9 @@ bothWays('a key that has left the set at --jwks-url stops counting within --jwks
   let keys = [jwk(gone, '1'), jwk(kept, '2')]
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
-  const testServer = await start(t, { auth: 'jwt', jwksUrl: server.url, jwksCacheTtl: 1 })
+  const testServer = await start(t, { auth: 'jwt', jwksUrl: server.url, jwtAudience: 'push', jwksCacheTtl: 1 })
   const sign = (pair: typeof gone, kid: string): Promise<string> =>
-    mint(claims, { key: pair.privateKey, alg: 'ES256', kid })
+    mint({ ...claims, aud: 'push' }, { key: pair.privateKey, alg: 'ES256', kid })
   const [old, current] = [await sign(gone, '1'), await sign(kept, '2')]
   const [before, after] = [
     new Clients(testServer, old, await ticketFor(testServer, old)),
@@ -173,12 +174,15 @@ test('a node that has only seen tickets also watches the key set, and reports an
   let body = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: '1' }] })
   const server = await FakeServer.listen(() => ({ body }))
   t.teardown(() => server.close())
-  const options = { auth: 'jwt', jwksUrl: server.url, jwksCacheTtl: 1, secret } as const
+  const options = { auth: 'jwt', jwksUrl: server.url, jwtAudience: 'push', jwksCacheTtl: 1, secret } as const
   const [issuer, other] = [
     new NodeClient(t, await startNode(t, options)),
     new NodeClient(t, await startNode(t, options)),
   ]
-  const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
+  const ticket = await ticketFor(
+    issuer,
+    await mint({ ...claims, aud: 'push' }, { key: privateKey, alg: 'ES256', kid: '1' }),
+  )
   const socket = other.socket(`?channel=a&ticket=${ticket}`)
   await socket.frames.first(1)
   body = 'out of order'
@@ -192,12 +196,15 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
   let body = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: '1' }] })
   const server = await FakeServer.listen(() => ({ body }))
   t.teardown(() => server.close())
-  const options = { auth: 'jwt', jwksUrl: server.url, secret } as const
+  const options = { auth: 'jwt', jwksUrl: server.url, jwtAudience: 'push', secret } as const
   const [issuer, other] = [
     new NodeClient(t, await startNode(t, options)),
     new NodeClient(t, await startNode(t, options)),
   ]
-  const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
+  const ticket = await ticketFor(
+    issuer,
+    await mint({ ...claims, aud: 'push' }, { key: privateKey, alg: 'ES256', kid: '1' }),
+  )
   body = 'out of order'
   const response = await fetch(`${other.node.url}/main/bus/events?channel=a&ticket=${ticket}`)
   await response.body?.cancel()
@@ -206,7 +213,7 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
 
 test('a connection that repeats its request loses its permissions like any other', async (t) => {
   const apiKey = 'k'.repeat(32)
-  const folder = t.testdir({ revoked: '# none', secret, keys: apiKey })
+  const folder = t.testdir({ revoked: '# none', secret, keys: `${apiKey} publish=* subscribe=*` })
   const [revokedTokens, jwtSecretFile, apiKeyFile] = [
     join(folder, 'revoked'),
     join(folder, 'secret'),
@@ -217,7 +224,7 @@ test('a connection that repeats its request loses its permissions like any other
   const rows = [
     [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
     [await mint(claims), jwtSecretFile, newSecret],
-    [apiKey, apiKeyFile, 'j'.repeat(32)],
+    [apiKey, apiKeyFile, `${'j'.repeat(32)} publish=*`],
   ] as const
   for (const [token, file, text] of rows) {
     const connection = await RawConnection.open(Number(new URL(server.url).port))

@@ -136,7 +136,7 @@ test('an API key needs the permission for a room to remove a member', async (t) 
 })
 
 test("tokens count against the user's memory quota", async (t) => {
-  const { server, open, post } = await start(t)
+  const { server, open, post } = await start(t, { apiKey: `${apiKey} publish=* admin` })
   const tokens = Array(200).fill(await grant('doc:1'))
   const isCharged = async () => (await server.count('memory_bytes', apiKey)) > tokens.join('').length
   const socket = open()
@@ -158,8 +158,12 @@ test('a token with a new signing key is refused for now, and passes once the key
   const keys = [{ ...old.publicKey.export({ format: 'jwk' }), kid: 'old' }]
   const { host } = await serve(t, (_, response) => response.end(JSON.stringify({ keys })))
   const sign = (key: typeof old, kid: string) =>
-    mint({ sub: 'ann', subscribe: [kid] }, { key: key.privateKey, alg: 'ES256', kid })
-  const { poll } = await start(t, { jwtSecret: '', jwksUrl: `http://${host}` }, await sign(old, 'old'))
+    mint({ sub: 'ann', aud: 'push', subscribe: [kid] }, { key: key.privateKey, alg: 'ES256', kid })
+  const { poll } = await start(
+    t,
+    { jwtSecret: '', jwksUrl: `http://${host}`, jwtAudience: 'push' },
+    await sign(old, 'old'),
+  )
   t.match(await poll({ channels: ['old'] }), [{ type: 'heartbeat' }])
 
   // The node fetches keys at most twice a minute.

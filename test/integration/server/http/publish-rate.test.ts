@@ -45,7 +45,7 @@ test('without a limit, clients are not tracked', async (t) => {
 })
 
 test('a user has one bucket, wherever it publishes from; the operator has none', async (t) => {
-  const { server } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server'] })
+  const { server } = await startAuthServer(t, { http: tight, tokens: ['the-token-of-a-server publish=*'] })
   const publishes = async (headers: readonly string[]): Promise<number> =>
     (await server.post('/main/bus/publish', one, headers)).status
   const of = async (sub: string, more = {}): Promise<readonly string[]> => [

@@ -291,7 +291,7 @@ test('the result of authenticate is read like the claims of a token, and an inva
   for (const times of [{ exp: now - 1 }, { nbf: now + 60 }]) t.equal(await statusOf({ publish, ...times }), 401)
   const invalid = [
     [{ publish, sub: 5n }, /claim sub is a BigInt/],
-    [{ publish: null }, /claim publish must be/],
+    [{ publish: 5 }, /claim publish must be/],
     [{ publish, sub: 'api-key' }, /reserved/],
     [{ publish, exp: new Date() }, /claim exp/],
     [true, /must return an object/],

@@ -34,7 +34,7 @@ test('with access control, the admin port refuses to remove a node', async (t) =
 })
 
 test('nodes warn of each setting that differs, and show no digest', async (t) => {
-  const shared = { auth: 'jwt', jwtSecret: 'j'.repeat(32), apiKey: 't'.repeat(16), secret, limits } as const
+  const shared = { auth: 'jwt', jwtSecret: 'j'.repeat(32), apiKey: `${'t'.repeat(16)} admin`, secret, limits } as const
   const first = await startNode(t, { ...shared, name: 'a' })
   const differences: readonly (readonly [TestOptions, string])[] = [
     [{ auth: 'none', jwtSecret: '', apiKey: '' }, '--auth'],
@@ -50,7 +50,7 @@ test('nodes warn of each setting that differs, and show no digest', async (t) =>
     await other.close()
     await until('the warning ends', () => warningsOf(first) === '')
   }
-  const headers = { authorization: `Bearer ${shared.apiKey}` }
+  const headers = { authorization: `Bearer ${'t'.repeat(16)}` }
   t.notMatch(await (await expectStatus(fetch(`${first.url}/cluster`, { headers }))).text(), /"settings"/)
 })
 

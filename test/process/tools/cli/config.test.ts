@@ -5,6 +5,7 @@ import { parse } from 'smol-toml'
 import { type Test, test } from 'tap'
 import { defaults, type Options, optionNames, specOf } from '../../../../src/server/config/options.js'
 import { listSources, readConfig, readOptions } from '../../../../src/server/config/sources.js'
+import { explainUnreadable } from '../../../../src/server/config/unreadable-file.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
 import {
   formatDefaultConfig,
@@ -41,7 +42,7 @@ test('all file formats give the same options', (t) => {
   const json = JSON.stringify({ ...parse(toml), join: 'a:1,b:2' })
   t.strictSame(readConfig(fileWith(t, 'a.toml', toml)), expected)
   t.strictSame(readConfig(fileWith(t, 'a.json', json)), expected)
-  t.strictSame(readConfig(fileWith(t, 'a.toml', '')), {}, 'empty')
+  t.strictSame(readConfig(fileWith(t, 'a.toml', '# defaults')), {}, 'only comments')
   t.end()
 })
 
@@ -134,14 +135,13 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   chmodSync(join(folder, 'open'), 0o644)
   chmodSync(join(folder, 'key'), 0o600)
   const remediesFor = (given: Partial<Options>): string => listProductionProblems({ ...defaults, ...given }).join('\n')
-  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file', '--secret-file']
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file']
   for (const option of wanted) t.match(remediesFor({}), option)
   const cases: readonly (readonly [Partial<Options>, string])[] = [
     [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
     [{ peerListen: '10.0.0.1:7500' }, '--peer-ca'],
     [{ adminListen: '0.0.0.0:7401' }, '--admin-listen'],
     [{ jwksUrl: 'http://login.example/keys' }, 'use https:// in --jwks-url'],
-    [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
     [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
     [{ webhookUrl: 'http://app.example/webhook' }, 'use https:// in --webhook-url'],
     [{ webhookSecretFile: join(folder, 'open') }, 'chmod 640'],
@@ -156,7 +156,6 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     t.notMatch(remediesFor({}), remedy)
   }
   const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
-  t.match(remediesFor(good), /^any process on this machine .* --secret-file$/)
   t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key'), secretFile: join(folder, 'key') }), '')
   t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222' }), '')
   // It is valid for two days.
@@ -175,18 +174,17 @@ test('for production, a cluster of one is a problem, however it is configured', 
 })
 
 test('a file that this user may not read is named with the remedy, and is wrong usage', (t) => {
-  const error = Object.assign(new Error('denied'), { code: 'EACCES', syscall: 'open', path: '/etc/carillon/secret' })
+  const path = '/etc/carillon/secret'
   const { username } = userInfo()
-  const message = `user ${username} may not read ${error.path}: chgrp ${username} ${error.path}; chmod 640 ${error.path}`
-  t.match(toCommandError(error), { exitCode: 2, message })
-  t.match(toCommandError(Object.assign(error, { code: 'ENOENT' })), { exitCode: 2, message: /ENOENT/ })
+  const message = `user ${username} may not read ${path} (--secret-file): chgrp ${username} ${path}; chmod 640 ${path}`
+  t.match(toCommandError(explainUnreadable({ code: 'EACCES' }, path, 'secretFile')), { exitCode: 2, message })
   t.end()
 })
 
 test('carillon config checks, shows and prints configurations', async (t) => {
   const good = fileWith(t, 'good.toml', toml)
   const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
-    run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMING_CONNECTIONS: '5' }),
+    run(['config', 'check', '--config', good], '', { CARILLON_OF_MY_OWN: '5' }),
     run(['config', 'check', '--retention-bytes', '1MiB', '--max-message-bytes', '2MiB']),
     run(['config', 'show'], '', { CARILLON_CONFIG: good }),
     run(['config', 'default']),
@@ -197,7 +195,7 @@ test('carillon config checks, shows and prints configurations', async (t) => {
   t.match(fine, {
     code: 0,
     stdout: '',
-    stderr: /CARILLON_MAX_STREAMING_CONNECTIONS/,
+    stderr: /unknown environment variable CARILLON_OF_MY_OWN/,
   })
   t.match(bad, { code: 2, stdout: '', stderr: /retentionBytes/ })
   t.match(shown, { code: 0, stdout: /^retention-count = 5 # .*good\.toml$/m, stderr: '' })
@@ -208,7 +206,13 @@ test('carillon config checks, shows and prints configurations', async (t) => {
 })
 
 test('for production, an observer needs neither --join nor a state file', (t) => {
-  const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
+  const given = {
+    auth: 'jwt',
+    jwtSecret: 'x'.repeat(32),
+    secretFile: '/dev/null',
+    workers: 2,
+    observe: ['127.0.0.1:7501'],
+  } as const
   t.notMatch(listProductionProblems(resolveOptions(given)).join(), /--join|--state-file/)
   t.end()
 })

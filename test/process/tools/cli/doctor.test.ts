@@ -163,7 +163,13 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   const { cert: tlsCert, key: tlsKey } = authority.issue('node')
   const token = 'the-key-of-an-administrator'
   const tls = { tlsCert, tlsKey, peerCa: authority.file }
-  const node = await startNode(t, { ...tls, url: member.url, auth: 'jwt', jwtSecret, apiKey: token })
+  const node = await startNode(t, {
+    ...tls,
+    url: member.url,
+    auth: 'jwt',
+    jwtSecret,
+    apiKey: `${token} subscribe=* admin`,
+  })
   const server = `https://127.0.0.1:${node.http.port}`
   const other = await startNode(t, { ...tls, url: member.url, name: 'other', join: joinList(node) })
   await agreed([node, other])

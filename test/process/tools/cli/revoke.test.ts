@@ -2,7 +2,6 @@
 import { type Test, test } from 'tap'
 import { signToken } from '../../../../src/index.js'
 import { connect } from '../../../../src/sdk/client/index.js'
-import { sign } from '../../../../src/server/auth/jwt.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { run } from '../../../support/cli.js'
 import { host } from '../../../support/free-port.js'
@@ -64,7 +63,8 @@ test('a user is gone from members, an observer and a worker, and stays out after
   const revoked = clientOf(t, observer, admin).revoke('eve')
   await until('only bob is left', async () => (await countClients()) === 1)
   t.comment(`gone after ${Math.round(performance.now() - startMs)} ms`)
-  t.strictSame(await revoked, { answered: ['node-1', 'node-2', 'observer', 'third', 'third worker 1'], missing: [] })
+  const answered = ['node-1', 'node-2', 'observer', 'third', 'third worker 1']
+  t.strictSame(await revoked, { answered, missing: [], saved: ['third'], unsaved: ['node-1', 'node-2'] })
   for (const { done } of subscriptions) await t.rejects(done, { message: /the token was revoked/ })
 
   third.cli.process.kill()
@@ -82,7 +82,7 @@ test('a user is gone from members, an observer and a worker, and stays out after
 })
 
 for (const [title, option, result] of [
-  ['a member that was cut off is waited out', '--join', { code: 0 }],
+  ['a member that was cut off is waited out', '--join', { stdout: /"missing":\[\]/ }],
   ['an observer that was cut off is named', '--observe', { code: 1, stderr: /not confirmed by third/ }],
 ] as const)
   test(`${title}, and ends the connection when it returns`, async (t) => {
@@ -92,27 +92,21 @@ for (const [title, option, result] of [
     const subscription = clientOf(t, away, await tokenOf('eve')).subscribe('a', () => {})
     await subscription.ready
     away.cli.process.kill('SIGSTOP')
-    t.match(await revoke(node, 'eve'), result)
+    t.match(await revoke(node, 'eve', '--json'), result)
     away.cli.process.kill('SIGCONT')
     await t.rejects(subscription.done, { message: /the token was revoked/ })
   })
 
 test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
-  const node = await startNode(t, access)
+  const node = await startNode(t, { ...access, stateFile: `${t.testdir({})}/state` })
   const bus = clientOf(t, node, admin)
   const laterTokenOf = (user: string) => tokenOf(user, { iat: Date.now() / 1000 + 1.1 })
   const old = await tokenOf('eve')
-  const ageless = sign(
-    { sub: 'eve', ...permissions, exp: Math.floor(Date.now() / 1000) + 3600 },
-    Buffer.from(jwtSecret),
-    {},
-  )
   const { ticket } = JSON.parse((await askAnew(portOf(node), '/main/bus/ticket', {}, old)).text)
   for (let i = 0; i < 4; i++) t.equal(await statusOf(node, old), 200)
   await bus.revoke('eve')
   t.equal(await statusOf(node, old), 401)
   t.equal(await statusOf(node, await laterTokenOf('eve')), 200, 'a token that is dated over a second later')
-  t.equal(await statusOf(node, ageless), 401)
   t.match((await askAnew(portOf(node), `/main/bus/events?channel=a&ticket=${ticket}`)).text, /revoked/)
   t.match((await revoke(node, 'eve', '--ban', 'forever')).stdout, /^eve is banned until you lift the ban, in all/)
   await bus.revoke('eve', { ban: 'forever' })
@@ -121,8 +115,8 @@ test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   t.match((await revoke(node, '--list')).stdout, /\neve +main +all tokens \(banned\) +never\n.*has 4 revocations/s)
   await t.rejects(bus.liftBan('eve'), { message: /banned from all tenants/ })
   t.equal((await revoke(node, 'eve', '--lift')).code, 0)
-  t.equal(await statusOf(node, await laterTokenOf('eve')), 200)
-  t.equal(await statusOf(node, ageless), 200)
+  // The node has seen a token from the future, so the latest revocation reaches that much further.
+  t.equal(await statusOf(node, await tokenOf('eve', { iat: Date.now() / 1000 + 2.2 })), 200)
   t.equal(await statusOf(node, old), 401)
   await revoke(node, 'bob', '--ban', '24h', '--tenant', 'shop')
   t.equal(await statusOf(node, await tokenOf('bob'), 'shop'), 401)
@@ -136,7 +130,7 @@ test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
 })
 
 test('the command removes several users from channels, and lists the removals', async (t) => {
-  const node = await startNode(t, access)
+  const node = await startNode(t, { ...access, stateFile: `${t.testdir({})}/state` })
   const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
   const { stdout } = await revoke(node, 'eve', 'bob', '--channel', 'x', '--channel', 'y', '--pattern', 'team:*')
   t.match(stdout, /^eve, bob are removed from "x" and "y" and "team:\*", in all tenants/)

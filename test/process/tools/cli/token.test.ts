@@ -62,7 +62,7 @@ test('the command needs exactly one secret or key', async (t) => {
   t.match(refused({ listen: '0.0.0.0:7400' }), /--auth/)
   const folder = t.testdir({ short: 'short\n' })
   const jwtSecretFile = join(folder, 'short')
-  await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /jwtSecret .*32/)
+  await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /line 1 of .*short .*32/)
 })
 
 test('a file with public content, or without a key, is refused as a secret', async (t) => {
@@ -75,17 +75,17 @@ test('a file with public content, or without a key, is refused as a secret', asy
   })
   const at = (name: string): string => join(folder, name)
   const cases: readonly (readonly [Partial<Options>, RegExp])[] = [
-    [{ secretFile: at('pem') }, /secret .*certificate/],
-    [{ auth: 'jwt', jwtSecretFile: at('pem') }, /jwtSecret .*certificate/],
-    [{ auth: 'jwt', jwtSecret: secret, apiKeyFile: at('pem') }, /apiKey .*certificate/],
+    [{ secretFile: at('pem') }, /line 1 of .*pem .*certificate/],
+    [{ auth: 'jwt', jwtSecretFile: at('pem') }, /line 1 of .*pem .*certificate/],
+    [{ auth: 'jwt', jwtSecret: secret, apiKeyFile: at('pem') }, /line 1 of .*pem may have only/],
     [{ auth: 'jwt', jwtSecret: `${begin}\nAAAA` }, /jwtSecret .*certificate/],
     [{ auth: 'jwt', jwtSecretFile: at('commented') }, /commented has a comment/],
     [{ secretFile: at('empty') }, /secret .*missing/],
     [{ auth: 'jwt', jwtSecretFile: at('empty') }, /jwtSecret .*missing/],
-    [{ auth: 'jwt', jwtSecret: secret, apiKeyFile: at('empty') }, /apiKey .*missing/],
+    [{ auth: 'jwt', jwtSecret: secret, apiKeyFile: at('empty') }, /empty has no key/],
     [{ auth: 'jwt', jwtKeyFile: at('empty') }, /PEM/],
     [{ auth: 'jwt', jwtSecret: secret, revokedTokens: at('empty') }, /# none/],
-    [{ auth: 'jwt', jwtKeyFile: at('set') }, /empty JSON/],
+    [{ auth: 'jwt', jwtKeyFile: at('set') }, /no public signing key/],
   ]
   for (const [options, message] of cases)
     await t.rejects(readSecrets(resolveOptions(options)), { code: 'bad_option', message }, String(message))

@@ -96,7 +96,7 @@ test('a removal covers tokens up to a second later, and sessions whose check beg
 test('a removal ends when the last token that it covers has expired', (t) => {
   const node = new SingleNode()
   remove(node, 'a')
-  node.ms += 1000 + limits.lifetimeMs + 2 * limits.leewayMs - 1000
+  node.ms += 1000 + limits.lifetimeMs + limits.leewayMs - 1000
   node.pass(900)
   t.equal(isCovered(node, 'a'), true)
   node.pass(1100)

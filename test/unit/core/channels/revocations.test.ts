@@ -71,18 +71,6 @@ test("a user's id is forgotten a year after the ban has expired or was lifted", 
   t.end()
 })
 
-test('a lift in all tenants readmits the tokens without a time of issue that one tenant has revoked', (t) => {
-  const node = new SingleNode()
-  const liftIn = (tenant: string): string | undefined => {
-    node.publish(toMessage({ kind: 'ban', user: 'ann', tenant, atMs: node.ms, untilMs: 0 }))
-    return node.engine.revocations.find('ann', () => true, {}, node.ms)?.kind
-  }
-  revoke(node, 'ann')
-  t.equal(liftIn('other'), 'tokens')
-  t.equal(liftIn('*'), undefined)
-  t.end()
-})
-
 const ban = { kind: 'ban', user: 'ann', tenant: 'main', atMs: 100, untilMs: 9e12 } as const
 
 test('a node has a revocation if it has exactly that one, or a later one of its kind and tenant', (t) => {

@@ -3,7 +3,7 @@ import { createSecretKey, generateKeyPairSync } from 'node:crypto'
 import { decodeProtectedHeader, jwtVerify } from 'jose'
 import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
-import { ApiKeyAuthenticator, parseApiKey } from '../../../../src/server/auth/api-keys.js'
+import { ApiKey, ApiKeyAuthenticator } from '../../../../src/server/auth/api-keys.js'
 import { KeysUnavailable, secretKeys } from '../../../../src/server/auth/keys.js'
 import { readRevokedTokens } from '../../../../src/server/auth/revoked-tokens.js'
 import type { KeySource } from '../../../../src/server/auth/secrets.js'
@@ -26,7 +26,7 @@ const foreignPage = { host: 'site', origin: 'http://other' }
 
 const withTokens = (jwt = secretKeys([secret])) => {
   const reports: Report[] = []
-  const secrets = { secrets: [Buffer.from('peers')], apiKeys: [apiKey], jwt }
+  const secrets = { secrets: [Buffer.from('peers')], apiKeys: [`${apiKey} subscribe=*`], jwt }
   const options = {
     jwtCookie: 'jwt',
     jwtIssuer: '',
@@ -164,10 +164,10 @@ test('a cookie is accepted behind a proxy that sends Forwarded, and refused from
 })
 
 test('an API key has a name, and a limited one reads patterns only if its line says so', (t) => {
-  t.equal(parseApiKey(apiKey).user, 'api-key')
-  t.equal(parseApiKey(`${apiKey} name=shop`).user, 'api-key:shop')
-  t.equal(parseApiKey(`${apiKey} subscribe=*`).readsPatterns, false)
-  t.equal(parseApiKey(`${apiKey} subscribe=* patterns`).readsPatterns, true)
+  t.equal(new ApiKey(`${apiKey} admin`).user, 'api-key')
+  t.equal(new ApiKey(`${apiKey} name=shop admin`).user, 'api-key:shop')
+  t.equal(new ApiKey(`${apiKey} subscribe=*`).readsPatterns, false)
+  t.equal(new ApiKey(`${apiKey} subscribe=* patterns`).readsPatterns, true)
   t.end()
 })
 

@@ -20,8 +20,8 @@ test('a key of a set counts only if it is public, strong, and meant for such sig
     [{ kty: 'oct', k: 'c2VjcmV0' }, 0],
   ]
   for (const [key, count] of rows) {
-    const source = parseKeyFile(JSON.stringify({ keys: [key] }), 'keys.json')
-    t.equal((await source.keysFor({ alg: 'ES256' })).length, count, JSON.stringify(key))
+    const source = parseKeyFile(JSON.stringify({ keys: [key, { ...jwk, kid: 'other' }] }), 'keys.json')
+    t.equal((await source.keysFor({ alg: 'ES256' })).length, count + 1, JSON.stringify(key))
   }
 })
 

@@ -86,8 +86,8 @@ for (const cacheMs of [0, 60_000])
 
 test('a key file without keys is refused, and a malformed key is ignored', (t) => {
   t.throws(() => parseKeyFile('a secret', 'keys'), /neither PEM nor/)
-  t.throws(() => parseKeyFile(writeSet(), 'keys'), /empty/)
+  t.throws(() => parseKeyFile(writeSet(), 'keys'), /no public signing key/)
   const malformed = JSON.stringify({ keys: [{ ...jwk, key_ops: 'do not verify' }] })
-  t.strictSame(parseKeyFile(malformed, 'keys').keysFor({ alg: 'ES256' }), [])
+  t.throws(() => parseKeyFile(malformed, 'keys'), /no public signing key/)
   t.end()
 })

@@ -16,7 +16,7 @@ test('a rule may have a comment, tabs, and a value in quotes', (t) => {
   ] as const
   for (const [line, claims] of cases) {
     const revoked = readRevokedTokens(line, 'revoked')
-    t.ok(revoked.has(claims), line)
+    t.ok(revoked.has({ iat: 1, ...claims }), line)
     t.notOk(revoked.has({ sub: 'ann', jti: '1', iat: Date.parse(time) / 1000 }))
   }
   t.end()

@@ -5,7 +5,7 @@ import { Tickets } from '../../../../src/server/auth/tickets.js'
 
 test('a ticket names the user of its token, if there is one', (t) => {
   const tickets = new Tickets([Buffer.from('s'.repeat(32))], { ticketTimeout: 30, jwtLeeway: 0 })
-  const source = { alg: 'HS256', key: 'k', jti: 'j' }
+  const source = { iat: 0, alg: 'HS256', key: 'k', jti: 'j' }
   const expires = Math.floor(Date.now() / 1000) + 60
   for (const claims of [{ publish: ['a'], sub: 'alice', sender: true }, { publish: ['a'] }]) {
     const { ticket } = tickets.issue(new TokenPermissions(claims, { expires, untilMs: 0, source }), Date.now())
@@ -19,7 +19,10 @@ test('a ticket names the user of its token, if there is one', (t) => {
 
 test('a ticket is valid for its expires_in, even if it is issued at the end of a second', (t) => {
   const tickets = new Tickets([], { ticketTimeout: 1, jwtLeeway: 0 })
-  const permissions = new TokenPermissions({}, { expires: 2000, untilMs: 0, source: { alg: 'HS256', key: 'k' } })
+  const permissions = new TokenPermissions(
+    {},
+    { expires: 2000, untilMs: 0, source: { iat: 0, alg: 'HS256', key: 'k' } },
+  )
   for (const nowMs of [1_000_000, 1_000_999, 1_999_500]) {
     const { ticket, expires_in } = tickets.issue(permissions, nowMs)
     const { exp = 0 } = decodeJwt(ticket)
@@ -30,7 +33,10 @@ test('a ticket is valid for its expires_in, even if it is issued at the end of a
 
 test('a ticket lasts for ticketTimeout, but not beyond its token', (t) => {
   const tickets = new Tickets([], { ticketTimeout: 29.5, jwtLeeway: 0 })
-  const permissions = new TokenPermissions({}, { expires: 2000, untilMs: 0, source: { alg: 'HS256', key: 'k' } })
+  const permissions = new TokenPermissions(
+    {},
+    { expires: 2000, untilMs: 0, source: { iat: 0, alg: 'HS256', key: 'k' } },
+  )
   const issued = [1000, 1990, 2003].map((seconds) => tickets.issue(permissions, 1000 * seconds))
   t.strictSame(
     issued.map(({ expires_in }) => expires_in),

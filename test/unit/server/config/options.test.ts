@@ -9,8 +9,9 @@ import {
   optionNames,
   specOf,
 } from '../../../../src/server/config/options.js'
-import { asArguments, asVariables, readOptions, toVariableName } from '../../../../src/server/config/sources.js'
+import { asArguments, asVariables, readOptions } from '../../../../src/server/config/sources.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
+import { toVariableName } from '../../../../src/server/config/variables.js'
 import { formatAddress, parseAddress } from '../../../../src/server/runtime/address.js'
 import { addNodeFlags } from '../../../../src/tools/cli/flags.js'
 import { compare } from '../../../support/compare.js'
@@ -65,7 +66,10 @@ test('an option sets its own limits and no others', (t) => {
     [{ maxHeaderBytes: 2000 }, { 'http.maxHeaderBytes': 2000 }],
     [{ maxUrlBytes: 2000 }, { 'http.maxUrlBytes': 2000 }],
     [{ publishRate: 7 }, { 'http.publishRate': 7 }],
-    [{ publishBurst: 7 }, { 'http.publishBurst': 7 }],
+    [
+      { publishRate: 1, publishBurst: 7 },
+      { 'http.publishRate': 1, 'http.publishBurst': 7 },
+    ],
     [{ longPollTimeout: 7 }, { 'http.longPollTimeoutMs': 7000 }],
     [{ heartbeatInterval: 7 }, { 'http.heartbeatIntervalMs': 7000 }],
     [{ keepAliveTimeout: 7 }, { 'http.keepAliveTimeoutMs': 7000 }],
@@ -170,7 +174,7 @@ test('a refusal names the option, the rule and the value', (t) => {
       { corsOrigin: '*' },
       'corsOrigin must be a list of origins such as https://example.org or http://localhost:*, or *, not "*"',
     ],
-    [{ corsOrigin: ['https://a/'] }, /^corsOrigin must be a list of origins/],
+    [{ corsOrigin: ['https://a/b'] }, /^corsOrigin must be a list of origins/],
     [{ corsOrigin: ['https://A'] }, /^corsOrigin must be a list of origins/],
     [{ corsOrigin: ['https://a:443'] }, /^corsOrigin must be a list of origins/],
     [{ corsOrigin: ['a'] }, /^corsOrigin must be a list of origins/],
@@ -322,7 +326,6 @@ test('options that contradict each other are refused together, and accepted alon
     [{ observe: peers }, { join: peers }, /are mutually exclusive/],
     [{ proxyHops: 1 }, { trustProxy: ['10.0.0.0/8'] }, /are mutually exclusive/],
     [{ secret: 's'.repeat(32) }, { secretFile: 'file' }, /are mutually exclusive/],
-    [{ ...jwt, apiKey: 't'.repeat(32) }, { ...jwt, apiKeyFile: 'file' }, /are mutually exclusive/],
     [jwt, { auth: 'jwt', jwtKeyFile: 'file' }, /are mutually exclusive/],
   ] as const
   for (const [one, other, words] of pairs) {

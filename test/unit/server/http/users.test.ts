@@ -21,7 +21,7 @@ const tokenOf = async (sub: string, more = {}) =>
 const [ann, bo, backend] = [await tokenOf('ann'), await tokenOf('bo'), bearer(apiKey)]
 
 const openGuarded = (t: Test, options: Partial<HttpOptions> = {}) => {
-  const secrets = { secrets: [], apiKeys: [apiKey], jwt: secretKeys([secret]) }
+  const secrets = { secrets: [], apiKeys: [`${apiKey} publish=* subscribe=* admin`], jwt: secretKeys([secret]) }
   const guard = createAuthenticator({ ...defaults, ...authDefaults, auth: 'jwt' }, secrets, () => {}) as Authenticator
   return { ...openPort(t, options, guard), guard }
 }

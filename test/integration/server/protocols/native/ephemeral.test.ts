@@ -92,7 +92,11 @@ test("a user cannot suppress another user's messages with the same producer id",
 })
 
 test('ephemeral messages leave half of the burst of the publish rate to ordinary ones', async (t) => {
-  const node = await startNode(t, { publishBurst: 10, limits: { http: { publishRate: 0.001, publishPauseMs: 0 } } })
+  const node = await startNode(t, {
+    publishRate: 1,
+    publishBurst: 10,
+    limits: { http: { publishRate: 0.001, publishPauseMs: 0 } },
+  })
   const { bus, errors } = open(t, { servers: [node.url] })
   await bus.subscribe('a').ready
   for (let n = 0; n < 8; n++) await bus.publish('a', { n }, ephemeral)
@@ -101,7 +105,11 @@ test('ephemeral messages leave half of the burst of the publish rate to ordinary
 })
 
 test('neither a large nor an invalid ephemeral publish uses the half of the burst that is left', async (t) => {
-  const node = await startNode(t, { publishBurst: 10, limits: { http: { publishRate: 0.001, publishPauseMs: 0 } } })
+  const node = await startNode(t, {
+    publishRate: 1,
+    publishBurst: 10,
+    limits: { http: { publishRate: 0.001, publishPauseMs: 0 } },
+  })
   const server = new NodeClient(t, node)
   const large = await send(server, { message: { text: 'x'.repeat(60_000) } })
   t.match([large.status, await large.text()], [413, /half of the publish burst/])
@@ -111,7 +119,7 @@ test('neither a large nor an invalid ephemeral publish uses the half of the burs
 
 test("ephemeral messages beyond the publish rate do not hold up their WebSocket's other requests", async (t) => {
   const limits = { http: { publishRate: 0.001, publishPauseMs: 600_000 } }
-  const socket = new NodeClient(t, await startNode(t, { publishBurst: 2, limits })).socket()
+  const socket = new NodeClient(t, await startNode(t, { publishRate: 1, publishBurst: 2, limits })).socket()
   for (const id of [1, 2]) await socket.send({ type: 'publish', id, channel: 'a', message: {}, ephemeral: true })
   t.match(await socket.frames.nth(0), { id: 2, error: { code: 'too_many_requests' } })
   await socket.send({ type: 'publish', id: 3, channel: 'a', message: {} })

@@ -29,7 +29,9 @@ const start = async (t: Test, options: Partial<Options & AuthLimits> = {}, versi
   const trytond = await FakeTrytond.start(t, version)
   const reports: Report[] = []
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
-  const guard = createAuthenticator(all, { secrets: [], apiKeys: ['a-token'] }, (report) => reports.push(report))
+  const guard = createAuthenticator(all, { secrets: [], apiKeys: ['a-token publish=* subscribe=* admin'] }, (report) =>
+    reports.push(report),
+  )
   const server = await TestServer.set(t, limitsFor(all, withDefaults()).http, guard)
   return { trytond, server, reports, limits: all }
 }
@@ -214,7 +216,7 @@ test('a session reads and does not publish; a server with the token does both', 
   const permission = ['Authorization: bearer   a-token-without-blanks']
   const guard = createAuthenticator(
     { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}` },
-    { secrets: [], apiKeys: ['other', 'a-token-without-blanks'] },
+    { secrets: [], apiKeys: ['other publish=*', 'a-token-without-blanks publish=* subscribe=*'] },
     () => {},
   )
   const second = await TestServer.set(t, {}, guard)
