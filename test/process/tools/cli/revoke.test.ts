@@ -123,7 +123,7 @@ test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   t.equal(JSON.parse((await revoke(node, 'bob', '--list', '--json')).stdout).total, 2)
   t.equal((await askAnew(portOf(node), '/clients', undefined, await tokenOf('bob', { admin: true }))).status, 401)
   t.equal(
-    node.revocations?.find('bob', () => true, { issuedMs: Date.now() + 2000 }, Date.now() + 86_400_000),
+    node.revocations?.find('bob', () => true, { issuedMs: Date.now() + 5000 }, Date.now() + 86_400_000),
     undefined,
     'a day later',
   )
