@@ -47,7 +47,7 @@ const slowInterop = [
   ...findTests('test/interop/chat', ['next', 'workerd']),
   ...findTests('test/interop/docs', ['application', 'co-editing', 'documents', 'live-cursors', 'load-balancing']),
   ...findTests('test/interop/docs', ['outage', 'outbox', 'snippets', 'tanstack-query', 'testing', 'types', 'webhooks']),
-  ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership']),
+  ...findTests('test/interop/jetstream', ['elections', 'faults', 'log-contract-cluster', 'membership', 'replicas']),
   ...findTests('test/interop/kubernetes', ['one-address', 'rollout']),
   ...findTests('test/interop/packaging', ['package']),
   ...findTests('test/interop/python', ['document', 'streams', 'web-servers']),

@@ -69,6 +69,8 @@ export interface ClusterTransport {
   readonly unreached?: readonly DialRefusal[]
   /** True if this node serves immediately, because it is a cluster of one and has no address to try. */
   readonly isFounder: boolean
+  /** True if the transport itself keeps revocations on disk, so that the node needs no state file. */
+  readonly savesRevocations?: boolean
   /** Opens the peer port and returns its address, or undefined if this transport has no such port. */
   listen(): Promise<Address | undefined>
   /**

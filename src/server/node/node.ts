@@ -241,9 +241,8 @@ export class NodeRuntime implements NodeHandle {
 
   saveRevocations(): Promise<boolean | undefined> {
     if (this.stateFile) return this.stateFile.flush()
-    const { jetstream, jetstreamStorage, observe } = this.config.options
-    const isFollower = observe.length > 0 || this.#parts.role?.part === 'worker'
-    const othersSave = jetstream === '' ? isFollower : jetstreamStorage === 'file'
+    const isFollower = this.config.options.observe.length > 0 || this.#parts.role?.part === 'worker'
+    const othersSave = isFollower || this.#transport.savesRevocations
     return Promise.resolve(othersSave ? undefined : false)
   }
 

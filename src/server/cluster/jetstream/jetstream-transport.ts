@@ -2,9 +2,10 @@
 // NATS client, and passes each result back to the core as an event. It makes no decisions, and retries only the
 // connection itself and a save that has met another one. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { StreamInfo } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { LRUCache } from 'lru-cache'
-import { describeTenant } from '../../../core/channels/names.js'
+import { describeTenant, revocationTenant, valueTenantOf } from '../../../core/channels/names.js'
 import { Engine } from '../../../core/engine.js'
 import { JetStreamLog } from '../../../core/jetstream/jetstream-log.js'
 import type { EphemeralBroadcast, LogEvent, LogRequest } from '../../../core/jetstream-messages.js'
@@ -38,6 +39,7 @@ import { chooseReplicas, UnderReplicatedStreams } from './replicas.js'
 import {
   formatAnnouncementSubject,
   formatEphemeralSubject,
+  formatStreamName,
   formatSurveySubject,
   openStream,
   store,
@@ -81,6 +83,8 @@ class JetStreamTransport implements ClusterTransport {
   /** The latest lasting refusal for each tenant. */
   readonly #refused = new LRUCache<string, string>({ max: 10, ttl: deniedMs })
   readonly #underReplicated: UnderReplicatedStreams
+  /** See `ClusterTransport`. The option applies only until the node has seen the JetStream stream that holds the bans. */
+  savesRevocations: boolean
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
@@ -93,6 +97,7 @@ class JetStreamTransport implements ClusterTransport {
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
     this.#secrets = dependencies
+    this.savesRevocations = dependencies.options.jetstreamStorage === 'file'
     this.#underReplicated = new UnderReplicatedStreams(dependencies.options.jetstreamReplicas, (reason) =>
       dependencies.report({ event: 'jetstream_few_replicas', detail: { reason } }),
     )
@@ -103,6 +108,13 @@ class JetStreamTransport implements ClusterTransport {
     const unsafe = checkVersion(this.#connection, replicas)
     const denied = [...this.#denied.keys()].map((subject) => `the NATS user lacks the permission for ${subject}`)
     return unsafe ? [unsafe] : [...denied, ...this.#refused.values(), ...this.#underReplicated.warnings]
+  }
+
+  #onOpened(info: StreamInfo): void {
+    this.#underReplicated.check(info)
+    const { name, storage } = info.config
+    if (name === formatStreamName(this.#prefix, valueTenantOf(revocationTenant)))
+      this.savesRevocations = storage === 'file'
   }
 
   /** Nodes on JetStream have no peers, so there is no peer port. */
@@ -242,7 +254,7 @@ class JetStreamTransport implements ClusterTransport {
       connection,
       manager,
       denied: this.#denied,
-      onOpened: (info) => this.#underReplicated.check(info),
+      onOpened: (info) => this.#onOpened(info),
       log: (report) => this.#dependencies.report(report),
     }
     void this.#watchConnection(access)
