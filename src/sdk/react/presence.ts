@@ -41,16 +41,16 @@ export const usePresence = <Info extends object = Content>(
   options: UsePresenceOptions<Info> = {},
 ): PresenceResult<Info> => {
   const provided = useProvided()
-  const { bus, user } = provided
+  const { bus, user, isSignedOut } = provided
   checkOptions('usePresence', options, ['join', 'info'])
   const { join = true, info } = options
-  const membership = join && user !== undefined ? { member: user, info } : {}
+  const membership = join && user !== undefined && !isSignedOut ? { member: user, info } : {}
 
   const identity = JSON.stringify([room, membership])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
   const source = useMemo(() => new PresenceSource<Info>(provided, room, membership), [bus, identity])
   const state = useSource(source, {})
-  return provided.isSignedOut ? { ...state, ...emptyRoom } : state
+  return isSignedOut ? { ...state, ...emptyRoom } : state
 }
 
 const emptyRoom = { members: [], count: 0 }

@@ -35,14 +35,16 @@ export const useThrottledPublish = <Name extends ChannelName>(
   channel: Name | null | undefined,
   options: ThrottledPublishOptions = {},
 ): ((message: AnyChannels extends Channels ? object : Channels[Name]) => void) => {
-  const { bus, report } = useProvided()
+  const { bus, report, isSignedOut } = useProvided()
   checkOptions('useThrottledPublish', options, ['intervalMs', 'ttlMs'])
   checkPositive('ttlMs', options.ttlMs)
   const { intervalMs = 100, ttlMs = 5000 } = options
 
+  // The user's last token may outlast the session, but whoever uses the page now must not publish with it.
+  const target = isSignedOut ? undefined : channel
   const throttle = useMemo(
-    () => new Throttle(bus, channel, { intervalMs, ttlMs, report }),
-    [bus, channel, intervalMs, ttlMs, report],
+    () => new Throttle(bus, target, { intervalMs, ttlMs, report }),
+    [bus, target, intervalMs, ttlMs, report],
   )
   useDisposal(throttle)
   return throttle.publish

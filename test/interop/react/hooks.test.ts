@@ -228,6 +228,30 @@ for (const version of [18, 19] as const) {
     t.strictSame([tab.errors, await tab.reports()], [[], reports], 'a visitor is never signed out')
   })
 
+  test('a signed-out page leaves its rooms and moves no cursor, although its token is still valid', async (t) => {
+    const { bus, backend, openTab } = await withOneNode(t, bundles)
+    backend.expiresIn = 3600
+    const positions: unknown[] = []
+    await bus.subscribe('cursors:b1', ({ message }) => void positions.push(message?.x)).ready
+    const other = await openTab('bo')
+    const tab = await openTab('ann')
+    await other.shows({ members: ['ann fine', 'bo fine'] })
+
+    // A channel without a grant makes the client call the token route.
+    const askForToken = () => tab.page.evaluate("void bus.publish('unknown', {}).catch(() => {})")
+    await tab.setSession(undefined)
+    await askForToken()
+    await other.shows({ members: ['bo fine'] })
+    await tab.page.evaluate('move({ x: 1 })')
+
+    await tab.setSession('ann')
+    await askForToken()
+    await other.shows({ members: ['ann fine', 'bo fine'] })
+    await tab.page.evaluate('move({ x: 2 })')
+    await until('a position arrives', () => positions.length > 0)
+    t.strictSame(positions, [2])
+  })
+
   test('a page whose first token is that of another user does not use it', async (t) => {
     const { openTab } = await withOneNode(t, bundles)
     const tab = await openTab('bo', { user: 'ann' })

@@ -77,7 +77,14 @@ const claimsOf = (user: string) => {
 
 export const openSite = async (t: Test, browser: Browser, bundles: Bundles, servers: readonly string[]) => {
   /** A test changes these fields. `inbox` is the content of the database. */
-  const backend = { tokens: 0, loads: 0, inbox: 'empty', isDown: false, signedOut: 'status' as 'status' | 'redirect' }
+  const backend = {
+    tokens: 0,
+    expiresIn: 3,
+    loads: 0,
+    inbox: 'empty',
+    isDown: false,
+    signedOut: 'status' as 'status' | 'redirect',
+  }
 
   const { host } = await serve(t, async (request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://site')
@@ -100,7 +107,7 @@ export const openSite = async (t: Test, browser: Browser, bundles: Bundles, serv
       return response.writeHead(backend.isDown ? 500 : 200).end(JSON.stringify(`${backend.inbox} for ${name}`))
     }
     // The token route fails now and then, and uses each of the formats in turn.
-    const token = await signToken(claimsOf(name), jwtSecret, { expiresIn: 3 })
+    const token = await signToken(claimsOf(name), jwtSecret, { expiresIn: backend.expiresIn })
     const body = [token, JSON.stringify({ token }), JSON.stringify(token), undefined][backend.tokens++ % 4]
     return response.writeHead(body ? 200 : 502).end(body)
   })
