@@ -1148,8 +1148,8 @@ components:
       properties:
         answered: { type: array, items: { type: string } }
         missing: { type: array, items: { type: string } }
-        saved: { type: array, items: { type: string }, description: The nodes that have synced the change to their state file. Absent if no node that answered has one. }
-        unsaved: { type: array, items: { type: string }, description: The nodes that could not write their state file in time. }
+        saved: { type: array, items: { type: string }, description: The nodes that have synced the change to their state file. Absent if no node that answered has to save it. }
+        unsaved: { type: array, items: { type: string }, description: "The nodes that could not write their state file in time. For a revocation, also the members without one." }
     RevocationList:
       type: object
       additionalProperties: false

@@ -210,7 +210,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // The fast path admits no other parameter than `cluster`.
       if (!fastPathRoute && target.query !== '') {
         const { parameters, postParameters = parameters } = route
-        checkQuery(target.query, this.head.method === 'POST' ? postParameters : parameters)
+        const { method } = this.head
+        const kind = { isProbe: route.isProbe === true, isGet: method === 'GET' }
+        checkQuery(target.query, method === 'POST' ? postParameters : parameters, kind)
       }
 
       const bodyLimit = this.#bodyLimit

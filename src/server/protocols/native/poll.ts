@@ -1,9 +1,11 @@
 // The long poll of the native API: parses the body of `POST /{tenant}/bus/poll`, and formats the response.
+
 import type { Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
+import { refuseLastEventId } from '../../http/query-parameters.js'
 import type { Route } from '../../http/request.js'
 import { Fields, readInteger, readSeconds, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
@@ -80,6 +82,7 @@ class CompactPollOfMany extends PollOfMany {
 export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
   const { defaultPollLimit, maxPollLimit, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
+  refuseLastEventId(headers, 'cursor')
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(defaultPollLimit, maxPollLimit), timeout, compact } = fields
 

@@ -1,5 +1,6 @@
 // Server-sent events (HTML Standard, section 9.2) at `/{tenant}/bus/events`. Each event's id is a cursor, so a plain
 // `EventSource` resumes at any node without losing a message.
+
 import type { Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import type { Directory } from '../../http/directory.js'
@@ -7,6 +8,7 @@ import type { HttpOptions } from '../../http/limits.js'
 import { promisesToResume } from '../../http/push/connection.js'
 import type { PushRegistry } from '../../http/push/registry.js'
 import { formatOpenEndedHead, PushResponse, type ResponseFormat } from '../../http/push/response.js'
+import { refuseLastEventId } from '../../http/query-parameters.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
 import { parseFrom } from '../../http/start-position.js'
@@ -168,6 +170,7 @@ export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): R
 
   /** Opens a connection with the numbered subscriptions that the body lists. */
   const openByBody = (request: HttpRequest, body: JsonReader): void => {
+    refuseLastEventId(request.headers, 'from')
     const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, pushRegistry.options)
 
     const format = chooseFormat(request)

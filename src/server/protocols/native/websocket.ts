@@ -1,6 +1,7 @@
 // The WebSocket protocol at `/{tenant}/bus/socket`: the upgrade, and one `WebSocketProtocol` for each socket. A
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
+
 import { isPatternName, plainName } from '../../../core/channels/names.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { type Code, errorRowOf, errorTable } from '../../../shared/errors.js'
@@ -9,6 +10,7 @@ import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors
 import { promisesToResume } from '../../http/push/connection.js'
 import type { PushRegistry } from '../../http/push/registry.js'
 import type { EndReason, SubscriptionTransport } from '../../http/push/subscription.js'
+import { refuseLastEventId } from '../../http/query-parameters.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { checkUpgrade, formatUpgrade, isWebSocketRequest, upgrade } from '../../http/websocket/upgrade.js'
@@ -323,6 +325,7 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
   const context = createSocketContext(pushRegistry, 'ws')
   const handle = (request: HttpRequest): void => {
     checkUpgrade(request)
+    refuseLastEventId(request.headers, 'from')
     pushRegistry.checkCapacity(request)
     const query = readQuery(request.query, pushRegistry.options)
     upgrade(request, [subprotocol], () => {

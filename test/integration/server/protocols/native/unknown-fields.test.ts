@@ -121,6 +121,13 @@ test('on a node with tokens', async (t) => {
       t.match(await post(`/events?${query}`, { subscriptions }), /^400 the URL .*its fields are/, query)
     }
     t.match(await post('/publish?key=k', one), /^400 the URL .*it takes none/)
+    t.match(await post('/publish?idempotency_key=1700000000000', one), /^400 the URL/)
+    t.match(await send(`${events}tenant=shop-2024`), /^400 the URL/)
+    const headers = { ...json, 'Last-Event-ID': 'earliest' }
+    for (const [route, body] of Object.entries({ poll: { channels: ['a'], timeout: 0 }, events: { subscriptions } })) {
+      const reply = await send(`/main/bus/${route}`, { method: 'POST', headers, body: JSON.stringify(body) })
+      t.match(reply, /^400 the header Last-Event-ID has no effect/, route)
+    }
     t.match(await post('/poll?cursor=earliest', { channels: ['a'], timeout: 0 }), /^400 the URL/)
   })
 
@@ -129,9 +136,15 @@ test('on a node with tokens', async (t) => {
     t.match(await send('/history?channel=a&cursor=now'), /^400 .*did you mean from\?/)
     t.match(await send('/readyz?balanced'), /^400 .*did you mean balance\?/)
     t.match(await send('/cluster/members?nmae=a', { method: 'DELETE' }), /^400 .*name/)
-    for (const path of ['/metrics', '/cluster', '/cluster/nodes', '/livez'])
-      t.match(await send(`${path}?node=a`), /^400/)
-    for (const path of ['/top?_=1', '/readyz?balance', '/?utm_source=a', '/carillon.js?x', '/openapi.yaml?x']) {
+    for (const path of ['/metrics', '/cluster', '/cluster/nodes']) t.match(await send(`${path}?node=a`), /^400/)
+    for (const path of [
+      '/top?_=1',
+      '/readyz?balance',
+      '/livez?verbose',
+      '/?utm_source=a',
+      '/carillon.js?x',
+      '/openapi.yaml?x',
+    ]) {
       t.equal(await send(path), '200', path)
     }
   })
