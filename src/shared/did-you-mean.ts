@@ -20,7 +20,7 @@ export const findSimilarName = (written: string, names: readonly string[]): stri
 }
 
 /** Returns the edit distance: how many letters must be inserted, removed or replaced to turn `a` into `b`. */
-const computeDistance = (a: string, b: string): number => {
+export const computeDistance = (a: string, b: string): number => {
   let row = Array.from({ length: b.length + 1 }, (_, i) => i)
   for (let i = 1; i <= a.length; i++) {
     const next = [i]

@@ -100,6 +100,8 @@ export const reportLevels = {
   origin_refused: 'warn',
   /** The node has begun to shed requests. */
   overloaded: 'warn',
+  /** Like `peer_port_closed`, at a node that was given a `--peer-listen`. */
+  peer_listen_ignored: 'warn',
   /** A peer connection was refused, or closed after a protocol error. */
   peer_rejected: 'warn',
   /** The peer port has no authentication. */

@@ -52,14 +52,22 @@ export interface SignOptions {
  * secret. `pemHint` is text for the error message if `text` is a PEM key: it names the call that imports such a key.
  */
 export const parseFirstSecret = (text: string, pemHint: string): string => {
-  const [secret = ''] = text.trim().split('\n')
+  const [secret = ''] = text.trim().split(/[\r\n]/)
   if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
   if (secret.startsWith('-----BEGIN')) throw new TypeError(`pass a PEM key as ${pemHint}, not as a string`)
   return secret.trim()
 }
 
+/** Throws TypeError if an object has another property than these, such as a misspelt lifetime. */
+export const checkNames = (what: string, given: object, names: readonly string[]): void => {
+  const unknown = Object.keys(given).find((name) => !names.includes(name))
+  if (unknown !== undefined) throw new TypeError(`${what} has no option ${unknown}: it has ${names.join(', ')}`)
+}
+
 /** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if `sub` or a time is invalid. */
-export const completeClaims = (claims: TokenClaims, { expiresIn = 3600 }: SignOptions): TokenClaims => {
+export const completeClaims = (claims: TokenClaims, options: SignOptions): TokenClaims => {
+  checkNames('signToken', options, ['expiresIn', 'keyId'])
+  const { expiresIn = 3600 } = options
   const isObject = typeof claims === 'object' && claims !== null && !Array.isArray(claims)
   if (!isObject) throw new TypeError("the claims must be an object, such as { sub: 'alice' }")
   if (!Number.isFinite(expiresIn) || expiresIn <= 0)

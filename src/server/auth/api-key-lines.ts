@@ -62,7 +62,9 @@ export const parseApiKeyLine = (line: string): ApiKeyLine => {
 
   const { name, ...claims } = parseSettings(settings)
   if (!permissions.some((permission) => permission in claims))
-    refuseOption(`gives its key no permission: add those that it needs, out of "${adminSettings}", on the same line`)
+    refuseOption(
+      `gives its key no permission: add only those that it needs, out of "${adminSettings}", on the same line`,
+    )
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
   return { key, claims: { ...claims, sub } }
 }

@@ -91,7 +91,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   return found
 }
 
-const splitLines = (text: string): readonly string[] => text.split('\n').map((line) => line.trim())
+const splitLines = (text: string): readonly string[] => text.split(/\r\n?|\n/).map((line) => line.trim())
 
 /**
  * Returns the secrets that verify tokens. Full lines of base64 may be several secrets, or one that `openssl` has

@@ -3,6 +3,7 @@
 // `validate.ts` checks the values. Error messages never repeat a secret.
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { homedir } from 'node:os'
 import { dirname, extname, resolve } from 'node:path'
 import { didYouMean } from '../../shared/did-you-mean.js'
 import { getErrorMessage } from '../../shared/error-message.js'
@@ -113,7 +114,8 @@ const resolvePath = (name: OptionName, path: string, file: string, subject: stri
   const isStateFile = name === 'stateFile'
   if (path === '' || (isStateFile && !hasStateFile({ stateFile: path }))) return path
   // `resolve` drops a final slash, by which a folder is told from a file.
-  const full = resolve(dirname(file), path) + (path.endsWith('/') ? '/' : '')
+  const folder = path.startsWith('~/') ? homedir() : dirname(file)
+  const full = resolve(folder, path.replace(/^~\//, '')) + (path.endsWith('/') ? '/' : '')
   if (isStateFile && holdsState(path) && !holdsState(full))
     refuse(subject, `is relative to the config file, but the state is in ${resolve(path)}: move it to ${full}`)
   return full
@@ -136,6 +138,8 @@ export const readConfig = (file: string): Partial<Options> => {
   for (const [key, raw] of Object.entries(content)) {
     const location = `${file}:${findLine(key, text)}`
     const name = findOption(key, location)
+    // `JSON.parse` keeps only the last value of a key.
+    if (text.split(new RegExp(`"${key}"\\s*:`)).length > 2) refuse(location, `${key} is set twice: keep one of them`)
     const subject = `${location} ${key}`
     const value = parseValue(name, raw, subject)
     given[name] = specOf(name).kind === 'file' ? resolvePath(name, String(value), file, subject) : value
@@ -242,6 +246,10 @@ const checkProtectionsRemain = (before: Options, after: Options): void => {
     if (optionInUse && names.every((name) => after[name] === ''))
       throw badOption(`${optionInUse} was removed, but disabling it requires a restart`)
   }
+  if (before.apiKeyFile !== '' && after.apiKeyFile === '' && after.apiKey !== '')
+    throw badOption(
+      'apiKeyFile was removed, which would give CARILLON_API_KEY all permissions: that requires a restart',
+    )
 }
 
 /** Removes the credentials (`user:password@`) from each URL in a comma-separated list. */

@@ -23,10 +23,9 @@ export const explainUnreadable = (error: unknown, file: string, option = 'file')
   const path = resolve(file)
   const flag = `--${toKebabCase(option)}`
   const user = userName()
-  const advice = option === 'config' ? '' : '. A path in a config file is relative to that file'
   const message =
     code === 'EACCES'
       ? `user ${user} may not read ${path} (${flag}): chgrp ${user} ${path}; chmod 640 ${path}`
-      : `the file ${path} of ${flag} can't be read (${code})${advice}`
+      : `the file ${path} of ${flag} can't be read (${code})`
   return new NodeError('bad_option', message)
 }

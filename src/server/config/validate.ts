@@ -214,6 +214,7 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
 
 /** Returns the usual spelling of an option's value, such as `off` for false. */
 export const normalizeOption = (name: OptionName, value: unknown): unknown => {
+  if (name === 'stateFile' && /^(?:off|false|none|no|0)$/i.test(String(value))) return 'off'
   const spec = specOf(name)
   const { normalize } = kinds[spec.kind]
   return normalize ? normalize(value, spec) : value
@@ -274,7 +275,10 @@ const refuseOpenAccess = (options: Options): void => {
     refuse(name, `${address} is open to other machines, and everyone may ${access}: ${advice}`)
   }
   if (options.auth === 'none' && hasApiKeys) {
-    refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
+    refuse(
+      'apiKeyFile',
+      'and apiKey (CARILLON_API_KEY) have no effect without --auth, so everyone may publish: add --auth jwt, or unset them',
+    )
   }
 
   if (options.proxyHops > 0 && options.trustProxy.length > 0)

@@ -1,5 +1,5 @@
 // The environment variables that set options, and the check that none of them is misspelt.
-import { findSimilarName } from '../../shared/did-you-mean.js'
+import { computeDistance, findSimilarName } from '../../shared/did-you-mean.js'
 import { refuseOption } from '../../shared/errors.js'
 import { limitsVariable } from './limits.js'
 import { optionNames, toKebabCase } from './options.js'
@@ -26,23 +26,30 @@ export const listUnknownVariables = (environment: Environment): readonly string[
     .filter((name) => name.toUpperCase().startsWith(prefix) && !injectedPattern.test(name))
     .filter((name) => !nodeVariables.includes(name) && !otherVariables.includes(name))
 
-/** A shorter name counts as misspelt only if it is about as long as the option's, unlike `WS_URL` and `JWKS_URL`. */
-const longName = 10
+/** True if a name is a typo of an option's. `WS_URL` and `PUBLISH_URL` are none, but names of the user's own. */
+const isTypo = (written: string, option: string): boolean => {
+  const distance = computeDistance(written, option)
+  if (written.length >= 14) return distance <= 3
+  return distance <= 2 && Math.abs(written.length - option.length) <= 1
+}
 
-/** Returns the variable that this unknown one nearly matches. The common prefix must not make names similar. */
-const findIntended = (name: string): string | undefined => {
-  const written = name.slice(prefix.length)
-  const candidates = nodeVariables.map((each) => each.slice(prefix.length))
-  const similar = findSimilarName(written, candidates)
-  if (similar === undefined) return undefined
-  const isClose = written.length >= longName || Math.abs(written.length - similar.length) <= 1
-  return isClose ? prefix + similar : undefined
+/** Returns the option that a name nearly matches. Both are without their common prefix, which would make them similar. */
+const findIntended = (written: string): string | undefined => {
+  const options = nodeVariables.map((each) => each.slice(prefix.length))
+  const stem = written.replace(/_(?:FILE|PATH)$/, '')
+  const withOtherSuffix = stem === written ? undefined : [`${stem}_FILE`, stem].find((name) => options.includes(name))
+  const abbreviated = options.find(
+    (option) => /_\w{3}/.test(written) && new RegExp(`^${RegExp.escape(written)}[A-Z]+$`).test(option),
+  )
+  const similar = findSimilarName(written, options)
+  return withOtherSuffix ?? abbreviated ?? (similar && isTypo(written, similar) ? similar : undefined)
 }
 
 /** Throws NodeError `bad_option` for a variable that nearly matches an option. Users may have others of their own. */
 export const refuseMisspeltVariables = (environment: Environment): void => {
   for (const name of listUnknownVariables(environment)) {
-    const intended = findIntended(name)
-    if (intended) refuseOption(`the variable ${name} is not an option; did you mean ${intended}? Rename or unset it`)
+    const intended = findIntended(name.slice(prefix.length).toUpperCase())
+    if (intended)
+      refuseOption(`the variable ${name} is not an option; did you mean ${prefix}${intended}? Rename or unset it`)
   }
 }

@@ -24,7 +24,7 @@ import { TokenAuthenticator } from '../auth/token-authenticator.js'
 import type { ClusterTransport, CreateClusterTransport, Self } from '../cluster/transport.js'
 import type { DefaultStateFile } from '../config/default-state-file.js'
 import { type AuthLimits, accessSettingsFor, type Limits } from '../config/limits.js'
-import { hasStateFile, type Options, parseTrytondUrl } from '../config/options.js'
+import { defaults, hasStateFile, type Options, parseTrytondUrl } from '../config/options.js'
 import { withholdsPeerPort } from '../config/peer-port.js'
 import { rereadSecrets } from '../config/secrets.js'
 import { findTokenLimits, identifyCluster } from '../config/shared-settings.js'
@@ -541,12 +541,13 @@ export class NodeRuntime implements NodeHandle {
 const listDefaults = (options: Options, parts: Pick<NodeParts, 'authenticate' | 'defaultStateFile'>): Report[] => {
   const reports: Report[] = []
   if (options.apiKey !== '' && options.apiKeyFile !== '') {
-    const reason = `CARILLON_API_KEY (apiKey) is ignored: only the keys in ${options.apiKeyFile} apply`
+    const reason = `CARILLON_API_KEY (apiKey) is ignored: only the keys in ${options.apiKeyFile} apply, so add it there`
     reports.push({ event: 'api_key_ignored', detail: { reason } })
   }
   if (options.peerListen !== '' && withholdsPeerPort(options, parts.authenticate !== undefined)) {
     const reason = 'it would serve messages without a credential: set --secret-file to admit members and observers'
-    reports.push({ event: 'peer_port_closed', detail: { reason } })
+    const event = options.peerListen === defaults.peerListen ? 'peer_port_closed' : 'peer_listen_ignored'
+    reports.push({ event, detail: { reason } })
   }
 
   const { path: file, similar = [] } = parts.defaultStateFile ?? {}

@@ -72,7 +72,7 @@ def read_signing_key(secret: str | bytes) -> str:
     if not isinstance(secret, str | bytes):
         refuse_type('the secret', secret, 'a str or bytes')
     text = secret if isinstance(secret, str) else secret.decode()
-    lines = text.strip(_SPACES).split('\n')
+    lines = re.split(r'[\r\n]', text.strip(_SPACES))
     key = lines[0].strip(_SPACES)
     if not key:
         raise ValueError('the secret is empty: pass the text of the file of --jwt-secret-file')

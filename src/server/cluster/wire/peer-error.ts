@@ -28,7 +28,7 @@ export const secretsDiffer = 'the secrets differ: all nodes need the same one (-
 
 /** Says what a cluster of one needs in order to admit members. Both nodes log it. */
 export const howToGrow =
-  'list the peer addresses of all nodes in its --join, remove --quorum 1 if it has that, and restart it. With --config, SIGHUP is enough'
+  'list the peer addresses of all nodes in its --join, remove --quorum 1 if it has that, and restart it. With --config, SIGHUP is enough. An embedded first node needs quorum: 2'
 
 /** Explanations for the close codes and errors that a dialling node may get from its peer. */
 const meanings = new Map<number | string, string>([

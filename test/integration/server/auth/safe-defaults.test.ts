@@ -38,6 +38,8 @@ test("a backend's limited key in the environment stays limited, and the log says
   const node = await startNode(t, options)
   t.strictSame([await statusOfPublish(node, apiKey, 'orders'), await statusOfPublish(node, apiKey)], [200, 403])
 
+  await t.rejects(reload(node, access), /apiKeyFile was removed/)
+
   const { events, ...logging } = createLog()
   await embed(t, { ...options, ...logging })
   t.match(events.join(), /api.key.ignored/)
@@ -58,7 +60,7 @@ test('without a cluster secret, a single node opens no peer port, and a node wit
   for (const users of [access, sessions]) {
     const { events, ...logging } = createLog()
     t.equal((await embed(t, { ...users, ...logging, peerListen })).address, '')
-    t.match(events.join(), /peer.port.closed/)
+    t.match(events.join(), /peer.listen.ignored/)
     await isClosed()
     for (const peers of [{ join: [peerListen] }, { observe: [peerListen] }, { quorum: 2 }])
       await t.rejects(createNode({ ...users, ...peers, peerListen }), /need a cluster secret.* --secret-file/)

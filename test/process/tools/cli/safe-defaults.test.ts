@@ -63,6 +63,7 @@ test('workers need no cluster secret, their port admits nobody else, and doctor 
   t.equal(await statusOfAnn(node), 200)
   await t.rejects(ask(`http://${host}:${node.peerPort}`, 'GET', '/'), { code: 'ECONNREFUSED' })
   t.notMatch(node.said, /peer_secret_missing/)
+  t.match(node.said, /peer_listen_ignored/)
   t.equal((await node.status())?.name, `${host}:${node.port}`)
 
   const ahead = await mint({ sub: 'bob', publish: '*', iat: Date.now() / 1000 + 10 })

@@ -81,6 +81,12 @@ test('a token needs iat, and our signers always set it', async (t) => {
   await t.rejects(signToken({ iat: 'now' }, secret), /iat claim must be a number/)
 })
 
+test('a misspelt lifetime is refused', async (t) => {
+  const misspelt = { expires: 60, keyId: undefined }
+  await t.rejects(signToken({}, secret, misspelt), /signToken has no option expires: it has expiresIn/)
+  t.throws(() => createTokenRoute({ secret, user: () => 'ann', ...misspelt }), /createTokenRoute has no option expires/)
+})
+
 test('a claim that is null counts as absent', async (t) => {
   const nulls = { publish: null, tenants: null, jti: null, info: null, admin: null }
   const identity = await createGuard().admit({ ...nulls, subscribe: ['news'] })

@@ -1,5 +1,5 @@
 // Which nodes get a default state file, and that no two share one.
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'tap'
@@ -38,18 +38,31 @@ test('each project and node has its own, which a new secret does not change', (t
   t.end()
 })
 
+test('without a config file, the working folder counts by the name under which it was entered', (t) => {
+  const link = join(t.testdir({}), 'current')
+  symlinkSync(process.cwd(), link)
+  const pathIn = (PWD: string, config = '') =>
+    choose({ jwtSecretFile: '/secret' }, config, { XDG_STATE_HOME: '/s', PWD }).path
+  t.not(pathIn(link), pathIn(process.cwd()))
+  t.equal(pathIn('/'), pathIn(process.cwd()), 'a variable that names another folder is outdated')
+  t.equal(pathIn(link, '/c.toml'), pathIn(process.cwd(), '/c.toml'))
+  t.end()
+})
+
 test('it lies where the platform keeps state', (t) => {
   const folderOn = (platform: NodeJS.Platform, environment: NodeJS.ProcessEnv) =>
     dirname(choose({}, '', environment, platform).path)
   t.equal(folderOn('linux', { XDG_STATE_HOME: 'relative' }), join(homedir(), '.local/state/carillon'))
   t.equal(folderOn('darwin', {}), join(homedir(), 'Library/Application Support/carillon'))
   t.equal(folderOn('win32', { LOCALAPPDATA: '/local' }), join('/local/carillon'))
+  t.equal(choose({}, '', {}, 'win32'), none, 'without a home')
   t.end()
 })
 
 test('the image has one only on a mounted volume', (t) => {
   t.equal(choose({}, '', { [imageStateVariable]: t.testdir({}) }), none)
   t.equal(choose({}, '', { [imageStateVariable]: '/dev' }).path, '/dev/state')
+  t.equal(choose({ listen: '127.0.0.1:7401' }, '', { [imageStateVariable]: '/dev' }).path, '/dev/state-7401')
   t.end()
 })
 
@@ -59,6 +72,9 @@ test('a new file names those that the node may have used before', (t) => {
   mkdirSync(`${path}.lock`, { recursive: true })
   writeFileSync(path, '')
   const similarTo = (options: object, config = '') => choose(options, config, environment).similar
+  const withFile = (stateFile: string) => choose({ stateFile }, '', environment)
+  t.throws(() => withFile(`${path}.new`), /is new, but this node has saved its state in .*: move or delete that/)
+  t.strictSame([withFile(path), withFile('off')], [none, none])
   const listen = '0.0.0.0:7400'
   t.strictSame([similarTo({}, '/moved.toml'), similarTo({ listen })], [[path], [path]])
   t.strictSame(

@@ -1,6 +1,7 @@
 // Files and variables as people write them: each gives the result of a clean one, or an error that names the cause.
 import { generateKeyPairSync, randomBytes } from 'node:crypto'
 import { mkdirSync, writeFileSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { join, relative } from 'node:path'
 import { type Test, test } from 'tap'
 import { computeFingerprint } from '../../../../src/server/auth/keys.js'
@@ -85,6 +86,10 @@ test('a variable that nearly matches an option is refused, and others are not', 
     RETENTION_SECS: 'RETENTION_SECONDS',
     auth: 'AUTH',
     CONFG: 'CONFIG',
+    CONFIG_FILE: 'CONFIG',
+    TLS_KEY_FILE: 'TLS_KEY',
+    STATE_PATH: 'STATE_FILE',
+    JWT_ISS: 'JWT_ISSUER',
   }
   for (const [written, meant] of Object.entries(typos))
     t.throws(
@@ -94,7 +99,19 @@ test('a variable that nearly matches an option is refused, and others are not', 
     )
 
   const injected = ['PORT', 'PORT_7400_TCP_ADDR', 'SERVICE_HOST', 'SERVICE_PORT_HTTP', 'PEERS_PORT', 'ADMIN_LIST_PORT']
-  const own = ['SERVER', 'SERVERS', 'TOKEN', 'WS_URL', 'ADMIN_KEY', 'WEBHOOK_SECRET', 'HOME', 'VERSION']
+  const own = [
+    'SERVER',
+    'SERVERS',
+    'TOKEN',
+    'WS_URL',
+    'ADMIN_KEY',
+    'WEBHOOK_SECRET',
+    'HOME',
+    'VERSION',
+    'PUBLISH_URL',
+    'WEBHOOK_KEY',
+    'JWT',
+  ]
   const variables = Object.fromEntries([...injected, ...own].map((name) => [`CARILLON_${name}`, 'x']))
   t.strictSame(readOptions({}, variables), {})
   t.end()
@@ -132,7 +149,7 @@ test('a secret that openssl has wrapped works, or is refused as wrapped', async 
   const long = randomBytes(96).toString('base64')
   const keysIn = (text: string) => keysOf({ jwtSecretFile: write('long', text) }, 'HS256')
   t.strictSame((await keysIn(wrap(long))).map(String), [long.slice(0, 64), long.slice(64), long])
-  t.equal((await keysIn(`${secret}\n${long}`)).length, 2)
+  t.equal((await keysIn(`${secret}\r${long}`)).length, 2)
   await t.rejects(keysIn(`${secret}\n${secret} # old`), /line 2 of \S+ has a comment/)
 })
 
@@ -157,6 +174,10 @@ test('other spellings give the usual value', (t) => {
   t.strictSame(readConfig(config), clean)
   t.hasStrict(resolveOptions({ compression: false as never, corsOrigin: ['https://a.example/'] }), clean)
   t.strictSame(readOptions({}, { CARILLON_COMPRESSION: 'false' }), { compression: 'off' })
+  for (const text of ['false', 'OFF', 'none']) t.equal(readOptions({}, { CARILLON_STATE_FILE: text }).stateFile, 'off')
+  t.equal(readConfig(write('c.toml', 'state-file = false')).stateFile, 'off')
+  t.equal(readConfig(write('c.toml', 'tls-key = "~/key"')).tlsKey, join(homedir(), 'key'))
+  t.throws(() => readConfig(write('c.json', '{"name": "a",\n"name" : "b"}')), /name is set twice/)
   t.throws(() => readConfig(write('c.toml', 'log-level = false')), /log-level must be one of/)
   t.throws(() => readConfig(write('c.JSON', '{\n"name": "a",\n}')), /c\.JSON: line 3: invalid JSON/)
   t.end()
