@@ -32,6 +32,8 @@ add_bridge() {
 start_box() {
   CPU_SHARES=8192 start_daemon "box-$1" $scripts/box.sh "$@"
   retry test -e "/lab/run/boxes/$1/up"
+  # The box may be up before its supervisor has noted its process id.
+  retry test -s "/lab/run/boxes/$1/pid"
 }
 
 # connect_box NAME BRIDGE ADDRESS

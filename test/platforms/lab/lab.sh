@@ -62,7 +62,7 @@ finish() {
 }
 trap finish EXIT
 
-until [ -e run/boxes/lab/up ]; do
+until [ -e run/boxes/lab/up ] && [ -s run/boxes/lab/pid ]; do
   kill -0 $box 2>/dev/null || fail "the box has not started: $(cat run/logs/box-lab.log)"
   [ $((SECONDS - startSeconds)) -lt 300 ] || fail "the box is not up after five minutes: $(cat run/logs/box-lab.log)"
   sleep 0.2
