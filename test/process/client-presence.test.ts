@@ -270,7 +270,8 @@ test('invalid states and leaves are explained, and valid ones count towards the 
   const other = await startNode(t)
   const ann = { channel: 'presence:room', member: 'ann' }
   const invalid: readonly (readonly [object, RegExp])[] = [
-    [{ ...ann, message: {} }, /members send state or leave/],
+    [{ channel: ann.channel, message: {} }, /members send state or leave/],
+    [{ ...ann, message: {} }, /need state or leave/],
     [{ ...ann, state: [] }, /state must be an object/],
     [{ ...ann, state: { text: 'ä'.repeat(251) } }, /at most 512 bytes/],
     [{ ...ann, member: 'a\0b', state: {} }, /member is 1 to/],
