@@ -103,6 +103,11 @@ export class Run {
       mayHaveLostSince: (ms) => this.views.mayHaveLostSince(ms),
       lossTime: () => this.views.lossTime,
       formerMembers: this.views.formerMembers,
+      followsFormerCluster: (node) => {
+        const observer = this.world.incarnations.find(({ id, host }) => id === node && host.isObserver)
+        const members = observer?.engine.status(observer.now(this.world.nowMs)).members ?? []
+        return members.some(({ id, in_view: isInView }) => isInView && this.views.formerMembers.has(id))
+      },
       hasOtherTenants: settings.load.hasFeatures === true || settings.load.hasLastValues === true,
       mustDeduplicate: (one, other) => this.mustKnow(one, other) || this.mustKnow(other, one),
       nowMs: () => this.world.nowMs,

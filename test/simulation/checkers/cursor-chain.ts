@@ -38,6 +38,8 @@ export interface RunFacts {
   readonly lossTime: () => number
   /** See `Views.formerMembers`. */
   readonly formerMembers: ReadonlySet<NodeId>
+  /** True if this node is an observer that has not learned yet that its cluster has been replaced. */
+  readonly followsFormerCluster: (node: NodeId) => boolean
   /** True if other tenants have messages. The floors that their old messages leave apply to all channels. */
   readonly hasOtherTenants: boolean
   readonly nowMs: () => number
@@ -196,6 +198,8 @@ export class CursorChain {
     if (reason !== 'evicted' && named.some((id) => this.#facts.formerMembers.has(id))) return
     // After a majority has lost its state, no node can know what is missing, so every subscriber receives a gap.
     if (this.#time < this.#facts.lossTime()) return
+    // In the other direction, such an observer cannot know a cursor of the new cluster.
+    if (reason === 'unknown_cursor' && this.#facts.followsFormerCluster(by)) return
     if (reason !== 'evicted') this.#fail('false gap', `receives a gap (${reason}), although no majority was lost`)
     if (this.#facts.hasOtherTenants && this.#facts.nowMs() > this.#facts.retentionMs) return
     for (const origin of model.origins)
