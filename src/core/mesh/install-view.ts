@@ -26,11 +26,12 @@ export const install = (mesh: InstallContext, sync: Sync, isFirst: boolean): voi
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
   replication.commitUpTo(target)
 
-  // A returning member never uses the sequence numbers of its dropped records again.
+  // A returning member never uses the sequence numbers of its dropped records again. They count as committed
+  // at the view's time, so that no cursor for an earlier time covers them.
   const before = orderedLog.position()
   for (const [id, seq] of sync.starts) {
     const origin = orderedLog.add(id)
-    if (seq > origin.received) origin.skip(seq, origin.time, now.ms)
+    if (seq > origin.received) origin.skip(seq, sync.time, now.ms)
     orderedLog.advanceTo(origin, seq)
   }
   own.settleUpTo(mesh.origin.committed)

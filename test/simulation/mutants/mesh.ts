@@ -235,6 +235,12 @@ export const meshMutants: Mutants = {
     edits: [['tombstones.learnEnds([], sync.ends)', '{}']],
     caughtBy: 'lateIncarnationMeetsCursor',
   },
+  /** The sequence numbers of dropped records count as committed at the time of the view that skips them. */
+  skippedTime: {
+    file: 'core/mesh/install-view.ts',
+    edits: [['origin.skip(seq, sync.time,', 'origin.skip(seq, origin.time,']],
+    caughtBy: ['lasting', 21180, 'last value'],
+  },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
     file: 'core/mesh/install-view.ts',
