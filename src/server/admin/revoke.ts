@@ -242,8 +242,8 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   ) => {
     let replies = await store(request, expected, call, () => log(request, expected))
     const aheadMs = Math.max(0, ...(replies?.values ?? []).map((value) => value?.aheadMs ?? 0))
-    const tokens = expected.filter(({ kind }) => kind === 'tokens')
-    if (aheadMs > 0 && tokens.length > 0) {
+    if (aheadMs > 0) {
+      const tokens = expected.filter(({ kind }) => kind === 'tokens')
       const { revocations = missing(), tokenLimits = missing() } = node
       const extended = tokens.map((each) => revocations.create(each, wallMs, { ...tokenLimits, aheadMs }))
       replies = await store(request, extended, call && `${call} ahead`)

@@ -85,9 +85,9 @@ const isRetentionRule = (text: string): boolean =>
 const patternAdvice = 'each an item of its own, without spaces or quotes'
 
 /** Converts true and false to the words of a choice between `on` and `off`. */
-const normalizeChoice = (value: unknown, { choices = [] }: Spec): unknown => {
+const normalizeChoice = (value: unknown): unknown => {
   const truth = truths.get(String(value).toLowerCase())
-  if (truth === undefined || !choices.includes('off')) return value
+  if (truth === undefined) return value
   return truth ? 'on' : 'off'
 }
 
@@ -133,7 +133,7 @@ interface KindRules {
    */
   parse?(text: string): unknown
   /** Converts another spelling of a value to the one that `isValid` accepts. Returns any other value as it is. */
-  normalize?(value: unknown, spec: Spec): unknown
+  normalize?(value: unknown): unknown
   isValid(value: unknown, spec: Spec): boolean
   /** Describes the valid values, to complete the error message "… must be …". */
   rule(spec: Spec): string
@@ -215,9 +215,8 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
 /** Returns the usual spelling of an option's value, such as `off` for false. */
 export const normalizeOption = (name: OptionName, value: unknown): unknown => {
   if (name === 'stateFile' && /^(?:off|false|none|no|0)$/i.test(String(value))) return 'off'
-  const spec = specOf(name)
-  const { normalize } = kinds[spec.kind]
-  return normalize ? normalize(value, spec) : value
+  const { normalize } = kinds[specOf(name).kind]
+  return normalize ? normalize(value) : value
 }
 
 export const parseOption = (name: OptionName, text: string): unknown => {

@@ -39,6 +39,8 @@ test("a backend's limited key in the environment stays limited, and the log says
   t.strictSame([await statusOfPublish(node, apiKey, 'orders'), await statusOfPublish(node, apiKey)], [200, 403])
 
   await t.rejects(reload(node, access), /apiKeyFile was removed/)
+  await reload(node, { ...access, apiKey: '' })
+  t.equal(await statusOfPublish(node, apiKey, 'orders'), 401, 'a reload may remove all keys')
 
   const { events, ...logging } = createLog()
   await embed(t, { ...options, ...logging })
@@ -88,7 +90,7 @@ test('a revocation is unsaved at each member without a state file, but a purge i
   const bus = connectBackend(t, saving)
   const answered = ['embedded', 'observer', 'saving']
   const result = { answered, missing: [], saved: ['saving'] }
-  t.hasStrict(await bus.revoke('ann', { ban: 'forever' }), { ...result, unsaved: ['embedded'] })
+  t.strictSame(await bus.revoke('ann', { ban: 'forever' }), { ...result, unsaved: ['embedded'] })
   t.strictSame((await bus.purge({ channels: 'a' })).unsaved, [])
 })
 
@@ -109,5 +111,7 @@ test('a removal reaches as far ahead as the tokens that any node has seen', asyn
   const { atMs = 0, untilMs = 0 } = first.revocations?.current({ kind: 'tokens', tenant: 'main', user: 'bob' }) ?? {}
   t.equal(await statusOfPublish(second, await dated('cy', 9)), 200, 'nobody else is locked out')
   const { lifetimeMs, leewayMs } = first.tokenLimits
+  await bus.revoke('dee', { ban: 'forever' })
+  t.strictSame((await bus.liftBan('dee')).missing, [], 'a lift has no tokens to reach')
   t.ok(untilMs - atMs > lifetimeMs + leewayMs + 2000, 'the record outlasts the tokens that it covers')
 })

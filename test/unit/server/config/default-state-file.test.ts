@@ -69,6 +69,7 @@ test('the image has one only on a mounted volume', (t) => {
 test('a new file names those that the node may have used before', (t) => {
   const environment = { XDG_STATE_HOME: t.testdir({}) }
   const { path } = choose({}, '', environment)
+  t.equal(choose({ stateFile: `${path}.new` }, '', environment), none, 'nothing is saved yet')
   mkdirSync(`${path}.lock`, { recursive: true })
   writeFileSync(path, '')
   const similarTo = (options: object, config = '') => choose(options, config, environment).similar

@@ -8,6 +8,7 @@ import { computeFingerprint } from '../../../../src/server/auth/keys.js'
 import { readSecrets } from '../../../../src/server/config/secrets.js'
 import { readConfig, readOptions } from '../../../../src/server/config/sources.js'
 import { resolveOptions } from '../../../../src/server/config/validate.js'
+import { listUnknownVariables } from '../../../../src/server/config/variables.js'
 import { parsePrivateKey } from '../../../../src/server/runtime/tls.js'
 import { secret } from '../../../support/auth-server.js'
 
@@ -45,6 +46,9 @@ test('paths are relative to the config file', async (t) => {
   const secretFile = write('secret', secret)
   const config = write('c.toml', 'secret-file = "secret"\nstate-file = "off"\ntls-key = ""\npeer-ca = "/ca"')
   t.strictSame(readConfig(config), { secretFile, stateFile: 'off', tlsKey: '', peerCa: '/ca' })
+
+  const others = readConfig(write('e.toml', 'tls-cert = "package.json"\nstate-file = "folder/"'))
+  t.strictSame(others, { tlsCert: join(t.testdirName, 'package.json'), stateFile: join(t.testdirName, 'folder/') })
 
   const missing = readConfig(write('d.toml', 'secret-file = "other"'))
   const message = `the file ${join(t.testdirName, 'other')} of --secret-file can't be read (ENOENT)`
@@ -114,6 +118,7 @@ test('a variable that nearly matches an option is refused, and others are not', 
   ]
   const variables = Object.fromEntries([...injected, ...own].map((name) => [`CARILLON_${name}`, 'x']))
   t.strictSame(readOptions({}, variables), {})
+  t.notMatch(listUnknownVariables(variables).join(), /PORT|SERVICE/)
   t.end()
 })
 
@@ -150,6 +155,7 @@ test('a secret that openssl has wrapped works, or is refused as wrapped', async 
   const keysIn = (text: string) => keysOf({ jwtSecretFile: write('long', text) }, 'HS256')
   t.strictSame((await keysIn(wrap(long))).map(String), [long.slice(0, 64), long.slice(64), long])
   t.equal((await keysIn(`${secret}\r${long}`)).length, 2)
+  t.equal((await keysIn(secret)).length, 1)
   await t.rejects(keysIn(`${secret}\n${secret} # old`), /line 2 of \S+ has a comment/)
 })
 
