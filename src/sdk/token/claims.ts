@@ -1,5 +1,6 @@
-// The arguments of `signToken`, which `sign.ts` and `server/auth/sign-token.ts` share. It imports nothing, because
-// edge runtimes load it.
+// The arguments of `signToken`, which `sign.ts` and `server/auth/sign-token.ts` share. It imports nothing of
+// Node.js, because edge runtimes load it.
+import { checkOptions } from '../client/core/options.js'
 
 /**
  * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
@@ -58,15 +59,9 @@ export const parseFirstSecret = (text: string, pemHint: string): string => {
   return secret.trim()
 }
 
-/** Throws TypeError if an object has another property than these, such as a misspelt lifetime. */
-export const checkNames = (what: string, given: object, names: readonly string[]): void => {
-  const unknown = Object.keys(given).find((name) => !names.includes(name))
-  if (unknown !== undefined) throw new TypeError(`${what} has no option ${unknown}: it has ${names.join(', ')}`)
-}
-
 /** Adds the claims `iat` and `exp`. Throws TypeError if the claims are not an object, or if `sub` or a time is invalid. */
 export const completeClaims = (claims: TokenClaims, options: SignOptions): TokenClaims => {
-  checkNames('signToken', options, ['expiresIn', 'keyId'])
+  checkOptions('signToken', options, ['expiresIn', 'keyId'])
   const { expiresIn = 3600 } = options
   const isObject = typeof claims === 'object' && claims !== null && !Array.isArray(claims)
   if (!isObject) throw new TypeError("the claims must be an object, such as { sub: 'alice' }")

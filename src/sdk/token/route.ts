@@ -2,7 +2,8 @@
 // tab requests and the application permits. `sdk/python/carillon/_token_route.py` is the same route for Python.
 import { parseJson } from '../../shared/parse-json.js'
 import { covers } from '../client/core/claims.js'
-import { checkNames, type SignOptions, type TokenClaims } from './claims.js'
+import { checkOptions } from '../client/core/options.js'
+import type { SignOptions, TokenClaims } from './claims.js'
 import { type SigningKey, signToken, toSigningKey } from './sign.js'
 
 /**
@@ -75,7 +76,7 @@ const roomPrefix = 'presence:'
  * ```
  */
 export const createTokenRoute = (options: TokenRouteOptions): ((request: Request) => Promise<Response>) => {
-  checkNames('createTokenRoute', options, ['secret', 'user', 'authorize', 'expiresIn', 'keyId'])
+  checkOptions('createTokenRoute', options, ['secret', 'user', 'authorize', 'expiresIn', 'keyId'])
   const { secret, authorize, expiresIn = 600, keyId } = options
   if (typeof options.user !== 'function') throw new TypeError("user must be a function that returns the user's id")
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')

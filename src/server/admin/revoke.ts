@@ -242,8 +242,9 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   ) => {
     let replies = await store(request, expected, call, () => log(request, expected))
     const aheadMs = Math.max(0, ...(replies?.values ?? []).map((value) => value?.aheadMs ?? 0))
-    if (aheadMs > 0) {
-      const tokens = expected.filter(({ kind }) => kind === 'tokens')
+    const tokens = expected.filter(({ kind }) => kind === 'tokens')
+    // The lift of a ban revokes no tokens. Every node would confirm an empty change, even a node that lacks the lift.
+    if (aheadMs > 0 && tokens.length > 0) {
       const { revocations = missing(), tokenLimits = missing() } = node
       const extended = tokens.map((each) => revocations.create(each, wallMs, { ...tokenLimits, aheadMs }))
       replies = await store(request, extended, call && `${call} ahead`)

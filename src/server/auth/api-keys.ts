@@ -17,7 +17,7 @@ export class ApiKey extends Permissions {
   override readonly isServer = true
   readonly digest: Buffer
 
-  /** After a reload, an unchanged `line` of the key file keeps the same `ApiKey` object. */
+  /** `line` is the key's line in the key file. A reload compares it, so that an unchanged key's clients stay connected. */
   constructor(readonly line: string) {
     const { key, claims } = parseApiKeyLine(line)
     super({ tenants: '*', ...claims })

@@ -10,7 +10,10 @@ import type { Environment } from './variables.js'
 
 export interface DefaultStateFile {
   readonly path: string
-  /** If the file is new, the existing files that the node may have used before its address or project folder changed. */
+  /**
+   * Other default state files with the same address or project, which may hold this node's earlier state. Empty if the
+   * file at `path` exists.
+   */
   readonly similar: readonly string[]
 }
 

@@ -112,6 +112,8 @@ test('a removal reaches as far ahead as the tokens that any node has seen', asyn
   t.equal(await statusOfPublish(second, await dated('cy', 9)), 200, 'nobody else is locked out')
   const { lifetimeMs, leewayMs } = first.tokenLimits
   await bus.revoke('dee', { ban: 'forever' })
-  t.strictSame((await bus.liftBan('dee')).missing, [], 'a lift has no tokens to reach')
+  const confirmations = t.capture(second, 'saveRevocations', second.saveRevocations.bind(second))
+  await bus.liftBan('dee')
+  t.equal(confirmations.calls.length, 1, 'the result of a lift is that of its own confirmation')
   t.ok(untilMs - atMs > lifetimeMs + leewayMs + 2000, 'the record outlasts the tokens that it covers')
 })
