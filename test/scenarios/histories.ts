@@ -222,6 +222,40 @@ export const outdatedObserverRefuses = scenario(
   },
 )
 
+export const observerOfCutOffMember = scenario('an observer lags when the member that it follows is cut off', () => {
+  const net = new ScriptedNetwork()
+  const [a, ...others] = net.start(['a', 'b', 'c']) as Three
+  const observer = net.observe('o', [a], { maxObserverLagMs: 1000 })
+  for (const node of others) net.cut(a, node)
+  net.pass(2000)
+  return expectAll([a.engine.ready, true], [observer.engine.ready, false])
+})
+
+/** The node a belongs to both histories, so the cursor of the later one names a node that the former one knows. */
+export const visitToFormerHistory = scenario(
+  'a cursor gets a gap in a former history, and another on its return',
+  () => {
+    for (const texts of [[], ['new']]) {
+      const { net, b, meet } = refound((a) => {
+        for (const node of a.net.nodes.slice(0, 2)) send(node, [message('a', 'old')])
+        // With these timeouts, the observer does not notice that it is cut off.
+        const patient = { bootstrapMs: 60_000, suspectTimeoutMs: 60_000, maxObserverLagMs: 60_000 }
+        const observer = a.net.observe('o', [a], patient)
+        a.net.until(() => observer.engine.ready)
+        a.net.cut(a, observer)
+      })
+      const observer = net.nodes.find(({ name }) => name === 'o') as ScriptedNode
+      for (const text of texts) send(b, [message('a', text)])
+      meet()
+      const [visit] = pagesOf(observer, ['a'], now(b))
+      const returned = read(b, ['a'], { cursor: visit?.cursor ?? '' })
+      const fault = expectAll([visit?.gap?.reason, 'data_lost'], [returned, ['data_lost', ...texts].join(' ')])
+      if (fault) return fault
+    }
+    return undefined
+  },
+)
+
 /** The observer has delivered a message that the only surviving member never had. */
 export const observerOutlivesMajority = scenario(
   'an observer that drops a delivered message gives the subscribers that have missed it a gap',

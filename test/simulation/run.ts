@@ -136,6 +136,7 @@ export class Run {
         this.longLived?.onStep(incarnation, input)
         if (input.type === 'received') this.#recordForwarded(incarnation, input.message)
         this.model.recordSentFrames(incarnation.id, effects)
+        this.views.onInput(incarnation, input)
         this.views.onStep(incarnation, effects)
         this.stateFiles?.onStep(incarnation)
         this.#weakHostChecker?.onStep(incarnation, effects, input)

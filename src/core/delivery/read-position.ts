@@ -153,7 +153,6 @@ export class ReadPosition {
     if (origins.length === 0 || this.unknownOrigins.length < origins.length) return
     this.mayBeOfLaterHistory = (origins.at(-1) ?? '') > (orderedLog.ids.at(-1) ?? '')
     this.#leaveHistory('unknown_cursor')
-    this.time = 0
   }
 
   /**
@@ -163,14 +162,19 @@ export class ReadPosition {
   #checkHistory(): void {
     const { lastTime, committed } = this.orderedLog
     const lacksRecords = (): boolean => this.seqs.some((seq, slot) => seq < (committed[slot] ?? missing()))
-    if (this.time > lastTime) this.mayBeOfLaterHistory = lacksRecords()
-    const isBehind = this.time < lastTime || (this.time > lastTime && this.mayBeOfLaterHistory)
-    if (isBehind && this.#coversUnknownRecords) this.#leaveHistory('data_lost')
+    const isLater = this.time > lastTime
+    if (isLater) this.mayBeOfLaterHistory = lacksRecords()
+    const isForeign = isLater ? this.mayBeOfLaterHistory : this.time < lastTime && this.#coversUnknownRecords
+    if (isForeign) this.#leaveHistory('data_lost')
   }
 
-  /** Drops what the cursor has read in another history, so that later messages have their usual ids. */
+  /**
+   * Drops what the cursor has read in another history, so that later messages have their usual ids. Its time goes too:
+   * with that time, the other history would take the next cursor for one of its own.
+   */
   #leaveHistory(reason: GapReason): void {
     this.missed = reason
+    this.time = 0
     this.unknownOrigins = []
     this.reported = undefined
     for (const { slot, committed } of this.orderedLog.origins)

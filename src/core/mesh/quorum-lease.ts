@@ -19,10 +19,13 @@ export class QuorumLease {
     this.#installedMs = mesh.now.ms
   }
 
-  /** For how long the cluster may have gone on without this node. The lease ends at `--suspect-timeout`. */
+  /**
+   * For how long the cluster may have gone on without this node. The lease ends at `--suspect-timeout`. Observers add
+   * this time to their own lag, also in a cluster without users.
+   */
   get behindMs(): number {
-    const { needsLease, options, now } = this.mesh
-    if (!needsLease) return 0
+    const { minimum, options, now } = this.mesh
+    if (minimum === 1) return 0
     return Math.max(0, now.ms - this.#confirmedMs - slackHeartbeats * options.heartbeatMs)
   }
 
@@ -31,8 +34,7 @@ export class QuorumLease {
    * may have waited in a socket.
    */
   renew(): void {
-    const { needsLease, viewChange, history, detector, clockMs, self, now } = this.mesh
-    if (!needsLease) return
+    const { viewChange, history, detector, clockMs, self, now } = this.mesh
     const sentMs = viewChange.view.members.flatMap((id) => {
       const peer = detector.get(id)
       if (!peer?.state.members.includes(self)) return []

@@ -4,7 +4,7 @@
 import { ticksPerMs } from '../../../src/core/log/hybrid-logical-clock.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { type PeerMessage, type Sync, viewText } from '../../../src/core/peer-messages.js'
-import type { Effect } from '../../../src/core/step.js'
+import type { Effect, Input } from '../../../src/core/step.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import { maxDrift, type World } from '../world/world.js'
 import { ConnectivityChecker } from './connectivity.js'
@@ -16,6 +16,13 @@ const lamportLeadMs = 50
 interface View {
   readonly text: string
   readonly members: readonly NodeId[]
+}
+
+interface Change {
+  /** The minimum of a node that starts. */
+  readonly ownMinimum?: number
+  /** True if the operator has run `carillon remove`. */
+  readonly isRemoval?: boolean
 }
 
 /**
@@ -63,7 +70,7 @@ export class Views {
   onStart(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
     this.#views.set(incarnation, { text: incarnation.id, members: [incarnation.id] })
-    this.#checkMajority(incarnation, incarnation.host.minimum)
+    this.#checkMajority(incarnation, { ownMinimum: incarnation.host.minimum })
     // A founder is ready before its first step.
     this.onStep(incarnation, [])
   }
@@ -78,8 +85,12 @@ export class Views {
     this.#checkMajority(incarnation)
   }
 
-  /** Called when a node starts, crashes or leaves. Begins a recovery if too many hosts have no memory of the cluster. */
-  #checkMajority({ host }: Incarnation, ownMinimum?: number): void {
+  onInput(incarnation: Incarnation, input: Input): void {
+    if (input.type === 'info' && input.info.removed.length > 0) this.#checkMajority(incarnation, { isRemoval: true })
+  }
+
+  /** Called when a node starts, stops or is removed. Begins a recovery if too many hosts have no memory of the cluster. */
+  #checkMajority({ host }: Incarnation, { ownMinimum, isRemoval }: Change = {}): void {
     const hasMemory = ({ incarnation }: Host): boolean =>
       incarnation !== undefined && this.#holders.has(incarnation) && !incarnation.leaving
     const hosts = this.#world.hosts.filter(
@@ -87,10 +98,10 @@ export class Views {
     )
     const empty = hosts.filter((each) => !hasMemory(each))
     const minimum = ownMinimum ?? Math.min(...hosts.map((each) => each.minimum))
-    // A replaced machine proves nothing about its old state, so half of the members suffice for a loss.
+    // A replaced or removed machine proves nothing about its old state, so half of the members suffice for a loss.
     const replaced = this.#roster.filter((name) => !this.#world.hosts.some((each) => each.name === name))
     const remembering = hosts.length - empty.length
-    const isHalfReplaced = replaced.length > 0 && 2 * remembering <= this.#roster.length
+    const isHalfReplaced = (isRemoval || replaced.length > 0) && 2 * remembering <= this.#roster.length
     if (this.#memberHosts.size === 0 || (empty.length < minimum && !isHalfReplaced)) return
 
     for (const id of this.#dead) this.formerMembers.add(id)

@@ -150,11 +150,17 @@ export const deliveryMutants: Mutants = {
     edits: [['    this.unknownOrigins = []\n    this.reported', '    this.reported']],
     caughtBy: 'oneIdAfterRestart',
   },
-  /** R7: a cursor that is both ahead of a node and behind it has another history. */
+  /** R7: a cursor drops the time of another history. */
+  foreignTime: {
+    file: 'core/delivery/read-position.ts',
+    edits: [['    this.missed = reason\n    this.time = 0', '    this.missed = reason']],
+    caughtBy: 'visitToFormerHistory',
+  },
+  /** R7: a cursor that is later than the log of a node, but lacks some of it, has another history. */
   incomparableCursor: {
     file: 'core/delivery/read-position.ts',
-    edits: [[' || (this.time > lastTime && this.mayBeOfLaterHistory)', '']],
-    caughtBy: ['histories', 9021, 'out of order'],
+    edits: [['isLater ? this.mayBeOfLaterHistory :', 'isLater ? false :']],
+    caughtBy: 'visitToFormerHistory',
   },
   /** R7: a cursor from a discarded history changes no id. */
   ownId: {

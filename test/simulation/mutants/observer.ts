@@ -58,6 +58,12 @@ export const observerMutants: Mutants = {
     edits: [['if (isForeign) {', 'if (false) {']],
     caughtBy: 'observerOutlivesMajority',
   },
+  /** A member tells its observers for how long it has been cut off, also in a cluster without users. */
+  lagOfSource: {
+    file: 'core/mesh/quorum-lease.ts',
+    edits: [['if (minimum === 1) return 0', 'if (!this.mesh.needsLease) return 0']],
+    caughtBy: 'observerOfCutOffMember',
+  },
   /** An observer says that it stops. */
   observerSaysGoodbye: {
     file: 'core/observer/observer-log.ts',
