@@ -123,6 +123,10 @@ paths:
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
         - $ref: '#/components/parameters/ticket'
+        - name: publisher
+          in: query
+          schema: { type: string, enum: ['1'] }
+          description: Declares that the socket only publishes, so that its user does not count as online.
       responses:
         '101':
           description: >-
@@ -905,6 +909,7 @@ components:
         type: { type: string, enum: [error] }
         subscription: { $ref: '#/components/schemas/SubscriptionNumber' }
         id: { $ref: '#/components/schemas/RequestId' }
+        status: { type: integer, description: 'With `id`, the status that the request would have got over HTTP.' }
         error: { $ref: '#/components/schemas/ErrorDetails' }
         outcome: { type: string, enum: [unknown] }
         retry_after: { type: number }

@@ -10,7 +10,11 @@ export * from './public.js'
 declare const WebSocket: new (url: string, protocols: string[]) => WebSocketLike
 
 const platform: Platform = {
-  openSocket: (url, protocols) => new WebSocket(url, protocols),
+  openSocket: (url, protocols, isBackground) => {
+    // Edge runtimes load this file too. There, a socket belongs to the request that has opened it.
+    if (isBackground && !('location' in globalThis)) throw new Error('only a page keeps an idle socket')
+    return new WebSocket(url, protocols)
+  },
   // Mark every failure as `inDoubt` (the server may have executed the request), because a browser does not reveal
   // whether a failed request reached the server.
   describeFailure: (_url, error) => ({ reason: getErrorMessage(error), inDoubt: true }),
@@ -30,4 +34,4 @@ const platform: Platform = {
  * ```
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, createNetworkIo(platform))
+  new Client(options, Object.assign(createNetworkIo(platform), { mayPublishFrames: () => true }))

@@ -146,8 +146,8 @@ const placeholderBaseUrl = 'http://no-page.invalid'
 
 /**
  * A client of one Carillon cluster. It publishes and subscribes through any node, and fails over between nodes
- * automatically. All subscriptions share one connection. An idle client (no subscriptions, no pending publishes) holds
- * no connection and no timer.
+ * automatically. All subscriptions share one connection. An idle client (no subscriptions, no pending publishes) does
+ * not keep the process alive.
  */
 export class Client<Channels extends object = AnyChannels> implements AsyncDisposable {
   readonly #machine: ClientMachine
@@ -192,7 +192,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, baseUrl).href : server))
     this.#lacksPage = !isInPage && options.servers.some(isPath)
 
-    const resolved = { ...options, servers, firstServer, isInPage }
+    const resolved = { ...options, servers, firstServer, isInPage, mayPublishFrames: open.mayPublishFrames }
     this.#machine = new ClientMachine(
       resolved,
       Math.random,
@@ -680,6 +680,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     Client.detach(() => {
       for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#performEffect(effect)
       this.#scheduleTick(this.#machine.wakeAt, ms)
+      // The timer keeps the process alive for a publish on a socket that does not. In browsers, it is a number.
+      if (this.#machine.isIdle) this.#timer?.unref?.()
+      else this.#timer?.ref?.()
     })
   }
 

@@ -1,4 +1,5 @@
 // The entry point of the client library in Node.js.
+import type { ClientRequest } from 'node:http'
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
 import { hasCustomDispatcher, isFetchReplaced, withDispatcher } from './dispatcher.js'
@@ -28,15 +29,22 @@ const loadSocketClass = async (): Promise<SocketClass> => {
 
 let socketClass: Promise<SocketClass | undefined> | undefined
 
+/** Sends the handshake of a WebSocket whose connection does not keep the process alive. */
+const finishInBackground = (request: ClientRequest): void => {
+  request.on('socket', (socket) => socket.unref())
+  request.end()
+}
+
 /**
  * Opens a WebSocket without compression, which would cost a lot of memory for each connection. If `ws` is unusable or
- * would bypass the application's dispatcher, the built-in WebSocket is used.
+ * would bypass the application's dispatcher, the built-in WebSocket is used, which always keeps the process alive.
  */
-const openSocket: Platform['openSocket'] = async (url, protocols) => {
+const openSocket: Platform['openSocket'] = async (url, protocols, isBackground) => {
   socketClass ??= loadSocketClass().catch(() => undefined)
   const fromPackage = hasCustomDispatcher() ? undefined : await socketClass
+  if (isBackground && !fromPackage) throw new Error('the built-in WebSocket would keep the process alive')
   const Socket: SocketClass = fromPackage ?? Reflect.get(globalThis, 'WebSocket')
-  return new Socket(url, protocols, { perMessageDeflate: false })
+  return new Socket(url, protocols, { perMessageDeflate: false, finishRequest: isBackground && finishInBackground })
 }
 
 /**
@@ -49,6 +57,9 @@ const describeFailure: Platform['describeFailure'] = (url, error) => {
   const mayFetchWork = url.startsWith('ws') && (isFetchReplaced() || !isConnectionRefused(error))
   return mayFetchWork ? { ...failure, inDoubt: true } : failure
 }
+
+/** An application that has replaced `fetch` expects its publishes there. */
+const mayPublishFrames = (): boolean => !isFetchReplaced()
 
 /**
  * Creates a {@link Client} for the cluster at `options.servers`. The client connects when it is first used. To declare
@@ -64,4 +75,7 @@ const describeFailure: Platform['describeFailure'] = (url, error) => {
  * ```
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, withDispatcher(createNetworkIo({ openSocket, describeFailure })))
+  new Client(
+    options,
+    Object.assign(withDispatcher(createNetworkIo({ openSocket, describeFailure })), { mayPublishFrames }),
+  )

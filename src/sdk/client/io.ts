@@ -21,7 +21,8 @@ export interface WebSocketLike {
 
 /** The I/O functions that differ between browsers and Node.js. */
 export interface Platform {
-  openSocket(url: string, protocols: string[]): WebSocketLike | Promise<WebSocketLike>
+  /** Throws or rejects if `isBackground` is true, and the socket could keep the process alive. */
+  openSocket(url: string, protocols: string[], isBackground?: boolean): WebSocketLike | Promise<WebSocketLike>
   describeFailure(url: string, error: unknown): Failure
 }
 
@@ -39,7 +40,11 @@ export type ConnectEffect = Extract<ClientEffect, { type: 'connect' }>
  * A function that opens a request or a socket, and reports its events to the callback `emit`. The function must not
  * call `emit` synchronously.
  */
-export type OpenIo = (effect: FetchEffect | ConnectEffect, emit: Emit) => Io
+export interface OpenIo {
+  (effect: FetchEffect | ConnectEffect, emit: Emit): Io
+  /** Returns true if a publish may go on a WebSocket now. Without this function, each is an HTTP request. */
+  readonly mayPublishFrames?: () => boolean
+}
 
 export const subprotocol = 'carillon.v1'
 
@@ -66,7 +71,7 @@ const tooLarge = {
 export const maxUnsentBytes = 2 ** 16
 
 /** Opens a WebSocket, and reports its events to `emit`. The result can abort the socket even before it exists. */
-const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, emit: Emit): Io => {
+const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform: Platform, emit: Emit): Io => {
   let socket: WebSocketLike | undefined
   let isAborted = false
   const texts: string[] = []
@@ -85,7 +90,7 @@ const connectSocket = ({ io, url, token }: ConnectEffect, platform: Platform, em
   }
 
   const begin = async (): Promise<void> => {
-    socket = await platform.openSocket(url, listSubprotocols(token))
+    socket = await platform.openSocket(url, listSubprotocols(token), isBackground)
     socket.onopen = () => {
       // React Native on Android ignores `close` until the socket has opened, and the user would stay online.
       if (isAborted) abort()

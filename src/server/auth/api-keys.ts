@@ -43,9 +43,11 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /** Admits a client by its API key if it has one, and otherwise as a user. */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
-    // Skip the comparison with the API keys if the client is already known to use other credentials. This saves time on
+    // Skip the comparison with the API keys if the client's credentials are already known. This saves time on
     // WebSockets, which are authenticated again for each publish.
-    if (caller.known && !(caller.known instanceof ApiKey)) return this.#admitUser(caller)
+    const { known } = caller
+    if (known && !(known instanceof ApiKey)) return this.#admitUser(caller)
+    if (known && this.#keys.includes(known)) return known.admit(caller)
     const token = readBearer(caller.headers)
     const key = token === undefined ? undefined : this.#findKey(token)
     return key ? key.admit(caller) : this.#admitUser(caller)

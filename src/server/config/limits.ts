@@ -4,7 +4,7 @@
 import { type CoreOptions, coreDefaults } from '../../core/options.js'
 import { type JetStreamLimits, jetStreamDefaults } from '../cluster/jetstream/nats.js'
 import { type PeerOptions, peerDefaults } from '../cluster/mesh/limits.js'
-import { type HttpOptions, httpDefaults } from '../http/limits.js'
+import { computeMaxFrameBytes, type HttpOptions, httpDefaults } from '../http/limits.js'
 import { type OptionName, type Options, parseTrytondUrl } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
@@ -164,7 +164,7 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     maxBatchBytes: {
       http: {
         maxBatchBytes: options.maxBatchBytes,
-        maxClientFrameBytes: options.maxBatchBytes,
+        maxClientFrameBytes: computeMaxFrameBytes(options.maxBatchBytes),
         maxInboundBytes: Math.max(httpDefaults.maxInboundBytes, options.maxBatchBytes),
       },
     },

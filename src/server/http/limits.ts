@@ -295,4 +295,10 @@ export const httpDefaults = {
   allowHost: [] as readonly string[],
 }
 
+/**
+ * Returns `maxClientFrameBytes` for a `maxBatchBytes`. The JavaScript client sends publishes of up to 64 KiB as frames
+ * without knowing the node's limit, and one that is too large must not cost it the socket.
+ */
+export const computeMaxFrameBytes = (maxBatchBytes: number): number => Math.max(maxBatchBytes, 2 ** 16)
+
 export type HttpOptions = Readonly<typeof httpDefaults>

@@ -609,8 +609,11 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
   if (encoding.toLowerCase() !== 'identity')
     throw new NodeError('unsupported_encoding', 'the body must not be compressed')
   if (!isJson(type)) throw new NodeError('unsupported_media_type', 'the body must be application/json, in UTF-8')
-  if (Number.isFinite(length) && length > maxBytes)
-    throw createSizeError(`the body is larger than ${maxBytes} bytes`, maxBytes)
+  if (Number.isFinite(length)) checkBodySize(length, maxBytes)
+}
+
+export const checkBodySize = (bytes: number, maxBytes: number): void => {
+  if (bytes > maxBytes) throw createSizeError(`the body is larger than ${maxBytes} bytes`, maxBytes)
 }
 
 const tooManyConnections = (limit: Limit): NodeError => new NodeError('overloaded', 'too many connections', { limit })

@@ -42,10 +42,15 @@ class SocketPublish extends BaseRequest {
   constructor(
     { context, connection, headers, tenant }: HttpRequest,
     identity: Identity,
+    private readonly address: string,
     private readonly done: PublishListener,
   ) {
     super(context, connection, headers, tenant)
     this.identity = identity
+  }
+
+  override get clientAddress(): string {
+    return this.address
   }
 
   protected succeed(body: ByteString): void {
@@ -69,6 +74,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   protected subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket to which the node has not responded yet. */
   #publishing = 0
+  /** The client's address, from its first publish on. */
+  #address: string | undefined
   /** Resolves the promise of `awaitPipeline`. */
   #whenPublished: (() => void) | undefined
   /** True if the client has sent anything since the node last pinged it. */
@@ -110,6 +117,10 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
    */
   get resumes(): boolean {
     return this.reconnects && this.#publishing === 0
+  }
+
+  protected get isPublishing(): boolean {
+    return this.#publishing > 0
   }
 
   /** Records that the client is alive. Any frame shows that, but only a pong has a `payload`. */
@@ -199,7 +210,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
     this.#publishing++
     context.counters.requests++
-    const request = new SocketPublish(this.request, identity, (result) => {
+    this.#address ??= this.request.clientAddress
+    const request = new SocketPublish(this.request, identity, this.#address, (result) => {
       this.#publishing--
       if (typeof result !== 'string' && result.code === 'not_ready') this.pushConnection.wasRefused = true
       done(result)

@@ -145,18 +145,13 @@ const toPublisher = (user: string, { maxChannelBytes }: HttpOptions): string =>
  * Creates the dedup key by which a repeated publish is recognized. Dedup keys are scoped to the token's user. Otherwise
  * one user could suppress or detect another user's messages by guessing their idempotency keys.
  */
-export const createDedupKey = (
-  { user }: Pick<PublishContext, 'user'>,
-  key: string,
-  digest?: number,
-  ackedBelow?: number,
-): DedupKey => {
+export const createDedupKey = ({ user }: Pick<PublishContext, 'user'>, key: string, digest?: number): DedupKey => {
   // Deduplication keys are normally scoped to the user. The exception is a producer id (`digest` is undefined) from a
   // token without `sub`. Such a token's user name is derived from its permissions, so it can change on renewal, and a
   // retry would then be stored twice. Omitting the user is safe, because a producer id cannot be guessed.
   const isProducerWithoutSub = digest === undefined && user?.startsWith('no-sub:')
   const scope = user === undefined || isProducerWithoutSub ? '' : shorten(user, maxLiteral.user)
-  return { user: scope, key: shorten(key, maxLiteral.key), digest, ackedBelow }
+  return { user: scope, key: shorten(key, maxLiteral.key), digest, ackedBelow: undefined }
 }
 
 /**

@@ -23,6 +23,8 @@ export interface Failure {
   readonly maxBytes?: number | undefined
   /** True if the attempt timed out because nothing arrived from the server. */
   readonly isTimeout?: boolean
+  /** True if the WebSocket that carried the request has closed. That also happens while its node is healthy. */
+  readonly isSocketLost?: true
   readonly code?: string
   readonly status?: number
   /** How long the server asked the client to wait before retrying (`Retry-After`), in milliseconds. */

@@ -10,6 +10,7 @@ import type { MultiplexedSubscriber } from './multiplexer-entry.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type PublishCall } from './outbox.js'
+import { PublishSocket } from './publish-socket.js'
 import { Tokens } from './tokens.js'
 
 /**
@@ -50,6 +51,7 @@ export class ClientMachine {
   readonly #network: Network
   readonly #tokens: Tokens
   readonly #multiplexer: Multiplexer
+  readonly #publishSocket: PublishSocket
   readonly #outbox: Outbox
   /**
    * A separate publish queue for presence requests (state updates and leaves). Nodes do not accept presence requests in
@@ -85,7 +87,10 @@ export class ClientMachine {
       report,
     )
     this.#tokens.listSubscribed = () => this.#multiplexer.names
-    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs)
+    // During a replay, the response to a publish would wait behind megabytes of messages.
+    const findShared = () => (this.#multiplexer.isReplaying ? undefined : this.#multiplexer.socket)
+    this.#publishSocket = new PublishSocket(network, findShared)
+    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs, this.#publishSocket)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#multiplexer)
   }
@@ -93,6 +98,17 @@ export class ClientMachine {
   /** When the next `tick` is due. Infinity if the client has nothing to do. */
   get wakeAt(): number {
     return this.#network.wakeAt
+  }
+
+  /** True if there are no subscriptions and no pending calls, so that nothing must keep the process alive. */
+  get isIdle(): boolean {
+    return (
+      this.#multiplexer.isEmpty &&
+      this.#outbox.isEmpty &&
+      this.#presenceOutbox.isEmpty &&
+      this.#ephemeral.outbox.isEmpty &&
+      this.#calls.length === 0
+    )
   }
 
   /** URLs of the nodes that the client may use. */
@@ -149,10 +165,12 @@ export class ClientMachine {
         break
       case 'check':
         this.#multiplexer.check()
+        this.#publishSocket.abort()
         this.#tokens.retryMs = 0
         break
       case 'page':
         this.#multiplexer.setPage(input.state)
+        if (input.state !== 'active') this.#publishSocket.abort()
         break
       case 'call':
         this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
@@ -168,6 +186,7 @@ export class ClientMachine {
     this.#outbox.cancel(new ClosedError())
     this.#presenceOutbox.cancel(new ClosedError())
     this.#ephemeral.outbox.cancel(new ClosedError())
+    this.#publishSocket.close()
     this.#discovery.close()
   }
 
@@ -181,20 +200,19 @@ export class ClientMachine {
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
     this.#ephemeral.outbox.evaluate()
-    const earlierBans = new Map<string, unknown>()
-    for (const call of this.#calls) call.evaluate(earlierBans)
-    this.#calls = this.#calls.filter(({ isOver }) => !isOver)
+    if (this.#calls.length > 0) this.#evaluateCalls()
     this.#discovery.evaluate(!this.#outbox.isEmpty)
 
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
     // that has just ended may have left a deadline behind.
-    const isIdle =
-      this.#multiplexer.isEmpty &&
-      this.#outbox.isEmpty &&
-      this.#presenceOutbox.isEmpty &&
-      this.#ephemeral.outbox.isEmpty &&
-      this.#calls.length === 0
-    if (isIdle) network.wakeAt = Number.POSITIVE_INFINITY
+    if (this.isIdle) network.wakeAt = Number.POSITIVE_INFINITY
+    this.#publishSocket.evaluate()
     network.scheduleTimeouts()
+  }
+
+  #evaluateCalls(): void {
+    const earlierBans = new Map<string, unknown>()
+    for (const call of this.#calls) call.evaluate(earlierBans)
+    this.#calls = this.#calls.filter(({ isOver }) => !isOver)
   }
 }

@@ -101,7 +101,7 @@ export class MultiplexedConnection implements Attempt {
   }
 
   close(): void {
-    this.network.abort(this.exchange)
+    this.network.release(this.exchange)
     for (const entry of this.entries.values()) this.drop(entry)
   }
 

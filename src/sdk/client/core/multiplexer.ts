@@ -82,6 +82,12 @@ export class Multiplexer {
     return connection?.transport === 'ws' && connection.isLive ? connection : undefined
   }
 
+  /** True while a subscription is still receiving retained messages, or has not been accepted yet. */
+  get isReplaying(): boolean {
+    for (const { backlog } of this.#entries.keys()) if (!backlog.hasReplayEnded) return true
+    return false
+  }
+
   /** The channels and patterns of all subscriptions. */
   get names(): readonly string[] {
     return [...this.#entries.values()].flatMap(({ names }) => names)
@@ -142,7 +148,7 @@ export class Multiplexer {
 
     // A WebSocket leaves its rooms by unsubscribing. The other transports can do so only by disconnecting.
     const needsDisconnectToLeave = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
-    if (state === 'left' || (state === 'frozen' && needsDisconnectToLeave)) this.#disconnect(this.#server)
+    if (state === 'left' || (state === 'frozen' && needsDisconnectToLeave)) this.#abort(this.#server)
     this.scheduleReview()
   }
 
@@ -188,7 +194,7 @@ export class Multiplexer {
     }
 
     if (this.tokens.isOtherUser) this.#disconnect(this.#server)
-    if (this.#liveness.failsCheck()) this.#disconnect(this.server)
+    if (this.#liveness.failsCheck()) this.#abort(this.server)
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
       // The client is about to try its preferred transport again. Make each subscription report its `connected` status
@@ -495,7 +501,7 @@ export class Multiplexer {
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
   #onErrorFrame(connection: MultiplexedConnection, frame: Frame): void {
     const failure = parseErrorFrame(frame)
-    // The client's only request with a numeric `id` is `authenticate`.
+    // `Network` has taken the responses to publishes, so a numeric `id` is that of `authenticate`.
     const refusesNewToken = frame.id !== undefined
     const isAboutToken = refusesNewToken || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
@@ -590,6 +596,12 @@ export class Multiplexer {
     this.#connection?.close()
     this.#connection = undefined
     this.#server = server
+  }
+
+  /** Like `#disconnect`, but does not wait for the responses to publishes on the connection. */
+  #abort(server: string | undefined): void {
+    this.network.abort(this.#connection?.exchange)
+    this.#disconnect(server)
   }
 
   #end(entry: MultiplexerEntry, error: CarillonError): void {

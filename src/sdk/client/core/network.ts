@@ -26,12 +26,19 @@ export type ClientEffect =
        */
       isUnsent?: boolean
     }
-  | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
+  /** Opens a WebSocket. If `isBackground` is true, the socket must not keep the process alive. */
+  | {
+      readonly type: 'connect'
+      readonly io: number
+      readonly url: string
+      readonly token: string
+      readonly isBackground?: boolean
+    }
   /** Sends a frame on a WebSocket. An ephemeral frame is dropped if the socket has much unsent data. */
   | { readonly type: 'send'; readonly io: number; readonly text: string; readonly isEphemeral?: true }
   /**
    * Tells `Client` to close a request or socket, if it is still open. The state machine asks for this exactly once for
-   * every request and socket.
+   * every HTTP request and socket.
    */
   | { readonly type: 'abort'; readonly io: number }
   | ({ readonly type: 'getToken'; readonly call: number } & TokenRequest)
@@ -92,11 +99,11 @@ export interface ExchangeListener {
   onFailure(failure: Failure): void
 }
 
-/** An open HTTP request or WebSocket. */
+/** An open request or WebSocket. */
 export interface Exchange {
   readonly io: number
   readonly path: string
-  readonly listener: ExchangeListener
+  listener: ExchangeListener
   /** The request or socket times out if nothing arrives within `limitMs` after `sinceMs`. */
   sinceMs: number
   limitMs: number
@@ -104,7 +111,32 @@ export interface Exchange {
   readonly size: number
   /** The effect that has started an HTTP request. */
   effect?: { readonly isUnsent?: boolean }
+  /** The WebSocket that carries a request. */
+  socket?: Exchange
+  /** The requests that await their responses on a WebSocket. Undefined until it has carried one. */
+  requests?: Set<Exchange>
+  /** True if a request has succeeded on a WebSocket. */
+  hasServed?: true
+  /**
+   * True if a WebSocket must carry no more requests, because one was given up, or its node was unfit. The connection may
+   * be dead, and behind a load balancer only another connection can reach another node.
+   */
+  isRetired?: true
 }
+
+/** The listener of a WebSocket that stays open only for its requests. */
+const released: ExchangeListener = { onFailure: () => {} }
+
+const socketLost: Failure = { reason: 'the WebSocket was closed', inDoubt: true, isSocketLost: true }
+
+/** Matches the start of the response to a request frame: whether it is an error, the request's id, and the status. */
+const responseStart = /^\{"type":"(?:published|(error))","id":([1-9]\d*),(?:"status":(\d+))?/
+
+/**
+ * The largest request that goes on a WebSocket, in characters. Its frame is below 64 KiB, which every node accepts. For
+ * a larger request, masking the frame would cost more than the headers of HTTP.
+ */
+export const maxFrameSize = 2 ** 14
 
 /** True unless the request is known to be still waiting for its connection. Browsers do not reveal that. */
 export const mayHaveArrived = ({ effect }: Exchange): boolean => !effect?.isUnsent
@@ -167,6 +199,8 @@ export class Network {
    * allowed. The further this time lies in the past, the more retries the bucket holds.
    */
   budgetMs = Number.NEGATIVE_INFINITY
+  /** The current limit on a request frame. It is halved if a proxy closes a WebSocket for the size of a frame. */
+  maxFrameSize = maxFrameSize
   readonly pool: Pool
   /** The URL path of the bus in the client's tenant: `/{tenant}/bus`. */
   readonly path: string
@@ -228,11 +262,7 @@ export class Network {
     const { body } = request
     const path = this.pool.qualify(server, request.path)
     const method = body === undefined ? 'GET' : 'POST'
-    const size = body?.length ?? 0
-    // Give a request with a large body more time. Half of `attemptTimeoutMs` is meant for the upload. If the upload is
-    // estimated to take longer, add the difference to the timeout.
-    const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2)
-    const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
+    const exchange = this.#add(path, limitMs, listener, body?.length)
     const headers = {
       ...(token !== noToken && { authorization: `Bearer ${token}` }),
       ...(body !== undefined && { 'content-type': 'application/json' }),
@@ -244,18 +274,33 @@ export class Network {
     return exchange
   }
 
+  /** Sends the body of a publish request as a frame on an open WebSocket. It ends and times out like an HTTP request. */
+  publishOn(socket: Exchange, body: string, limitMs: number, listener: ExchangeListener): Exchange {
+    // The request needs a finite deadline, because only the client's timer keeps the process alive for it.
+    const exchange = this.#add(socket.path, Math.min(limitMs, Number.MAX_SAFE_INTEGER), listener, body.length)
+    exchange.socket = socket
+    socket.requests ??= new Set()
+    socket.requests.add(exchange)
+    this.effects.push({ type: 'send', io: socket.io, text: `{"type":"publish","id":${exchange.io},${body.slice(1)}` })
+    return exchange
+  }
+
   /** Opens a WebSocket to a node. */
-  connect({ server, token }: Attempt, route: string, listener: ExchangeListener): Exchange {
+  connect({ server, token }: Attempt, route: string, listener: ExchangeListener, isBackground = false): Exchange {
     const path = this.pool.qualify(server, route)
     const exchange = this.#add(path, this.options.attemptTimeoutMs, listener)
-    this.effects.push({ type: 'connect', io: exchange.io, url: server.replace(/^http/, 'ws') + path, token })
+    const url = server.replace(/^http/, 'ws') + path
+    this.effects.push({ type: 'connect', io: exchange.io, url, token, isBackground })
     return exchange
   }
 
   /** Registers a new request or socket under the next id, and starts its timeout. */
   #add(path: string, limitMs: number, listener: ExchangeListener, size = 0): Exchange {
+    // Give a request with a large body more time. Half of `attemptTimeoutMs` is meant for the upload. If the upload is
+    // estimated to take longer, add the difference to the timeout.
+    const extraMs = Math.round(Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2))
     this.#lastIo++
-    const exchange = { io: this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }
+    const exchange = { io: this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs: limitMs + extraMs, size }
     this.#open.set(exchange.io, exchange)
     return exchange
   }
@@ -264,11 +309,42 @@ export class Network {
     this.effects.push({ type: 'send', io, text: JSON.stringify(frame) })
   }
 
-  /** Aborts a request or socket. Its listener is not called again. */
+  /** Aborts a request or socket. Its listener is not called again. The requests on a socket fail. */
   abort(exchange: Exchange | undefined): void {
-    if (!exchange) return
-    const wasOpen = this.#open.delete(exchange.io)
-    if (wasOpen) this.effects.push({ type: 'abort', io: exchange.io })
+    if (!exchange || !this.#open.delete(exchange.io)) return
+    const { io, socket, requests } = exchange
+    if (socket) {
+      const isGivenUp = socket.requests?.delete(exchange)
+      if (isGivenUp) socket.isRetired = true
+      if (socket.listener === released) this.release(socket)
+      return
+    }
+    this.effects.push({ type: 'abort', io })
+    for (const request of requests ?? []) this.receive({ type: 'failed', io: request.io, failure: socketLost })
+  }
+
+  /** Like `abort`, but a WebSocket stays open until its requests have ended, so that their outcome is known. */
+  release(exchange: Exchange): void {
+    exchange.listener = released
+    exchange.limitMs = Number.POSITIVE_INFINITY
+    if (!exchange.requests?.size) this.abort(exchange)
+  }
+
+  /** Passes a frame to the request that it responds to. Returns false if it is not the response to a request. */
+  #receiveResponse(socket: Exchange, text: string): boolean {
+    const match = responseStart.exec(text)
+    if (!match) return false
+    const io = Number(match[2])
+    const status = match[1] ? Number(match[3] ?? 503) : 200
+    if (status === 200) socket.hasServed = true
+    if (status === 401 || status >= 500) socket.isRetired = true
+
+    const request = this.#open.get(io)
+    if (!request || !socket.requests?.delete(request)) return true
+    // Over HTTP, these statuses have a `Retry-After` of one second unless the body names another time.
+    const retryAfter = status === 429 || status === 503 ? '1' : null
+    this.receive({ type: 'response', io, reply: { status, text, retryAfter } })
+    return true
   }
 
   /**
@@ -278,14 +354,25 @@ export class Network {
   receive(input: NetworkInput): boolean {
     const exchange = this.#open.get(input.io)
     if (!exchange) return false
-    const { listener } = exchange
+    const { listener, requests } = exchange
     exchange.sinceMs = this.now.ms
-    if (input.type === 'frames') return listener.onFrames?.(input.texts) ?? false
+    if (input.type === 'frames') {
+      const texts = requests ? input.texts.filter((text) => !this.#receiveResponse(exchange, text)) : input.texts
+      const hasResponses = texts.length < input.texts.length
+      if (hasResponses && texts.length === 0) return false
+      return listener.onFrames?.(texts) === true && !hasResponses
+    }
+
     if (input.type === 'opened') listener.onOpen?.()
     else if (input.type === 'progress') listener.onProgress?.()
     else {
       this.abort(exchange)
-      if (input.type === 'failed') listener.onFailure(input.failure)
+      // If a publish may have exceeded a limit on frames, the subscriptions on its socket must not end for that.
+      const mayBeLargePublish = requests && input.type === 'failed' && input.failure.code === 'too_large'
+      if (mayBeLargePublish) {
+        this.maxFrameSize /= 2
+        listener.onFailure(socketLost)
+      } else if (input.type === 'failed') listener.onFailure(input.failure)
       else if (input.reply.status < 300 && listener.onResponse) listener.onResponse(input.reply)
       else listener.onFailure(parseErrorReply(exchange.path, input.reply))
     }

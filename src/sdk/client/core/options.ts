@@ -38,7 +38,7 @@ export interface ConnectOptions {
   readonly tenant?: string | undefined
   /**
    * The transport for receiving messages. `auto` tries WebSocket, then server-sent events (SSE), then long polling.
-   * `ws` and `sse` fall back to long polling. Default: `auto`.
+   * `ws` and `sse` fall back to long polling. With `sse` and `poll`, publishes use no WebSocket either. Default: `auto`.
    */
   readonly transport?: 'auto' | TransportName | undefined
   /**
@@ -108,7 +108,12 @@ const defaults = {
 }
 
 export type ClientOptions = Readonly<typeof defaults> &
-  Pick<ConnectOptions, 'servers' | 'token'> & { readonly isInPage?: boolean; readonly firstServer?: string | undefined }
+  Pick<ConnectOptions, 'servers' | 'token'> & {
+    readonly isInPage?: boolean
+    readonly firstServer?: string | undefined
+    /** See `OpenIo.mayPublishFrames`. */
+    readonly mayPublishFrames?: (() => boolean) | undefined
+  }
 
 /** For each value of the `transport` option, the transports that the client tries, in order. */
 export const transportsByOption: { readonly [choice in ClientOptions['transport']]: readonly TransportName[] } = {

@@ -8,6 +8,7 @@ import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, parseErrorReply } from './failure.js'
 import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
+import type { PublishSocket } from './publish-socket.js'
 import { publishedChannelLimits, type Tokens } from './tokens.js'
 
 export interface PublishOptions {
@@ -279,6 +280,8 @@ export class Outbox {
     private readonly createId: () => string,
     private readonly onRetry: (reason: string) => void,
     private readonly lingerMs = 0,
+    /** Without it, all requests go over HTTP. */
+    private readonly publishSocket?: PublishSocket,
   ) {
     this.#failover = new Failover(network, tokens)
     tokens.queues.push(() => (tokens.grants.isOnRequest || tokens.tokenCall === 0 ? this.#listChannels() : []))
@@ -351,9 +354,10 @@ export class Outbox {
   #awaitsToken(item: QueuedMessage): boolean {
     const { tokens } = this
     if (Math.max(item.awaitedCall, this.#awaitedCall) > tokens.tokenCall) return true
+    if (!tokens.grants.isOnRequest) return false
     // No call can name all channels of such a message, and a node refuses it with advice.
     if (item.guardedChannels.length > publishedChannelLimits.maxCount) return false
-    return tokens.grants.isOnRequest && item.guardedChannels.some((channel) => tokens.awaitsGrant(channel))
+    return item.guardedChannels.some((channel) => tokens.awaitsGrant(channel))
   }
 
   /**
@@ -542,10 +546,14 @@ export class Outbox {
       if (response && hasAllResults) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
     }
-    const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, {
-      onResponse: answered,
-      onFailure: failed,
-    })
+    // A retry goes over HTTP, which can reach another node behind a load balancer, and has the current cookies.
+    const isRetry = this.#failover.isRetrying || batch[0]?.inDoubt
+    const socket = isRetry ? undefined : this.publishSocket?.select(attempt, body.length)
+    const { attemptTimeoutMs } = network.options
+    const listener = { onResponse: answered, onFailure: failed }
+    const exchange = socket
+      ? network.publishOn(socket, body, attemptTimeoutMs, listener)
+      : network.fetch(attempt, { path, body }, attemptTimeoutMs, listener)
     const { tokenCall } = this.tokens
     const request: PublishRequest = {
       attempt,
@@ -656,6 +664,8 @@ export class Outbox {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
+    // The messages are sent again immediately, and that request shows whether the node has failed.
+    if (failure.isSocketLost) return
     // Act on a failed publish request only if it carries the oldest pending message. A later, pipelined request may
     // have failed merely because the earlier request did, and its messages will be resent anyway.
     const [oldest] = this.#items.values()

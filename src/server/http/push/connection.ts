@@ -29,6 +29,8 @@ export interface ConnectionTransport {
   readonly counts: TransportCounts
   /** True if the client is known to reconnect and continue from its cursors when the node ends the connection. */
   readonly resumes?: boolean
+  /** True if the client has opened the connection only to publish, which does not make its user count as online. */
+  readonly isPublisher?: boolean
   /** Defined for a WebSocket whose client has negotiated compression. */
   readonly compression?: CompressionContext | undefined
   /** Tells the client why the connection ends, and closes it. */

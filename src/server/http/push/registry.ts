@@ -152,7 +152,7 @@ export class PushRegistry {
     const { request } = connection
     connection.principal = request.memoryPrincipal
     this.checkCapacity(request)
-    connection.occupied = request.occupy([], true)
+    connection.occupied = request.occupy([], !connection.transport.isPublisher)
 
     this.#charge(connection)
     this.#opened++

@@ -214,7 +214,7 @@ export class FrameReader implements ConnectionHandler {
     this.#finish()
   }
 
-  /** Hands the parsing of this socket's incoming frames over to the `ws` library, for the rest of the connection. */
+  /** Returns the link to the `ws` library, which parses all but the simple frames, and closes the socket. */
   #openLink(): WebSocketLink {
     if (this.#link) return this.#link
     const link = new WebSocketLink(this.request)
@@ -243,7 +243,8 @@ export class FrameReader implements ConnectionHandler {
    * returns the frame's length in bytes. Returns undefined for any other input.
    */
   #readPlain(input: Buffer): number | undefined {
-    const [markedByte = 0, secondByte = 0] = input
+    const markedByte = input[0] ?? 0
+    const secondByte = input[1] ?? 0
     const isCompressed = this.#startsCompressed(markedByte)
     const firstByte = isCompressed ? markedByte - compressedBit : markedByte
     const isMessage = firstByte === wholeText || firstByte === wholeBinary
@@ -283,11 +284,12 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /**
-   * Consumes at most one frame, and returns the index of the remaining input. Simple frames are parsed directly, until
-   * the first other frame has handed the socket to the `ws` library.
+   * Consumes at most one frame, and returns the index of the remaining input. Simple frames are parsed directly, unless
+   * the `ws` library is in the middle of a message, or is closing the socket.
    */
   read(bytes: Buffer, at: number, size: number): number {
-    const plainBytes = this.#link ? undefined : this.#readPlain(bytes.subarray(at, size))
+    const isBetweenMessages = !this.#link || (this.#head.length === 0 && !this.#isFragmented && this.isOpen)
+    const plainBytes = isBetweenMessages ? this.#readPlain(bytes.subarray(at, size)) : undefined
     const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
     this.charge()
     return end

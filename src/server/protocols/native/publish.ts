@@ -3,7 +3,7 @@
 
 import type { IncomingHttpHeaders } from 'node:http'
 import { kindOf } from '../../../core/channels/names.js'
-import type { NewMessage } from '../../../core/log/record.js'
+import type { DedupKey, NewMessage } from '../../../core/log/record.js'
 import { type MessageError, NodeError } from '../../../shared/errors.js'
 import type { Identity } from '../../http/access/authenticator.js'
 import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
@@ -151,6 +151,29 @@ const formatBatchResponse: PublishFormat = ({ ids, replicas, duplicates }) => {
   return `{${fields},"duplicates":[${indexes}]}`
 }
 
+/** What follows from a publisher's identity and its producer id. A WebSocket keeps this between its publishes. */
+export class KnownPublisher {
+  readonly identity: Identity
+  readonly context: PublishContext
+  #producer = ''
+  #dedupKey: DedupKey | undefined
+
+  constructor(request: BaseRequest) {
+    this.identity = request.identity
+    this.context = createPublishContext(request)
+  }
+
+  /** Returns the dedup key of a producer. The latest one is remembered, because a long id or user must be hashed. */
+  getDedupKey(producer: string, ackedBelow: number): DedupKey {
+    if (!this.#dedupKey || producer !== this.#producer) {
+      this.#dedupKey = createDedupKey(this.context, producer)
+      this.#producer = producer
+    }
+    const { user, key, digest } = this.#dedupKey
+    return { user, key, digest, ackedBelow }
+  }
+}
+
 /**
  * Handles `POST /{tenant}/bus/publish`, and a `publish` frame on a WebSocket. The response is sent later, when the
  * engine reports the outcome.
@@ -160,13 +183,14 @@ export const publish = (
   body: JsonReader,
   headers: IncomingHttpHeaders = request.headers,
   fields = publishFields,
+  publisher = new KnownPublisher(request),
 ): void => {
-  const publishContext = createPublishContext(request)
+  const publishContext = publisher.context
   const item = fields.readBody(body, publishContext)
   request.isEphemeral = item.ephemeral === true
   const grant = request.admitGrants('publish', item.tokens)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
-  const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publishContext) }
+  const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publisher) }
   const key = readHeaderKey(headers)
   if (item.ephemeral && (item.ack !== undefined || (item.min_replicas ?? 1) > 1))
     refuse('no node stores an ephemeral message: leave out ack and min_replicas')
@@ -190,13 +214,13 @@ interface ParsedPublish {
  * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
  * Throws NodeError if these fields are inconsistent.
  */
-const createProducer = (item: ParsedPublish['item'], publishContext: PublishContext): PublishDefaults['producer'] => {
+const createProducer = (item: ParsedPublish['item'], publisher: KnownPublisher): PublishDefaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   const hasProducer = producer !== undefined
   const hasSequence = item.sequence !== undefined
   if (hasProducer !== hasSequence) refuse('give both producer and sequence, or neither')
   if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
-  return producer ? { dedupKey: createDedupKey(publishContext, producer, undefined, ackedBelow), number } : undefined
+  return producer ? { dedupKey: publisher.getDedupKey(producer, ackedBelow), number } : undefined
 }
 
 /** Publishes a request's single message. Its idempotency key may come from the body or from the header. */

@@ -5,13 +5,14 @@
 import { isPatternName, plainName } from '../../../core/channels/names.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { type Code, errorRowOf, errorTable } from '../../../shared/errors.js'
+import type { BaseRequest } from '../../http/base-request.js'
 import type { Directory } from '../../http/directory.js'
-import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
+import { checkReady, type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
 import { promisesToResume } from '../../http/push/connection.js'
 import type { PushRegistry } from '../../http/push/registry.js'
 import type { EndReason, SubscriptionTransport } from '../../http/push/subscription.js'
 import { refuseLastEventId } from '../../http/query-parameters.js'
-import type { HttpRequest, Route } from '../../http/request.js'
+import { checkBodySize, type HttpRequest, type Route } from '../../http/request.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { checkUpgrade, formatUpgrade, isWebSocketRequest, upgrade } from '../../http/websocket/upgrade.js'
 import { envelopeReaders, Fields, readBoolean, readString, readStringOrInteger, refuse } from '../../json/fields.js'
@@ -19,7 +20,7 @@ import { JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
-import { publish, publishFrameFields } from './publish.js'
+import { KnownPublisher, publish, publishFrameFields } from './publish.js'
 import { multiplexParameters, readQuery, subscribeParameters, type UrlSubscribeRequest } from './query.js'
 import { Frames, readSubscribeFrame, readSubscriptionId, Subscriptions } from './subscriptions.js'
 
@@ -32,6 +33,15 @@ const unsupportedData = 1003
 const closeCodeOf = (code: Code): number => errorRowOf(code).close ?? errorTable.bad_request.close
 
 const maxId = 256
+
+/** The bytes that a publish frame has in addition to the body of an HTTP request, apart from its id. */
+const publishTypeBytes = '"type":"publish",'.length
+
+/**
+ * The headers of a publish frame. If the upgrade request's `Idempotency-Key` applied, every message on the socket would
+ * get that same key, and count as a duplicate.
+ */
+const noHeaders = Object.freeze({})
 
 /** The id that a client gives a request. The node's response carries the same id. */
 type RequestId = string | number
@@ -91,7 +101,7 @@ const toChannelFields = (names: readonly string[]): object => {
 const encodeMergedFrame = (head: ByteString, body: ByteString): ByteString => encodeFrame(`{${head},${body.slice(1)}`)
 
 const encodeIdField = (id: RequestId | undefined): ByteString =>
-  id === undefined ? '' : `,"id":${toByteString(JSON.stringify(id))}`
+  id === undefined ? '' : `,"id":${typeof id === 'number' ? id : toByteString(JSON.stringify(id))}`
 
 /** Returns a WebSocket text frame that contains the object as JSON. */
 const encodeJsonFrame = (members: object): ByteString => encodeFrame(toByteString(JSON.stringify(members)))
@@ -120,11 +130,16 @@ const ownFormat = frames.createFormat(undefined)
 class WebSocketProtocol extends ClientSocket<Subscriptions> implements SubscriptionTransport {
   /** The format of the primary subscription. */
   readonly format = ownFormat
+  readonly isPublisher: boolean
   readonly #frames: typeof frames
+  #publisher: KnownPublisher | undefined
+  /** Why the node has ended the socket, and the close code. The socket stays open until its publishes have responses. */
+  #ending: { readonly refusal: ErrorResponse; readonly code: number } | undefined
 
   /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(request: HttpRequest, context: SocketContext) {
     super(request, context, promisesToResume(request))
+    this.isPublisher = request.query.split('&').includes('publisher=1')
     this.#frames = frames.negotiate(request)
   }
 
@@ -184,8 +199,11 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       }
     }
 
-    if (isLate && fields.type === 'publish') {
-      this.#refuse(shedding, fields.id)
+    // Refuse the publishes that arrive while earlier ones delay the close, or the socket might never close.
+    const endReason = this.reader.isOpen ? this.#ending?.refusal : undefined
+    const refusal = isLate ? shedding : endReason
+    if (refusal && fields.type === 'publish') {
+      this.#refuse(refusal, fields.id)
       return
     }
 
@@ -200,7 +218,8 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
    */
   #handle(fields: FrameFields, data: Buffer): void {
     const { type, id = 0, subscription = 0 } = fields
-    if (type !== 'publish' && !this.reader.isOpen) return
+    const isClosing = this.#ending !== undefined || !this.reader.isOpen
+    if (type !== 'publish' && isClosing) return
     try {
       if (type === 'subscribe') this.#addSubscription(data)
       else if (type === 'unsubscribe') this.#removeSubscription(subscription, data)
@@ -268,28 +287,52 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
    * messages get only an error.
    */
   #publish(id: RequestId, data: Buffer, isEphemeral = false): void {
+    const { node, options } = this.request.context
+    const idField = encodeIdField(id)
+    if (!isEphemeral) checkReady(node)
+    checkBodySize(data.length - publishTypeBytes - idField.length, options.maxBatchBytes)
     this.publish(
       data.length,
-      // Pass no headers. If the upgrade request had an `Idempotency-Key`, every message on this socket would get that
-      // same key, and count as a duplicate.
-      (request) => publish(request, this.#read(data), {}, publishFrameFields),
+      (request) => publish(request, this.#read(data), noHeaders, publishFrameFields, this.#getPublisher(request)),
       (result) => {
         if (typeof result !== 'string') this.#refuse(result, id, isEphemeral)
-        else if (!isEphemeral)
-          this.pushConnection.write(encodeMergedFrame(`"type":"published"${encodeIdField(id)}`, result))
+        else if (!isEphemeral) this.#respond(encodeMergedFrame(`"type":"published"${idField}`, result))
+        this.#closeIfDue()
       },
     )
   }
 
-  #refuse(refusal: ErrorResponse, id: RequestId | undefined, isEphemeral = false): void {
-    this.countRefusal(refusal, isEphemeral)
-    this.pushConnection.write(encodeMergedFrame(`"type":"error"${encodeIdField(id)}`, refusal.body))
+  #getPublisher(request: BaseRequest): KnownPublisher {
+    if (this.#publisher?.identity !== request.identity) this.#publisher = new KnownPublisher(request)
+    return this.#publisher
   }
 
-  /** Sends an error frame with the full text, and closes the socket. */
+  /** Sends the response to a request, also after the subscriptions have ended. */
+  #respond(frame: ByteString): void {
+    if (!this.#ending) this.pushConnection.write(frame)
+    else if (this.reader.isOpen) this.pushConnection.socket.write(frame, 'latin1')
+  }
+
+  /** Sends an error frame. The response to a request has the status that it would have over HTTP. */
+  #refuse(refusal: ErrorResponse, id: RequestId | undefined, isEphemeral = false): void {
+    this.countRefusal(refusal, isEphemeral)
+    const fields = id === undefined ? '' : `${encodeIdField(id)},"status":${refusal.status}`
+    this.#respond(encodeMergedFrame(`"type":"error"${fields}`, refusal.body))
+  }
+
+  /**
+   * Sends an error frame with the full text, and ends the subscriptions. Closes the socket when the publishes in flight
+   * have their responses, so that the client learns whether they were stored.
+   */
   #endWith(refusal: ErrorResponse, id?: RequestId, code = closeCodeOf(refusal.code)): void {
     this.#refuse(refusal, id)
-    this.close(code, refusal.message)
+    this.#ending ??= { refusal, code }
+    this.pushConnection.close()
+    this.#closeIfDue()
+  }
+
+  #closeIfDue(): void {
+    if (this.#ending && !this.isPublishing) this.close(this.#ending.code, this.#ending.refusal.message)
   }
 }
 
@@ -333,6 +376,6 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
       request.dropHead()
     })
   }
-  const parameters = [...subscribeParameters, ...multiplexParameters]
+  const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher']
   return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', parameters, handle, formatRefusal }
 }

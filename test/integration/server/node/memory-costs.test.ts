@@ -60,7 +60,7 @@ test('a message, if three nodes publish in turn', (t) => {
   const nodes = net.start(['a', 'b', 'c'], { retentionCount: 1e6 })
   const publish = (number: number): void => {
     for (const [i, node] of nodes.entries()) {
-      const dedupKey = createDedupKey({ user: '' }, `producer ${i}`, undefined, number)
+      const dedupKey = { ...createDedupKey({ user: '' }, `producer ${i}`), ackedBelow: number }
       node.publish({ ...message('c', 'x'), dedupKey, number })
     }
     if (number % 50 < 49) return
@@ -96,7 +96,7 @@ test('dedup keys whose messages are evicted', (t) => {
   const measureKey = (userOf: () => string, digest?: number) => {
     const ackedBelow = digest === undefined ? 0 : undefined
     const publish = (node: SingleNode): void => {
-      const dedupKey = createDedupKey({ user: userOf() }, randomUUID(), digest, ackedBelow)
+      const dedupKey = { ...createDedupKey({ user: userOf() }, randomUUID(), digest), ackedBelow }
       node.publish({ ...message('a', 'x'), dedupKey, number: 0 })
     }
     return measureAlone(publish, { retentionCount: 1 })

@@ -103,7 +103,7 @@ test('on an open WebSocket, a late publish gets an error and a late subscribe is
   const socket = await connect().send(upgrade())
   const send = (request: object) => delay(maxDelayMs, () => deliver(socket, frame(1, JSON.stringify(request))))
   await send({ type: 'publish', id: 7, channel: 'a', message: {} })
-  t.match(socket.text, /{"type":"error","id":7,"error":{"code":"overloaded".*queue_delay/)
+  t.match(socket.text, /{"type":"error","id":7,"status":503,"error":{"code":"overloaded".*queue_delay/)
   await send({ type: 'subscribe', subscription: 0, channels: ['a'] })
   t.match(node.inputs, { length: 1, 0: { type: 'subscribe' } })
   t.equal(socket.state, 'open')
