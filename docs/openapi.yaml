@@ -455,8 +455,8 @@ components:
     compact:
       name: compact
       in: query
-      schema: { type: string, enum: ['1'] }
-      description: Allows compact message frames, which are not JSON. The HTTP API reference defines them.
+      schema: { type: string, enum: ['1', '2'] }
+      description: Allows compact message frames, which are not JSON, and with 2 also several frames in one WebSocket message. The HTTP API reference defines them.
     resumes:
       name: resumes
       in: query

@@ -1,4 +1,5 @@
 // The events of a subscription, and how they are read from the frames that a node sends.
+import { frameSeparator } from '../../../shared/frame-separator.js'
 import { parseJson } from '../../../shared/parse-json.js'
 
 /** The type of a message for which the application has not declared a type: any JSON object. */
@@ -99,6 +100,10 @@ export const parseFrame = (text: string): Frame | undefined => {
   return typeof cursor === 'string' ? frame : undefined
 }
 
+/** Returns the frames in these WebSocket messages, each of which may hold a whole delivery. */
+export const splitFrames = (texts: readonly string[]): readonly string[] =>
+  texts.some((text) => text.includes(frameSeparator)) ? texts.join(frameSeparator).split(frameSeparator) : texts
+
 /** Matches the start of a compact frame: the number of its subscription, and how its id differs from the last id. */
 const compactStart = /^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/
 
@@ -153,18 +158,15 @@ export const createEvent = (frame: Frame, text: string | undefined, cursor = '')
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
 
-  const messageText = text === undefined ? undefined : extractProperty(text, 'message')
-  const event = { type, channel, message, id: ephemeral ? cursor : message.message_id, late: false } as const
-  const hasOptionalFields = (channels ?? traceparent ?? sender ?? ephemeral ?? messageText) !== undefined
-  if (!hasOptionalFields) return event
-  return {
-    ...event,
-    ...(channels && { channels }),
-    ...(traceparent && { traceparent }),
-    ...(sender && { sender }),
-    ...(ephemeral && { ephemeral }),
-    ...(messageText && { text: messageText }),
-  }
+  const id = ephemeral ? cursor : message.message_id
+  const event: { -readonly [Name in keyof Message]: Message[Name] } = { type, channel, message, id, late: false }
+  const messageText = text && extractProperty(text, 'message')
+  if (channels) event.channels = channels
+  if (traceparent) event.traceparent = traceparent
+  if (sender) event.sender = sender
+  if (ephemeral) event.ephemeral = ephemeral
+  if (messageText) event.text = messageText
+  return event
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.

@@ -40,7 +40,7 @@ export class MultiplexedConnection implements Attempt {
     const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
     const discoveryQuery = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
     const route = transport === 'ws' ? 'socket' : 'events'
-    const path = `${network.path}/${route}?resumes=1&compact=1${discover ? discoveryQuery : ''}`
+    const path = `${network.path}/${route}?resumes=1&compact=2${discover ? discoveryQuery : ''}`
     this.server = server
     this.token = token
 

@@ -5,7 +5,7 @@
 import { parseJson } from '../../../shared/parse-json.js'
 import { ConnectionLiveness, multiplexerLimits } from './connection-liveness.js'
 import { type CarillonError, RefusedError } from './errors.js'
-import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
+import { expandFrame, extractElements, type Frame, parseFrame, splitFrames } from './event.js'
 import { Failover } from './failover.js'
 import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, rateLimitCode } from './failure.js'
 import { MultiplexedConnection } from './multiplexed-connection.js'
@@ -313,7 +313,7 @@ export class Multiplexer {
           const earliestTimeoutMs = network.now.ms + network.options.attemptTimeoutMs
           for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, earliestTimeoutMs)
         },
-        onFrames: (texts) => this.#receive(connection, texts),
+        onFrames: (texts) => this.#receive(connection, splitFrames(texts)),
         onResponse: (reply) => this.#onPollResponse(connection, reply),
         onFailure: (failure) => this.#onFailure(connection, failure),
       },

@@ -9,7 +9,7 @@ import { encodeFrameHead } from './frames.js'
 
 /** One WebSocket message: `prefix`, followed by the text of `content` if it is long enough to be compressed. */
 interface Item {
-  readonly prefix: ByteString
+  prefix: ByteString
   readonly content?: Content
 }
 
@@ -62,11 +62,17 @@ export class FrameBatch implements CompressibleOutput {
   /** The encodings by the digest of their dictionary. See `#toKey`. */
   readonly #encodings = new Map<string, Encoding>()
 
-  constructor(private readonly isBinary = false) {}
+  /** With a `separator`, consecutive texts that are never compressed share one WebSocket message. */
+  constructor(
+    private readonly isBinary = false,
+    private readonly separator?: ByteString,
+  ) {}
 
-  /** Appends a WebSocket message that is never compressed. */
+  /** Appends a text that is never compressed. */
   add(text: ByteString): void {
-    this.#items.push({ prefix: text })
+    const last = this.#items.at(-1)
+    if (this.separator && last && !last.content) last.prefix += this.separator + text
+    else this.#items.push({ prefix: text })
   }
 
   /**

@@ -1,10 +1,20 @@
-// Compact message frames, for clients that connect with `compact=1`. Such a frame omits what the subscription's
+// Compact message frames, for clients that connect with `compact`. Such a frame omits what the subscription's
 // previous message has already said: the channel, and most of the id. docs/reference/http-api.md defines the format.
 import type { DeliveredMessage } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 
 /** What a client remembers of a subscription's previous message. */
 export type Previous = Pick<DeliveredMessage, 'channel' | 'id'>
+
+/** The value of the parameter `compact`. Level 2 also joins the frames of a delivery into one WebSocket message. */
+export type CompactLevel = 1 | 2
+
+const levels: readonly CompactLevel[] = [1, 2]
+
+export const readCompactLevel = (query: string): CompactLevel | undefined => {
+  const parameters = query.split('&')
+  return levels.find((level) => parameters.includes(`compact=${level}`))
+}
 
 const dot = 0x2e
 

@@ -5,6 +5,7 @@
 import type { Delivery, From } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
+import { frameSeparator } from '../../../shared/frame-separator.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
@@ -30,7 +31,7 @@ import { toByteString } from '../../json/to-byte-string.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
 import { encodeMessageEnd, encodeMessageStart, readTokens, subscribeReaders } from '../subscribing.js'
 import { SubscriptionQuota, SubscriptionSet, tooMany, type UnvalidatedSubscribeRequest } from '../subscription-set.js'
-import { encodeCompactHead, type Previous } from './compact.js'
+import { type CompactLevel, encodeCompactHead, type Previous, readCompactLevel } from './compact.js'
 
 /**
  * Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
@@ -71,8 +72,8 @@ export interface Framing {
   add(builder: RopeBuilder, before: ByteString, middle: ByteString, after: ByteString): void
   /** Wraps a group of frames for sending, for example in an HTTP chunk. */
   wrap(frames: Output): Output
-  /** True if the frames are WebSocket messages, which a `FrameBatch` can compress. */
-  readonly canCompress?: boolean
+  /** True if the frames are WebSocket messages, which a `FrameBatch` can compress and join. */
+  readonly isWebSocket?: boolean
 }
 
 /**
@@ -99,17 +100,20 @@ export class Frames {
     readonly subscription: number | undefined
     readonly body: Output | FrameBatch
   }[] = []
-  #compact: Frames | undefined
+  /** The encoders for the values of `compact`, which are created on first use. */
+  readonly #variants: { [Level in CompactLevel]?: Frames } = {}
 
   constructor(
     private readonly framing: Framing,
-    private readonly isCompact = false,
+    private readonly level?: CompactLevel,
   ) {}
 
-  /** Returns the encoder for compact frames if the client's query has `compact=1`, and otherwise this encoder. */
+  /** Returns the encoder for the compact frames that the client's query allows, or else this encoder. */
   negotiate({ query }: HttpRequest): Frames {
-    this.#compact ??= new Frames(this.framing, true)
-    return query.split('&').includes('compact=1') ? this.#compact : this
+    const level = readCompactLevel(query)
+    if (!level) return this
+    this.#variants[level] ??= new Frames(this.framing, level)
+    return this.#variants[level]
   }
 
   /**
@@ -159,7 +163,7 @@ export class Frames {
     previous?: Previous,
   ): Output | FrameBatch {
     if (this.#delivery !== delivery) {
-      const last = this.isCompact ? delivery.messages.at(-1) : undefined
+      const last = this.level ? delivery.messages.at(-1) : undefined
       this.#delivery = delivery
       this.#last = last && { channel: last.channel, id: last.id }
       this.#cached = []
@@ -171,12 +175,20 @@ export class Frames {
     }
 
     const builder = new RopeBuilder()
-    const batch = this.framing.canCompress && isCompressible(delivery) ? new FrameBatch() : undefined
-    addDelivery(batch ?? this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
+    const batch = this.#createBatch(delivery)
+    addDelivery(batch ?? this.framing, builder, subscription, delivery, at, this.level !== undefined && { previous })
     const body = batch ?? this.framing.wrap(builder.end())
     // A gap frame has the subscriber's own cursor, so it cannot be shared.
     if (!delivery.gap && this.#cached.length < maxCached) this.#cached.push({ subscription, previousId, body })
     return body
+  }
+
+  /** Returns a batch if the frames of a delivery are WebSocket messages that may be compressed or joined. */
+  #createBatch(delivery: Delivery): FrameBatch | undefined {
+    if (!this.framing.isWebSocket) return undefined
+    const isJoined = this.level === 2 && delivery.messages.length > 1
+    if (isJoined) return new FrameBatch(false, frameSeparator)
+    return isCompressible(delivery) ? new FrameBatch() : undefined
   }
 }
 

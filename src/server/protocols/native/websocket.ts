@@ -114,7 +114,7 @@ const frames = new Frames({
     builder.add(after)
   },
   wrap: (body) => body,
-  canCompress: true,
+  isWebSocket: true,
 })
 
 /** A ping without a payload (RFC 6455, section 5.5.2). */

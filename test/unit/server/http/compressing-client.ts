@@ -4,15 +4,16 @@ import { httpDefaults } from '../../../../src/server/http/limits.js'
 import type { Format } from '../../../../src/server/http/push/subscription.js'
 import { type CompressionContext, Compressor } from '../../../../src/server/http/websocket/compressor.js'
 import { encodeFrame } from '../../../../src/server/http/websocket/frames.js'
+import type { CompactLevel } from '../../../../src/server/protocols/native/compact.js'
 import { Frames } from '../../../../src/server/protocols/native/subscriptions.js'
 import { type Output, Rope } from '../../../../src/server/runtime/rope.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
 import { Inflater } from '../../../support/inflater.js'
 
-export const createFrames = (canCompress: boolean, isCompact = false): Frames =>
+export const createFrames = (isWebSocket: boolean, level?: CompactLevel): Frames =>
   new Frames(
-    { add: (builder, ...parts) => builder.add(encodeFrame(parts.join(''))), wrap: (body) => body, canCompress },
-    isCompact,
+    { add: (builder, ...parts) => builder.add(encodeFrame(parts.join(''))), wrap: (body) => body, isWebSocket },
+    level,
   )
 
 /**

@@ -167,7 +167,7 @@ test('frames that are encoded but not written leave the dictionary as it is', (t
 test('subscribers share the work, whatever their numbers, and also in separate deliveries', (t) => {
   for (const isCompact of [false, true]) {
     const { counts, compressor } = createCounting()
-    const frames = createFrames(true, isCompact)
+    const frames = createFrames(true, isCompact ? 1 : undefined)
     const all = Array.from({ length: 200 }, (_, number) => subscribe(compressor, { number, frames }))
     const broadcast = (n: number): number[] => {
       const shared = deliveryOf(messageOf('a', n, state))

@@ -2,6 +2,7 @@
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
 import type { Delivery } from '../../../../src/core/step.js'
+import { splitFrames } from '../../../../src/sdk/client/core/event.js'
 import { CompressionContext } from '../../../../src/server/http/websocket/compressor.js'
 import { inflate, inflateStart } from '../../../../src/server/http/websocket/deflate.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
@@ -45,7 +46,10 @@ test('any mix of subscribers, channels, sizes and skipped deliveries decodes exa
       deltaChannels: prng.pick([['*'], ['a']]),
       maxCompressedBytesPerSecond: prng.pick([0, 2 ** 23]),
     })
-    const encoders = [false, true].map((isCompact) => [createFrames(true, isCompact), createFrames(false, isCompact)])
+    const encoders = ([undefined, 1, 2] as const).map((level) => [
+      createFrames(true, level),
+      createFrames(false, level),
+    ])
     const connect = () => {
       const context = prng.chance(0.9) ? new CompressionContext(compressor, prng.chance(0.85)) : undefined
       const frames = prng.pick(encoders)
@@ -61,7 +65,7 @@ test('any mix of subscribers, channels, sizes and skipped deliveries decodes exa
         const [format, reference] = prng.pick(formats)
         if (!format || !reference || prng.chance(0.15)) continue
         const own = prng.chance(0.1) ? structuredClone(delivery) : delivery
-        const texts = client.receive(format, own).map(({ text }) => text)
+        const texts = splitFrames(client.receive(format, own).map(({ text }) => text))
         deepStrictEqual(
           texts,
           client.decode(encode(reference, own)).map(({ text }) => text),

@@ -10,7 +10,7 @@ import { Script } from '../../../sdk/client/script.js'
 const createFrames = (isCompact: boolean, onFrame = (): unknown => 0): Frames =>
   new Frames(
     { add: (builder, ...parts) => void [onFrame(), builder.add(`${parts.join('')}\0`)], wrap: (body) => body },
-    isCompact,
+    isCompact ? 1 : undefined,
   )
 
 const messageOf = (channel: string, id: string): DeliveredMessage => ({
@@ -84,7 +84,7 @@ test('the client requests compact frames on every transport', (t) => {
     script.subscribe()
     return script.last
   }
-  for (const transport of ['ws', 'sse'] as const) t.match(requestOf(transport).effect.url, /[?&]compact=1\b/)
+  for (const transport of ['ws', 'sse'] as const) t.match(requestOf(transport).effect.url, /[?&]compact=2\b/)
   t.equal(requestOf('poll').body.compact, 1)
   t.match(requestOf('poll').effect.url, /\/poll$/, 'a query would take a poll off the fast path of a node')
   t.end()
