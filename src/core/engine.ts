@@ -136,6 +136,11 @@ export class Engine {
     return this.#usage.eviction.maxBytes
   }
 
+  /** True if the engine needs the input `load`. That happens only in a step, so it takes no timer. */
+  get needsLoad(): boolean {
+    return this.#ephemeral.needsLoad
+  }
+
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
   get hasLeft(): boolean {
     return this.#log.hasLeft
@@ -203,6 +208,9 @@ export class Engine {
         log.handle(input)
         this.#ephemeral.flush()
         this.#tick(nowMs)
+        break
+      case 'load':
+        this.#ephemeral.onLoad(input.load)
         break
       case 'retain':
         this.#usage.eviction.limitTo(input.bytes)

@@ -107,7 +107,7 @@ export interface LogContext {
 }
 
 /** The inputs that the log handles, apart from clients' requests. */
-export type LogInput = Exclude<Input, { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' }>
+export type LogInput = Exclude<Input, { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' | 'load' }>
 
 /**
  * The part of the node's status that the replicated log reports. Its counters and gauges are added to those of the

@@ -184,6 +184,11 @@ export type Input =
    */
   | { readonly type: 'retain'; readonly bytes: number; readonly reclaimedBytes?: number }
   /**
+   * Reports the share of the time since the previous such input in which the process was running or waiting for a CPU,
+   * from 0 to 1. See `Engine.needsLoad`.
+   */
+  | { readonly type: 'load'; readonly load: number }
+  /**
    * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
    * polls and push subscriptions (default: all).
    */

@@ -91,6 +91,7 @@ export class Clock {
   install(random: () => number): () => void {
     const { setTimeout, setInterval, clearTimeout, clearInterval, setImmediate, clearImmediate } = globalThis
     const { setTimeout: sleep } = timers
+    const { eventLoopUtilization } = performance
     const real = { dateNow: Date.now, performanceNow: performance.now, random: Math.random }
     const cancel = (event: Event | undefined): void => {
       if (event) event.isCancelled = true
@@ -108,6 +109,8 @@ export class Clock {
     syncBuiltinESMExports()
     Date.now = () => startWallMs + Math.floor(this.ms + this.current.aheadMs)
     performance.now = () => this.ms
+    // No virtual time passes while code runs, so a node has no load.
+    performance.eventLoopUtilization = () => ({ idle: 0, active: 0, utilization: 0 })
     Math.random = random
 
     return () => {
@@ -116,6 +119,7 @@ export class Clock {
       syncBuiltinESMExports()
       Date.now = real.dateNow
       performance.now = real.performanceNow
+      performance.eventLoopUtilization = eventLoopUtilization
       Math.random = real.random
     }
   }

@@ -8,12 +8,11 @@ import type { Block } from '../log/record.js'
 import type { EphemeralMessage } from '../peer-messages.js'
 import type { LogContext, ReplicatedLog } from '../replicated-log.js'
 import type { Publish } from '../step.js'
+import { AdaptiveTick } from './adaptive-tick.js'
 import { FanOut } from './fan-out.js'
 import { Inbox } from './inbox.js'
 import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
 import { Sequences } from './sequences.js'
-
-const { tickMs } = ephemeralLimits
 
 /** The ephemeral messages at one node. The engine calls `begin` in each step, and `flush` on each tick. */
 export class EphemeralMessages {
@@ -22,16 +21,14 @@ export class EphemeralMessages {
   readonly #results: LogContext['results']
   readonly #sequences: Sequences
   readonly #inbox: Inbox
-  /** The messages of this node's own clients that the other nodes have not been sent yet, and their size. */
+  readonly #tick: AdaptiveTick
+  /** The messages that the other nodes have not been sent yet, and their size. */
   #outbox: Arrival[] = []
   #outboxBytes = 0
-  #sendMs = Number.POSITIVE_INFINITY
-  #deliverMs = Number.POSITIVE_INFINITY
-  /** No delivery begins before this time, because the previous one has caused much work. */
-  #pausedUntilMs = 0
-  /** How many messages this node has seen since `sinceMs`, which is less than a tick ago. */
-  readonly #recent = { count: 0, sinceMs: Number.NEGATIVE_INFINITY }
-  #busyUntilMs = Number.NEGATIVE_INFINITY
+  #sentMs = Number.NEGATIVE_INFINITY
+  #deliveredMs = Number.NEGATIVE_INFINITY
+  /** When the pauses that the deliveries so far have earned are over. */
+  #workEndMs = Number.NEGATIVE_INFINITY
   /** The next sequence number for the messages of clients that do not number their own. */
   #sequence = 0
   #now: Now
@@ -45,12 +42,23 @@ export class EphemeralMessages {
     this.#results = results
     this.#sequences = new Sequences(budget)
     this.#inbox = new Inbox(budget, results.counters)
+    this.#tick = new AdaptiveTick(now.ms)
     this.#now = now
   }
 
   /** When `flush` next has something to do. */
   get nextMs(): number {
     return Math.min(this.#sendMs, this.#deliverMs)
+  }
+
+  get #sendMs(): number {
+    if (this.#outbox.length === 0) return Number.POSITIVE_INFINITY
+    return this.#sentMs + Math.floor(this.#tick.ms / ephemeralLimits.sendsPerTick)
+  }
+
+  get #deliverMs(): number {
+    const pausedUntilMs = this.#workEndMs - ephemeralLimits.minNodePauseMs
+    return Math.max(this.#inbox.nextMs, this.#deliveredMs + this.#tick.ms, pausedUntilMs)
   }
 
   /** The heap memory in use, in bytes. */
@@ -62,22 +70,24 @@ export class EphemeralMessages {
     this.#now = now
   }
 
+  /** True if the shell should pass the input `load`. */
+  get needsLoad(): boolean {
+    return this.#tick.needsLoad
+  }
+
+  onLoad(load: number): void {
+    this.#tick.adapt(load, this.#now.ms)
+    this.flush()
+  }
+
   /** Accepts the messages of a client, or returns why it does not. */
   publish({ messages, principal = '' }: Publish): Refusal | undefined {
     const refusal = this.#log.ephemeralRefusal
     if (refusal) return refusal
 
     for (const block of messages) {
-      const message = this.#toMessage(block, principal)
-      const arrival = this.#admit(message)
-      if (!arrival) continue
-      this.#results.counters.ephemeral_published++
-      this.#outbox.push(arrival)
-      this.#outboxBytes += sizeOfEphemeral(message)
-      if (this.#outboxBytes >= ephemeralLimits.maxFrameBytes) this.#send()
+      if (this.#admit(this.#toMessage(block, principal), undefined)) this.#results.counters.ephemeral_published++
     }
-    if (this.#outbox.length > 0) this.#sendMs = Math.min(this.#sendMs, this.#findTurn(0))
-    this.#scheduleDelivery()
     this.flush()
     return undefined
   }
@@ -99,43 +109,23 @@ export class EphemeralMessages {
     }
   }
 
-  /** Handles a frame of the node `from`. Its messages have waited for a tick already, and are passed on immediately. */
+  /** Handles a frame of the node `from`. */
   receive(messages: readonly EphemeralMessage[], from: NodeId): void {
     if (this.#log.ephemeralRefusal) return
-    const fresh = messages.filter((message) => this.#admit(message))
-    if (fresh.length > 0) this.#log.forwardEphemeral(fresh, from)
-    this.#scheduleDelivery()
+    for (const message of messages) this.#admit(message, from)
     this.flush()
   }
 
-  /** Queues a message for this node's subscribers. Returns undefined if it is repeated, or has been overtaken. */
-  #admit(message: EphemeralMessage): Arrival | undefined {
-    if (!this.#sequences.tryAdvance(message)) return undefined
-    const { ms } = this.#now
-    const recent = this.#recent
-    if (ms >= recent.sinceMs + tickMs) {
-      recent.sinceMs = ms
-      recent.count = 0
-    }
-    recent.count++
-    if (recent.count > ephemeralLimits.maxQuietMessages) this.#busyUntilMs = ms + 2 * tickMs
-
-    const arrival = { message, acceptedMs: ms - message.ageMs }
+  /** Queues a message for subscribers and for other nodes. Returns false if it is repeated, or has been overtaken. */
+  #admit(message: EphemeralMessage, from: NodeId | undefined): boolean {
+    if (!this.#sequences.tryAdvance(message)) return false
+    const arrival = { message, from, acceptedMs: this.#now.ms - message.ageMs }
+    this.#tick.countMessage(this.#now.ms)
     this.#inbox.enqueue(arrival)
-    return arrival
-  }
-
-  /** Returns the present if the node is quiet, and otherwise the next time that lies `offsetMs` after a tick. */
-  #findTurn(offsetMs: number): number {
-    const { ms, wall } = this.#now
-    if (ms >= this.#busyUntilMs) return ms
-    return ms + tickMs - ((wall + tickMs - offsetMs) % tickMs)
-  }
-
-  #scheduleDelivery(): void {
-    const turnMs = this.#findTurn(ephemeralLimits.deliveryOffsetMs)
-    const dueMs = Math.max(turnMs, this.#pausedUntilMs, this.#inbox.nextMs)
-    this.#deliverMs = Math.min(this.#deliverMs, dueMs)
+    this.#outbox.push(arrival)
+    this.#outboxBytes += sizeOfEphemeral(message)
+    if (this.#outboxBytes >= ephemeralLimits.maxFrameBytes) this.#send()
+    return true
   }
 
   /** Sends and delivers what is due. */
@@ -149,14 +139,16 @@ export class EphemeralMessages {
     this.#sequences.expire(this.#now.ms)
   }
 
-  /** Sends the messages of this node's clients to the other nodes, each with the time that it has waited here. */
+  /** Passes the outbox on to the other nodes. Each message has the time that it has waited so far. */
   #send(): void {
     const { ms } = this.#now
-    const aged = this.#outbox.map(({ message, acceptedMs }) => ({ ...message, ageMs: Math.floor(ms - acceptedMs) }))
+    for (const [from, arrivals] of Map.groupBy(this.#outbox, ({ from }) => from)) {
+      const aged = arrivals.map(({ message, acceptedMs }) => ({ ...message, ageMs: Math.floor(ms - acceptedMs) }))
+      this.#log.forwardEphemeral(aged, from)
+    }
     this.#outbox = []
     this.#outboxBytes = 0
-    this.#sendMs = Number.POSITIVE_INFINITY
-    this.#log.forwardEphemeral(aged)
+    this.#sentMs = ms
   }
 
   /** Delivers the waiting messages, and then pauses the node and each publisher in proportion to the work. */
@@ -169,8 +161,7 @@ export class EphemeralMessages {
       const pauseMs = Math.floor(writes * ephemeralLimits.userPauseMs)
       if (pauseMs > 0) this.#inbox.pause(principal, ms + pauseMs)
     }
-    this.#pausedUntilMs = ms + Math.floor(fanOut.writes * ephemeralLimits.nodePauseMs)
-    this.#deliverMs = Number.POSITIVE_INFINITY
-    this.#scheduleDelivery()
+    this.#workEndMs = Math.max(this.#workEndMs, ms) + fanOut.writes * ephemeralLimits.nodePauseMs
+    this.#deliveredMs = ms
   }
 }

@@ -1,13 +1,10 @@
 // The limits of ephemeral messages, and what one of them costs.
+import type { NodeId } from '../log/node-id.js'
 import type { EphemeralMessage } from '../peer-messages.js'
 
 export const ephemeralLimits = {
-  /** A busy node sends and delivers at the multiples of this time on the wall clock. */
-  tickMs: 50,
-  /** How long after a tick a busy node delivers. By then, the frames of the other nodes have usually arrived. */
-  deliveryOffsetMs: 4,
-  /** A node is quiet while it sees at most this many messages in a tick. */
-  maxQuietMessages: 8,
+  /** A busy node sends to other nodes this many times in a tick. That takes far fewer writes than a delivery. */
+  sendsPerTick: 4,
   /** A message is dropped when it has waited for this long in the queues of all nodes together. */
   maxAgeMs: 5000,
   /** The largest message that a client may publish, with the names of its channels. */
@@ -36,9 +33,11 @@ export const ephemeralLimits = {
   matchesPerWrite: 16,
   /** After each write, the node pauses its deliveries for this long, so that most of its time is left for other work. */
   nodePauseMs: 0.02,
+  /** Shorter pauses are added up until they reach this length, because no timer could keep them. */
+  minNodePauseMs: 1,
   /** After each write that a user has caused, that user's further messages wait for this long. */
   userPauseMs: 0.08,
-  /** The most writes that the subscriptions of one user get in a tick. */
+  /** The most writes that the subscriptions of one user get in one round of deliveries. */
   maxSubscriberWrites: 1000,
 }
 
@@ -53,5 +52,7 @@ export const sizeOfEphemeral = (message: EphemeralMessage): number => {
 /** A message at this node. `acceptedMs` is the latest time of this node's clock at which it may have been published. */
 export interface Arrival {
   readonly message: EphemeralMessage
+  /** The node that has sent the message, or undefined for a client of this node. */
+  readonly from: NodeId | undefined
   readonly acceptedMs: number
 }

@@ -35,6 +35,7 @@ import { createBridges, type DatabaseBridge, TrytondAuthenticator } from '../pro
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
 import { clock, random } from '../runtime/clock.js'
 import { reservePort, resolveAddresses } from '../runtime/listening.js'
+import { LoadMeter } from '../runtime/load-meter.js'
 import { ClientPort } from './client-port.js'
 import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, reportDiscarded, waitUntil } from './drain.js'
 import { LiveConfig } from './live-config.js'
@@ -103,6 +104,7 @@ export class NodeRuntime implements NodeHandle {
   readonly #authenticator: ApiKeyAuthenticator | undefined
   readonly #self: Self
   readonly #loop: StepLoop
+  readonly #loadMeter = new LoadMeter()
   #engine: Engine | undefined
   #webhooks: WebhookSender | undefined
   /** Base URL for clients. It is known once the ports are open. */
@@ -184,7 +186,10 @@ export class NodeRuntime implements NodeHandle {
       report,
       logError: (detail, event) => this.#log.error(detail, event),
       defer: (work, principal) => this.http.server.context.workQueue.defer(work, principal),
-      afterSteps: (engine) => this.#notifyChanges(engine),
+      afterSteps: (engine) => {
+        this.#notifyChanges(engine)
+        if (engine.needsLoad) this.step({ type: 'load', load: this.#loadMeter.measure() })
+      },
     })
   }
 

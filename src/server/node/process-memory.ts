@@ -1,8 +1,8 @@
 // Finds out how much memory, and how many open files, this process may use.
-import { readFileSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { posix } from 'node:path'
 import { getHeapStatistics } from 'node:v8'
+import { tryRead } from '../runtime/system-file.js'
 
 /** Memory that this process may use, in bytes. */
 export interface ProcessMemory {
@@ -20,15 +20,6 @@ const oldSpaceBytes = (): number => {
   const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
   const givenMib = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1])
   return givenMib > 0 ? givenMib * 2 ** 20 : getHeapStatistics().heap_size_limit - 48 * 2 ** 20
-}
-
-/** Returns the text of a file, or nothing if it cannot be read, as on systems other than Linux. */
-const tryRead = (path: string): string => {
-  try {
-    return readFileSync(path, 'latin1')
-  } catch {
-    return ''
-  }
 }
 
 /** Returns a cgroup's path and those of its parents, up to the root. */

@@ -44,6 +44,19 @@ export class Ephemeral {
     this.#listeners = run.world.hosts.map((host) => new Listener(run, prng, host))
     for (const sender of ['ann', 'bob']) this.#keepSending(sender, logUniform(prng, 10, 300), 3)
     if (prng.chance(0.3)) this.#keepSending('flooder', 500, 100)
+    // From a certain rate, a busy node has a tick.
+    if (prng.chance(0.5)) this.#keepSending('crowd', 100, 100)
+    for (const host of run.world.hosts) this.#keepReportingLoad(host)
+  }
+
+  /** Gives a node a random load, and so ticks of any length, which differ between nodes and change at any moment. */
+  #keepReportingLoad(host: Host): void {
+    const { prng } = this
+    const { world } = this.run
+    world.schedule.after(logUniform(prng, 20, 2000), () => this.#keepReportingLoad(host))
+    const { incarnation } = host
+    const load = prng.pick([0, prng.between(0, 1), 1, 1, 1, 1])
+    if (incarnation) world.whenRunning(incarnation, () => world.input(incarnation, { type: 'load', load }))
   }
 
   onExit(incarnation: Incarnation): void {

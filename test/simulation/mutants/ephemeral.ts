@@ -6,7 +6,7 @@ export const ephemeralMutants: Mutants = {
   /** A node passes the messages of other nodes on, so that they reach observers and come from them. */
   ephemeralIsPassedOn: {
     file: 'core/ephemeral/ephemeral-messages.ts',
-    edits: [['if (fresh.length > 0) this.#log', 'if (fresh.length < 0) this.#log']],
+    edits: [['this.#log.forwardEphemeral(aged, from)', 'if (!from) this.#log.forwardEphemeral(aged, from)']],
     caughtBy: ['ephemeral', 1, 'ephemeral lost'],
   },
   /** A node drops a message that is repeated, or was overtaken by a later one of its sender. */

@@ -58,7 +58,7 @@ export class EphemeralSender {
   #sequence = 0
   #addedWallMs = Number.NEGATIVE_INFINITY
   /** The latest messages on the WebSocket, by the id of their frames. */
-  readonly #sent = new Map<string, PublishCall>()
+  readonly #sent = new Map<string, { readonly publish: PublishCall; readonly key: string }>()
   /** For each of the application's calls that waits in the outbox, its copy with a key. */
   readonly #queued = new WeakMap<PublishCall, PublishCall>()
 
@@ -71,8 +71,8 @@ export class EphemeralSender {
     private readonly report: ReportError,
   ) {}
 
-  /** Sends a message on `socket` immediately, or queues it for a request. */
-  add(publish: PublishCall, socket: OpenSocket | undefined): void {
+  /** Sends a message on `socket` immediately, or else queues it for a request and returns false. */
+  add(publish: PublishCall, socket: OpenSocket | undefined): boolean {
     const { network } = this
     const { wall } = network.now
     const hasPaused = Math.abs(wall - this.#addedWallMs) > ephemeralClientLimits.maxPauseMs
@@ -80,18 +80,21 @@ export class EphemeralSender {
     this.#addedWallMs = wall
 
     const id = `${this.#sequence++}`
-    const keyed = this.#withKey(publish, `carillon:${this.#producer}:${id}`)
-    const properties = `"id":"${id}","ephemeral":true,"key":"${keyed.options.key}",${encodeProperties(keyed)}`
+    const key = `carillon:${this.#producer}:${id}`
+    const properties = `"id":"${id}","ephemeral":true,"key":"${key}",${encodeProperties(publish)}`
     const grantsField = this.#encodeGrants(publish)
-    const text = `{"type":"publish",${grantsField}${properties}${keyed.json}}`
+    const text = `{"type":"publish",${grantsField}${properties}${publish.json}}`
     if (socket && grantsField !== undefined && text.length <= ephemeralClientLimits.maxFrameSize) {
-      setNewest(this.#sent, id, keyed, ephemeralClientLimits.maxSent)
+      setNewest(this.#sent, id, { publish, key }, ephemeralClientLimits.maxSent)
       network.effects.push({ type: 'send', io: socket.exchange.io, text, isEphemeral: true })
       network.notify(() => publish.resolve(unstored))
-    } else {
-      this.#queued.set(publish, keyed)
-      this.outbox.add(keyed)
+      return true
     }
+
+    const keyed = this.#withKey(publish, key)
+    this.#queued.set(publish, keyed)
+    this.outbox.add(keyed)
+    return false
   }
 
   /** Returns the field with the grants that a message needs, or undefined if it must wait for the token function. */
@@ -126,13 +129,14 @@ export class EphemeralSender {
    */
   onErrorFrame(frame: Frame, { server }: OpenSocket): void {
     const { code = '', reason, status = statusByCode[code] ?? 503 } = parseErrorFrame(frame)
-    const publish = this.#sent.get(frame.id as string)
+    const sent = this.#sent.get(frame.id as string)
     const isLoad = code === rateLimitCode || code === 'overloaded'
-    if (publish && !isLoad) {
-      this.outbox.add(publish)
+    if (sent && !isLoad) {
+      this.outbox.add(this.#withKey(sent.publish, sent.key))
       return
     }
-    this.network.notify(() => this.report(new RefusedError(code, reason, status, server), publish?.options.onError))
+    const error = new RefusedError(code, reason, status, server)
+    this.network.notify(() => this.report(error, sent?.publish.options.onError))
   }
 }
 

@@ -146,8 +146,11 @@ export class ClientMachine {
     switch (input.type) {
       case 'publish': {
         const outbox = input.publish.presence ? this.#presenceOutbox : this.#outbox
-        if (input.publish.options.ephemeral) this.#ephemeral.add(input.publish, this.#multiplexer.socket)
-        else outbox.add(input.publish)
+        if (input.publish.options.ephemeral) {
+          // A message that is already on the WebSocket leaves nothing to do in a tick.
+          const isSent = this.#ephemeral.add(input.publish, this.#multiplexer.socket)
+          if (isSent) return
+        } else outbox.add(input.publish)
         break
       }
       case 'cancel':

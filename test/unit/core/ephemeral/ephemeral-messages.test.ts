@@ -1,6 +1,7 @@
 // Ephemeral messages at one node: when they are delivered, to whom, and what a flood can take.
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
+import { tickLimits } from '../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { Sequences } from '../../../../src/core/ephemeral/sequences.js'
 import { type Cursor, formatCursor, parseCursor } from '../../../../src/core/log/cursor.js'
@@ -8,8 +9,10 @@ import type { EphemeralMessage } from '../../../../src/core/peer-messages.js'
 import type { Delivery, Subscriber } from '../../../../src/core/step.js'
 import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, nodeId, SingleNode, textsOf } from '../../../support/single-node.js'
+import { makeBusy } from './busy.js'
 
-const { tickMs, maxQuietMessages, maxAgeMs, maxUserBytes, maxDeliveryBytes, minBytes } = ephemeralLimits
+const { maxMs: tickMs } = tickLimits
+const { maxAgeMs, maxUserBytes, maxDeliveryBytes, minBytes } = ephemeralLimits
 
 class Node extends SingleNode {
   listen(channels: readonly string[] = ['a'], principal?: string): Subscriber {
@@ -21,9 +24,9 @@ class Node extends SingleNode {
     return this.publish({ ...message(channel, text, more), dedupKey }, { isEphemeral: true, principal })
   }
 
-  /** Makes the node busy with messages on a channel without subscribers. */
+  /** Gives the node its longest tick, which has just begun. */
   warmUp(): void {
-    for (let i = 0; i <= maxQuietMessages; i++) this.send(i, undefined, 'other')
+    makeBusy((input) => this.step(input))
   }
 
   writesTo(subscriber: Subscriber): Delivery[] {
@@ -55,9 +58,9 @@ test('a quiet node delivers immediately, and a busy one in one write for each ti
   for (const n of [1, 2, 3]) node.send(n, `user-${n}`)
   t.strictSame(node.textsTo(subscriber), [0])
   node.pass(tickMs)
-  node.pass(2 * tickMs)
-  node.send(4)
-  t.strictSame(node.writesTo(subscriber).map(textsOf), [[0], [1, 2, 3], [4]])
+  node.pass(1000)
+  for (const n of [4, 5]) node.send(n)
+  t.strictSame(node.writesTo(subscriber).map(textsOf), [[0], [1, 2, 3], [4], [5]])
   t.end()
 })
 
@@ -243,7 +246,7 @@ test("a flood to many subscribers slows down its own user, and delays nobody els
   const subscriber = node.listen()
   const ticks = 40
   for (let n = 0; n < ticks; n++) {
-    node.warmUp()
+    makeBusy((input) => node.step(input))
     node.send(n, 'flooder', 'large')
     node.send(n, 'ann')
     node.pass(tickMs)
@@ -261,14 +264,44 @@ test('after much work, the node leaves time for other work, whoever has caused i
   const [subscriber = {}] = Array.from({ length: 5000 }, () => node.listen())
   node.send(1)
   node.send(2)
-  node.pass(5000 * ephemeralLimits.nodePauseMs - 1)
+  node.pass(5000 * ephemeralLimits.nodePauseMs - ephemeralLimits.minNodePauseMs)
   t.strictSame(node.textsTo(subscriber), [1])
   node.pass(tickMs)
   t.strictSame(node.textsTo(subscriber), [1, 2])
   t.end()
 })
 
-test("one user's subscriptions get a limited number of writes in a tick", (t) => {
+test('many small deliveries make a node pause too, also if it has no tick', (t) => {
+  const { nodePauseMs, minNodePauseMs } = ephemeralLimits
+  const node = new Node()
+  const subscribers = Array.from({ length: 10 }, () => node.listen())
+  const [subscriber = {}] = subscribers
+  for (let n = 0; n < 100; n++) node.send(n, `user-${n}`)
+  const { length } = node.writesTo(subscriber)
+  compare(t, length, '>', 1)
+  compare(t, (length - 1) * subscribers.length * nodePauseMs, '<=', minNodePauseMs)
+  node.pass(minNodePauseMs)
+  t.equal(node.textsTo(subscriber).length, 100)
+  t.end()
+})
+
+test('a node asks for its load only while it gets messages, and sends what waits when it has time again', (t) => {
+  const node = new Node()
+  const subscriber = node.listen()
+  node.pass(1000)
+  t.notOk(node.engine.needsLoad)
+  node.send('first')
+  t.ok(node.engine.needsLoad)
+  node.warmUp()
+  t.notOk(node.engine.needsLoad)
+  node.send('waiting')
+  node.ms++
+  node.step({ type: 'load', load: 0 })
+  t.strictSame(node.textsTo(subscriber), ['first', 'waiting'])
+  t.end()
+})
+
+test("one user's subscriptions get a limited number of writes in a round", (t) => {
   const node = new Node()
   const { maxSubscriberWrites } = ephemeralLimits
   const greedy = Array.from({ length: 2 * maxSubscriberWrites }, () => node.listen(['a'], 'greedy'))

@@ -1,10 +1,12 @@
 // How ephemeral messages travel between members and observers.
 import { test } from 'tap'
+import { tickLimits } from '../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { compare } from '../../../support/compare.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message, textsOf } from '../../../support/single-node.js'
+import { makeBusy } from './busy.js'
 
 type Three = [ScriptedNode, ScriptedNode, ScriptedNode]
 
@@ -51,14 +53,38 @@ test('a message takes the relay around a broken link', (t) => {
   t.end()
 })
 
-test('a busy node sends one frame in each tick, or earlier when the frame is full', (t) => {
-  const { tickMs, maxQuietMessages, maxFrameBytes } = ephemeralLimits
+const sendMs = tickLimits.maxMs / ephemeralLimits.sendsPerTick
+
+test('a busy node collects the frames that it passes on, and sends none back', (t) => {
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a']) as Three
+  const o = net.observe('o', [a])
+  const p = net.observe('p', [a])
+  net.until(() => net.nodes.every(({ engine }) => engine.ready))
+  makeBusy((input) => net.step(a, input))
+  net.pass(sendMs)
+  const frames = recordFrames(net)
+  for (const node of [o, p, o, p, o]) node.publish(message('a', 0), { isEphemeral: true })
+  net.pass(2 * sendMs)
+  t.strictSame(frames.filter((frame) => frame.startsWith('a')).sort(), ['ao 2', 'ap 3'])
+  t.end()
+})
+
+test('a busy node sends a few frames in each tick, or more when they are full', (t) => {
+  const { maxFrameBytes } = ephemeralLimits
   const net = new ScriptedNetwork()
   const [a] = net.start(['a', 'b']) as Three
   const frames = recordFrames(net)
-  for (let n = 0; n < maxQuietMessages + 10; n++) a.publish(message('a', n), { isEphemeral: true })
-  net.pass(2 * tickMs)
-  t.strictSame(frames.splice(0), [...Array(maxQuietMessages).fill('ab 1'), 'ab 10'])
+  const publish = (): void => {
+    for (let n = 0; n < 3; n++) a.publish(message('a', n), { isEphemeral: true })
+  }
+  publish()
+  makeBusy((input) => net.step(a, input))
+  publish()
+  net.pass(sendMs - 1)
+  t.strictSame(frames.splice(0), ['ab 1', 'ab 1', 'ab 1', 'ab 20'])
+  net.pass(2)
+  t.strictSame(frames.splice(0), ['ab 103'])
   const batch = Array.from({ length: 100 }, () => message('a', 'x'.repeat(maxFrameBytes / 10)))
   a.publish(batch, { isEphemeral: true })
   compare(t, frames.length, '>=', 10)

@@ -1,5 +1,6 @@
 // Ephemeral messages at whole nodes: their format on each transport, their refusals, and what they leave to others.
 import { type Test, test } from 'tap'
+import { AdaptiveTick } from '../../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../../src/core/ephemeral/limits.js'
 import { signToken } from '../../../../../src/index.js'
 import { type BusEvent, type CarillonError, type ConnectOptions, connect } from '../../../../../src/sdk/client/index.js'
@@ -43,6 +44,50 @@ test('a WebSocket, SSE and a waiting poll get the message without an id', async 
   t.strictSame([event.id, JSON.parse(event.data)], [undefined, frame])
   t.strictSame(await polled, { messages: [frame], cursor })
   t.equal(await server.count('ephemeral_published'), 1)
+})
+
+test('a delivery is one WebSocket message only for a client that asks for it', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const subscribe = async (query: string) => {
+    const texts = new Inbox<string>()
+    const ws = new WebSocket(`${server.url.replace('http', 'ws')}/main/bus/socket${query}`)
+    t.teardown(() => ws.close())
+    ws.onopen = () => ws.send(JSON.stringify({ type: 'subscribe', subscription: 0, channels: ['a'] }))
+    ws.onmessage = ({ data }) => texts.put(data)
+    await texts.nth(0)
+    return texts
+  }
+  const [plain, compact, joined] = await Promise.all([subscribe(''), subscribe('?compact=1'), subscribe('?compact=2')])
+  const events = new Inbox<BusEvent>()
+  await open(t, { servers: [server.url] }).bus.subscribe('a', (event) => events.put(event), { text: true }).ready
+
+  for (const payload of ['{"n":"\x1e"}', `{"n":"${'x'.repeat(5000)}\x1e"}`, '{"\x1e":1}', '{"n":\x1e1}']) {
+    const response = await server.post('publish', `{"channel":"a","message":${payload}}`)
+    t.equal(response.status, 400, 'no payload can contain the separator')
+  }
+
+  const payloads = ['{"n":\n1}', '{"n":"\\u001e é"}', '{}']
+  const messages = payloads.map((payload) => `{"channel":"a","message":${payload}}`)
+  await server.post('publish', `{"ephemeral":true,"messages":[${messages}]}`)
+  await server.post('publish', `{"messages":[${messages}]}`)
+
+  const [, ...frames] = await compact.first(7)
+  const deliveries = [frames.slice(0, 3), frames.slice(3)].map((each) => each.join('\x1e'))
+  t.strictSame((await joined.first(3)).slice(1), deliveries)
+  t.strictSame((await plain.first(4)).slice(1), frames.slice(0, 3))
+  t.match(await events.first(6), [
+    ...payloads.map((text) => ({ text })),
+    ...payloads.map((text) => ({ message: JSON.parse(text) })),
+  ])
+})
+
+test('a node measures its load while ephemeral messages arrive', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const adapt = t.capture(AdaptiveTick.prototype, 'adapt', AdaptiveTick.prototype.adapt)
+  await until('the tick has been adapted', async () => (await send(server, {})).ok && adapt.calls.length > 0)
+  const load = Number(adapt.calls[0]?.args[0])
+  compare(t, load, '>', 0)
+  compare(t, load, '<=', 1)
 })
 
 test('a WebSocket gets a response only if the message is refused', async (t) => {
