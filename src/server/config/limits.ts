@@ -192,7 +192,10 @@ const limitsByOption = (options: Options): Record<Exclude<OptionName, DirectOpti
     maxConnectionsPerAddress: { http: { maxConnectionsPerAddress: options.maxConnectionsPerAddress } },
     trustProxy: { http: { trustProxy: access.trustProxy } },
     proxyHops: { http: { proxyHops: access.proxyHops } },
-    standardSockets: { http: { standardSockets: options.standardSockets } },
+    standardSockets: {
+      http: { standardSockets: options.standardSockets },
+      peer: { standardSockets: options.standardSockets },
+    },
     maxHeaderBytes: { http: { maxHeaderBytes: options.maxHeaderBytes } },
     maxUrlBytes: { http: { maxUrlBytes: options.maxUrlBytes } },
     keepAliveTimeout: { http: { keepAliveTimeoutMs: toMs(options.keepAliveTimeout) } },

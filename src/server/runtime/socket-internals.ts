@@ -1,6 +1,8 @@
-// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, and
-// resize the accept queue. If a version of Node.js lacks these internals, the public API is used instead.
-import { type Server, Socket, type SocketConstructorOpts } from 'node:net'
+// All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, write
+// without a stream, and resize the accept queue. If a version of Node.js lacks these internals, the public API is used
+// instead.
+import { writeSync } from 'node:fs'
+import { type Server, Socket, type SocketConstructorOpts, type TcpSocketConnectOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
 
 export interface Receiver {
@@ -8,9 +10,13 @@ export interface Receiver {
   onData(bytes: Buffer, size: number): void
 }
 
-/** The `onread` callback of every buffered socket. node:net calls it with the socket as `this`. */
+/**
+ * The `onread` callback of every buffered socket. node:net calls it with the socket as `this`. Until the socket has a
+ * receiver, it is an ordinary stream.
+ */
 function onRead(this: BufferedSocket, size: number): boolean {
-  this.receiver?.onData(shared, size)
+  if (this.receiver) this.receiver.onData(shared, size)
+  else this.push(Buffer.from(shared.subarray(0, size)))
   return true
 }
 
@@ -22,20 +28,64 @@ const onread = { buffer: shared, callback: onRead }
  */
 const fullBytes = 64 * 1024
 
+/** A longer write always goes through the stream, whose cost then hardly counts. */
+export const maxDirectBytes = fullBytes / 2
+
+type WriteCallback = (error?: Error | null) => void
+
 /**
- * A socket that reads into the buffer that all sockets share. Allocating a buffer for each read would cost more than
- * handling a small request.
+ * A socket that reads into the buffer that all sockets share, and writes straight to the kernel while nothing is queued.
+ * Allocating a buffer for each read, or a request for each write, would cost more than handling a small message.
  */
 export class BufferedSocket extends Socket {
   receiver: Receiver | undefined
+  /** The file descriptor, once the socket has written. It is negative on Windows. */
+  #descriptor: number | undefined
+  /** The bytes that have bypassed the stream, which `bytesWritten` lacks. */
+  directBytes = 0
 
-  constructor(handle: AcceptedHandle) {
+  /** Without a handle, the socket is yet to connect. */
+  constructor(handle?: AcceptedHandle) {
     // `manualStart` keeps node:net from reading inside the base constructor, before the fields of this subclass are
     // initialized.
     const options = { handle, onread, manualStart: true, allowHalfOpen: true, writableHighWaterMark: fullBytes }
     super(options as unknown as SocketConstructorOpts)
   }
+
+  override write(chunk: Uint8Array | string, encoding?: BufferEncoding | WriteCallback, done?: WriteCallback): boolean {
+    const isBytes = typeof chunk === 'string' ? encoding === 'latin1' : encoding === undefined
+    const sent = isBytes && !done && chunk.length <= maxDirectBytes ? this.#writeDirectly(chunk) : 0
+    if (sent === 0) return super.write(chunk, encoding as BufferEncoding, done)
+    this.directBytes += sent
+    return sent === chunk.length || super.write(chunk.slice(sent), 'latin1')
+  }
+
+  /** Returns how many bytes the kernel has taken. */
+  #writeDirectly(chunk: Uint8Array | string): number {
+    if (this.writableLength > 0 || this.writableCorked > 0 || !this.writable || this.connecting) return 0
+    this.#descriptor ??= (this as unknown as { readonly _handle: { readonly fd: number } })._handle.fd
+    if (this.#descriptor < 0) return 0
+    try {
+      if (typeof chunk === 'string') return writeSync(this.#descriptor, chunk, null, 'latin1')
+      return writeSync(this.#descriptor, chunk)
+    } catch {
+      // The kernel's buffer is full, or the connection is broken. The stream handles both.
+      return 0
+    }
+  }
 }
+
+/** Opens a TCP connection that uses the shared read buffer. */
+export const connectBuffered = (options: TcpSocketConnectOpts): Socket => {
+  const socket = new BufferedSocket().connect(options)
+  // `connect` has replaced the method with that of node:net.
+  socket.write = BufferedSocket.prototype.write
+  return socket
+}
+
+/** Returns how many bytes have been written to a socket, including those that are still queued. */
+export const countWritten = (socket: Socket): number =>
+  socket.bytesWritten + (socket instanceof BufferedSocket ? socket.directBytes : 0)
 
 /** Passes all input of a socket to the receiver, whether or not the socket uses the shared read buffer. */
 export const readFrom = (socket: Socket, receiver: Receiver): void => {

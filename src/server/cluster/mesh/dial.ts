@@ -4,10 +4,11 @@
 // of the handshake. It recognizes common configuration mistakes, such as dialling a client port or forgetting TLS.
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
-import { isIP, type LookupFunction } from 'node:net'
+import { isIP, type LookupFunction, type Socket, type TcpSocketConnectOpts } from 'node:net'
 import { connect } from 'node:tls'
-import { WebSocket } from 'ws'
+import { type ClientOptions, WebSocket } from 'ws'
 import { parseAddress } from '../../runtime/address.js'
+import { connectBuffered } from '../../runtime/socket-internals.js'
 import { formatDay, peerDialOptions } from '../../runtime/tls.js'
 import type { ClusterTransportOptions } from '../transport.js'
 import { isResponse, PeerError, tooSlow } from '../wire/peer-error.js'
@@ -57,6 +58,10 @@ const fixedLookup =
     else done(null, address, family)
   }
 
+/** Opens the TCP connection of a WebSocket. `path` is that of the request, and would name a Unix socket. */
+const createConnection = (({ path: _path, ...options }: TcpSocketConnectOpts & { readonly path?: string }): Socket =>
+  connectBuffered(options)) as NonNullable<ClientOptions['createConnection']>
+
 /** One attempt to open a link to a peer address. It connects, runs the handshake, and reports exactly one result. */
 class Dial {
   readonly #socket: WebSocket
@@ -79,7 +84,7 @@ class Dial {
     // Request the path `/peer`. A peer port accepts any path, but a client port responds with 404, which reveals that
     // `--join` names the wrong port.
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
-      ...(tls ? peerDialOptions(tls) : {}),
+      ...(tls ? peerDialOptions(tls) : !dependencies.options.standardSockets && { createConnection }),
       ...socketOptions(dependencies.options),
       ...(dependencies.ip && { lookup: fixedLookup(dependencies.ip) }),
       headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: formatRange(protocols) },

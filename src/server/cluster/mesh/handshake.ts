@@ -9,6 +9,7 @@ import type { RawData, WebSocket } from 'ws'
 import { attempt, packValue, unpack } from '../wire/codec.js'
 import { array, bytes, count, flag, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, closeCodes, PeerError, secretsDiffer } from '../wire/peer-error.js'
+import { FrameSplitter } from './frames.js'
 import type { PeerOptions } from './limits.js'
 import { type PeerConnection, type PeerInfo, readFrame } from './link.js'
 
@@ -153,10 +154,12 @@ export class HandshakeExchange {
   #isOver = false
   #isVerified = false
   #receivedBytes = 0
+  readonly #frames: FrameSplitter
   readonly #onFrame = (data: RawData, isBinary: boolean): void => this.#receive(readFrame(data, isBinary))
   readonly #onData = (chunk: Buffer): void => this.#count(chunk.length)
 
   constructor(private readonly dependencies: HandshakeExchangeOptions) {
+    this.#frames = new FrameSplitter(dependencies.raw)
     dependencies.socket.on('message', this.#onFrame)
     // Count the received bytes. This listener must run after the WebSocket's own, so that bytes that arrive together
     // with the last handshake frame do not count against the limit for unauthenticated peers.
@@ -244,7 +247,7 @@ export class HandshakeExchange {
     this.#isVerified = true
     socket.off('message', this.#onFrame)
     raw.off('data', this.#onData)
-    on.onAuthenticated({ socket, raw, peer })
+    on.onAuthenticated({ socket, raw, frames: this.#frames, peer })
   }
 }
 

@@ -79,6 +79,8 @@ export const peerDefaults = {
    * Connections that are refused from the same address for the same reason are logged at most once in this interval.
    */
   reportMs: 60_000,
+  /** True if links use only public APIs of Node.js. */
+  standardSockets: false,
 }
 
 export type PeerOptions = Readonly<typeof peerDefaults>

@@ -2,8 +2,9 @@
 import type { Duplex } from 'node:stream'
 import type { RawData, WebSocket } from 'ws'
 import type { KnownMember, LinkMessage } from '../../../core/peer-messages.js'
-import { decode } from '../wire/codec.js'
+import { decode, InPlaceDecoder } from '../wire/codec.js'
 import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
+import { createFrame, type FrameSplitter, sizeOfFrame } from './frames.js'
 import type { PeerOptions } from './limits.js'
 
 /** What the handshake has established about the peer of a link. */
@@ -18,6 +19,7 @@ export interface PeerInfo extends Pick<KnownMember, 'id' | 'name' | 'address'> {
 export interface PeerConnection {
   readonly socket: WebSocket
   readonly raw: Duplex
+  readonly frames: FrameSplitter
   readonly peer: PeerInfo
 }
 
@@ -33,42 +35,10 @@ export interface LinkEvents {
 }
 
 /**
- * Returns the size of a WebSocket frame's header for a payload of this size. Frames from the dialling side also carry a
- * mask.
- */
-const headerBytes = (bytes: number, isMasked: boolean): number => {
-  const maskBytes = isMasked ? 4 : 0
-  if (bytes < 126) return 2 + maskBytes
-  if (bytes < 65_536) return 4 + maskBytes
-  return 10 + maskBytes
-}
-
-/** The first byte of a WebSocket frame that holds a whole binary message: the FIN bit, and opcode 2. */
-const finalBinaryFrame = 0x82
-/** The bit in the second byte of a WebSocket frame that says that a mask follows the length. */
-const maskBit = 0x80
-
-/**
  * For a payload of up to this many bytes, copying the header and the payload into one buffer is cheaper than the two
  * corked writes that the `ws` library makes.
  */
 export const maxShortFrameBytes = 4000
-
-/**
- * Wraps a short payload in a binary frame (RFC 6455, section 5.2). The mask is zero, which leaves the payload as it is.
- */
-const createFrame = (payload: Uint8Array, isMasked: boolean): Buffer => {
-  const { length } = payload
-  const start = headerBytes(length, isMasked)
-  const frame = Buffer.allocUnsafe(start + length)
-  frame[0] = finalBinaryFrame
-  // The length 126 means that the real length follows in the next two bytes.
-  frame[1] = (isMasked ? maskBit : 0) | Math.min(length, 126)
-  if (length >= 126) frame.writeUInt16BE(length, 2)
-  if (isMasked) frame.writeUInt32BE(0, start - 4)
-  frame.set(payload, start)
-  return frame
-}
 
 /**
  * A link is dropped after this many periodic checks without received bytes. The checks are spread over `silentMs`,
@@ -112,22 +82,31 @@ export class Link {
    */
   endMs = Number.POSITIVE_INFINITY
 
-  constructor({ socket, raw, peer }: PeerConnection, options: PeerOptions, on: LinkEvents) {
+  constructor({ socket, raw, frames, peer }: PeerConnection, options: PeerOptions, on: LinkEvents) {
     this.#socket = socket
     this.#raw = raw
     this.peer = peer
     this.#options = options
     this.#on = on
-    this.#socket.on('message', (data, isBinary) => this.#receive(readFrame(data, isBinary)))
+    this.#socket.on('message', (data, isBinary) => {
+      const frame = readFrame(data, isBinary)
+      this.#receive(frame instanceof PeerError ? frame : decode(frame))
+    })
     // Any received bytes show that the link is working. Waiting for a complete frame would not do, because one large
     // frame may take seconds on a slow link.
-    raw.on('data', () => {
+    const onInput = (): void => {
       this.#silentChecks = 0
-    })
-    for (const event of ['message', 'ping', 'pong'])
+    }
+    raw.on('data', onInput)
+    const decoder = new InPlaceDecoder()
+    frames.listener = { onInput, onMessage: (bytes, start, end) => this.#receive(decoder.decode(bytes, start, end)) }
+    for (const event of ['ping', 'pong'])
       this.#socket.on(event, () => {
         this.#hadFrame = true
       })
+    this.#socket.on('error', () => {
+      this.#ignoresMessages = true
+    })
     this.#socket.on('close', (code) => this.#on.onClose(this, code))
     this.closed = new Promise((resolve) => socket.on('close', () => resolve()))
   }
@@ -169,7 +148,7 @@ export class Link {
       // because `ws` has no send queue of its own while compression is off.
       if (bytes.length <= maxShortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
       else this.#socket.send(bytes)
-      return bytes.length + headerBytes(bytes.length, this.peer.dialled)
+      return sizeOfFrame(bytes.length, this.peer.dialled)
     }
     this.close(closeCodes.tryLater, 'queue full')
     this.#on.onOverflow(this)
@@ -229,10 +208,10 @@ export class Link {
     else if (this.#silentChecks >= pingAfter && this.open) this.#socket.ping()
   }
 
-  /** Decodes a frame and passes on its message, or reports that the peer has broken the protocol. */
-  #receive(frame: Uint8Array | PeerError): void {
+  /** Passes on a message, or reports that the peer has broken the protocol. */
+  #receive(message: LinkMessage | PeerError): void {
+    this.#hadFrame = true
     if (this.#ignoresMessages) return
-    const message = frame instanceof PeerError ? frame : decode(frame)
     if (message instanceof PeerError) this.#on.onProtocolError(this, message)
     else this.#on.onMessage(this, message)
   }

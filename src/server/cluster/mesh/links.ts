@@ -178,20 +178,20 @@ export class Links {
 
   /** Sends a message to those of the given peers that have a link. The message is encoded only once. */
   send(to: readonly NodeId[], message: LinkMessage): void {
+    const { options, report } = this.dependencies
     // Ephemeral messages must not delay the records on a slow link, or make its queue overflow.
     const isEphemeral = (message.type === 'relay' ? message.message : message).type === 'ephemeral'
-    const hasRoom = ({ queuedBytes }: Link): boolean => queuedBytes <= this.dependencies.options.maxEphemeralQueueBytes
-    const linked = to.flatMap((peer) => this.#links.get(peer) ?? [])
-    const links = isEphemeral ? linked.filter(hasRoom) : linked
-    if (links.length === 0) return
-    const bytes = encode(message)
-    if (bytes.length <= this.dependencies.options.maxPeerFrameBytes) {
-      for (const link of links) this.#countFrame(link.send(bytes))
-    } else {
-      // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
-      // again after each retransmission.
-      const detail = { type: message.type, bytes: bytes.length }
-      this.dependencies.report({ event: 'peer_frame_too_large', detail })
+    let bytes: Uint8Array | undefined
+    for (const peer of to) {
+      const link = this.#links.get(peer)
+      if (!link || (isEphemeral && link.queuedBytes > options.maxEphemeralQueueBytes)) continue
+      bytes ??= encode(message)
+      // The peer would close the link on receiving a larger frame, and again after each retransmission.
+      if (bytes.length > options.maxPeerFrameBytes) {
+        report({ event: 'peer_frame_too_large', detail: { type: message.type, bytes: bytes.length } })
+        return
+      }
+      this.#countFrame(link.send(bytes))
     }
   }
 

@@ -10,6 +10,7 @@ import type { AddressInfo, Server as NetServer, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { listenOnOtherAddresses, ownPort } from '../../runtime/listening.js'
+import { acceptBufferedSockets } from '../../runtime/socket-internals.js'
 import { describeEndpoints, peerPortOptions, type Tls } from '../../runtime/tls.js'
 import { closeCodes, PeerError, tooSlow } from '../wire/peer-error.js'
 import { formatRange, type Protocols, protocolHeader } from '../wire/versions.js'
@@ -132,6 +133,8 @@ export class PeerListener {
   async listen(addresses: readonly string[], port: number): Promise<{ port: number }> {
     const [first = '', ...others] = addresses
     await once(this.#server.listen({ ...ownPort, port, host: first }), 'listening')
+    const mayUseInternals = !this.#options.standardSockets && !(this.#server instanceof SecureServer)
+    if (mayUseInternals) acceptBufferedSockets(this.#server, this.#options.silentMs)
     const bound = { port: (this.#server.address() as AddressInfo).port }
     this.#others = await listenOnOtherAddresses(this.#server, others, bound)
     return bound

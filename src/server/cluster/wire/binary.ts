@@ -79,12 +79,22 @@ export class BinaryWriter {
 
 /** Reads bytes from a peer. Each method throws `PeerError` if the bytes end early, or if a value is out of range. */
 export class BinaryReader {
-  #at = 0
+  #at: number
 
-  constructor(private readonly bytes: Buffer) {}
+  constructor(
+    readonly bytes: Buffer,
+    start = 0,
+    readonly end = bytes.length,
+  ) {
+    this.#at = start
+  }
+
+  get at(): number {
+    return this.#at
+  }
 
   get isAtEnd(): boolean {
-    return this.#at === this.bytes.length
+    return this.#at === this.end
   }
 
   /**
@@ -94,8 +104,8 @@ export class BinaryReader {
     let value = 0
     let weight = 1
     for (let i = 0; i < maxIntegerBytes; i++) {
-      const byte = this.bytes[this.#at++]
-      if (byte === undefined) throw badFrame('cut off')
+      if (this.#at >= this.end) throw badFrame('cut off')
+      const byte = this.bytes[this.#at++] as number
       value += (byte & 127) * weight
       const isLastByte = byte < 128
       if (isLastByte && value <= max) return value
@@ -107,10 +117,9 @@ export class BinaryReader {
 
   /** Reads a length-prefixed UTF-8 string of `minBytes` to `maxBytes` bytes. */
   text(maxBytes: number, minBytes = 0): string {
-    const length = this.integer(maxBytes)
-    const from = this.#at
-    this.#at += length
-    if (length < minBytes || this.#at > this.bytes.length) throw badFrame('a string that is empty or cut off')
+    const from = this.skipBlock(maxBytes)
+    const length = this.#at - from
+    if (length < minBytes) throw badFrame('a string that is empty')
     const value = decodeName(this.bytes, from, this.#at)
     // Decoding replaces invalid bytes with U+FFFD, so only a string that contains that character needs the full UTF-8
     // check.
@@ -119,11 +128,25 @@ export class BinaryReader {
     return value
   }
 
+  /** Skips a string and returns true, if it is this short ASCII text. That is cheaper than reading it. */
+  skipText(expected: string): boolean {
+    const from = this.#at + 1
+    if (from + expected.length > this.end || this.bytes[this.#at] !== expected.length) return false
+    for (let i = 0; i < expected.length; i++) if (this.bytes[from + i] !== expected.charCodeAt(i)) return false
+    this.#at = from + expected.length
+    return true
+  }
+
   /** Reads a length-prefixed block of bytes. The result is a view of the input, not a copy. */
   block(): Buffer {
-    const length = this.integer()
+    return this.bytes.subarray(this.skipBlock(), this.#at)
+  }
+
+  /** Skips a length-prefixed block of bytes, and returns where it begins. It ends at `at`. */
+  skipBlock(maxBytes?: number): number {
+    const length = this.integer(maxBytes)
     this.#at += length
-    if (this.#at > this.bytes.length) throw badFrame('cut off')
-    return this.bytes.subarray(this.#at - length, this.#at)
+    if (this.#at > this.end) throw badFrame('cut off')
+    return this.#at - length
   }
 }

@@ -63,6 +63,7 @@ import {
   parseBlock,
   parseConsecutive,
   parseRecords,
+  readConsecutive,
   tenantName,
 } from './records.js'
 import { scan } from './scan.js'
@@ -252,22 +253,26 @@ const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Arr
   return writer.bytes
 }
 
-/** Parses a batch in the format of `encodeBatch`. Throws `PeerError` if it is invalid. */
-const parseBatch = (bytes: Uint8Array): RecordBatch => {
-  const reader = new BinaryReader(parseBlock(bytes))
+/**
+ * Parses a batch in the format of `encodeBatch`. Throws `PeerError` if it is invalid. `previous` is the view of the
+ * previous batch, which is almost always the same.
+ */
+const readBatch = (reader: BinaryReader, previous?: ViewId): RecordBatch => {
   if (reader.integer() !== batchTag) throw badFrame('expected a batch')
-  const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
+  const ballot = reader.integer()
+  const isSameView = previous?.ballot === ballot && reader.skipText(previous.proposer)
+  const view = isSameView ? previous : { ballot, proposer: nodeId.parse(reader.text(64)) }
 
   const ackVector: number[] = []
   for (let left = reader.integer(maxNodes); left > 0; left--) ackVector.push(reader.integer())
 
   const first = reader.integer()
-  const blocks: Buffer[] = []
-  // There are at most two blocks: the table of metadata, and the payloads.
-  for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
+  const records = readConsecutive(reader, first)
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
-  return { type: 'batch', view, ackVector, first, records: parseConsecutive(blocks, first) }
+  return { type: 'batch', view, ackVector, first, records }
 }
+
+const parseBatch = (bytes: Uint8Array): RecordBatch => readBatch(new BinaryReader(parseBlock(bytes)))
 
 const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
 
@@ -481,3 +486,16 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
 export const decode = (bytes: Uint8Array): LinkMessage | PeerError =>
   attempt(() => (bytes[0] === batchTag ? parseBatch(bytes) : parse(unpack(bytes))))
+
+/** Decodes the frames of one link from a buffer that is about to be reused. */
+export class InPlaceDecoder {
+  #view: ViewId | undefined
+
+  /** Only a batch is read in place, because the core copies its payloads in the same step. It may keep other messages. */
+  decode(bytes: Buffer, start: number, end: number): LinkMessage | PeerError {
+    if (bytes[start] !== batchTag) return decode(Buffer.from(bytes.subarray(start, end)))
+    const batch = attempt(() => readBatch(new BinaryReader(bytes, start, end), this.#view))
+    if (!(batch instanceof PeerError)) this.#view = batch.view
+    return batch
+  }
+}

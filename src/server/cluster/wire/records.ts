@@ -94,17 +94,6 @@ const positionHasOrigins = 1
 const positionHasTime = 2
 
 /**
- * The optional integer fields of a message's deduplication key (its idempotency key or producer id), each with its
- * maximum value.
- */
-const dedupKeyFields = [
-  ['digest', 2 ** 31 - 1],
-  ['ackedBelow', Number.MAX_SAFE_INTEGER],
-  ['keyCheckedUpTo', Number.MAX_SAFE_INTEGER],
-  ['windowMs', Number.MAX_SAFE_INTEGER],
-] as const
-
-/**
  * Returns a dummy record that serves as the predecessor of the first record in a list, because each record is encoded
  * relative to its predecessor. The sequence numbers in the list are above `seq`.
  */
@@ -222,11 +211,15 @@ class RowWriter extends BinaryWriter {
   #dedupKey(dedupKey: DedupKey): void {
     this.text(dedupKey.user)
     this.text(dedupKey.key)
-    for (const [field] of dedupKeyFields) {
-      const value = dedupKey[field]
-      this.integer(value === undefined ? 0 : 1)
-      if (value !== undefined) this.integer(value)
-    }
+    this.#optional(dedupKey.digest)
+    this.#optional(dedupKey.ackedBelow)
+    this.#optional(dedupKey.keyCheckedUpTo)
+    this.#optional(dedupKey.windowMs)
+  }
+
+  #optional(value: number | undefined): void {
+    this.integer(value === undefined ? 0 : 1)
+    if (value !== undefined) this.integer(value)
   }
 }
 
@@ -234,12 +227,29 @@ class RowReader extends BinaryReader {
   readonly #channels: string[] = []
   #origins: readonly NodeId[] = []
 
+  /** Reads all records. Their sequence numbers are above `after`, and `content` has their payloads. */
+  rows(content: ByteSlice, after: number): StampedBlock[] {
+    const records: StampedBlock[] = []
+    let before = startAfter(after)
+    let at = 0
+    let count = 0
+    while (!this.isAtEnd) {
+      before = this.#row(before, content, at)
+      at += before.head.length + before.tail.length
+      count += countOf(before)
+      records.push(before)
+      if (count > maxRecords) throw badFrame('too many records')
+    }
+    if (at < content.length) throw badFrame('content without a record')
+    return records
+  }
+
   /** Reads the record that follows the record `before`. Its payload begins at the offset `at` of `content`. */
-  row(before: StampedBlock, content: Buffer, at: number): StampedBlock {
+  #row(before: StampedBlock, content: ByteSlice, at: number): StampedBlock {
     // `has.columns` is the highest flag, so the largest valid value has that bit and all lower ones set.
     const flags = this.integer(2 * has.columns - 1)
     const time = lastTimeOf(before) + this.integer()
-    const tail = new ByteSlice(content, at, this.integer(content.length - at))
+    const tail = new ByteSlice(content.bytes, content.at + at, this.integer(content.length - at))
     const channel = this.#channel()
     const { tenant } = before
     const record: Mutable<StampedBlock> = { tenant, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
@@ -354,11 +364,15 @@ class RowReader extends BinaryReader {
   /** Reads a dedup key: its user and key, and each optional field that is marked as present. */
   #dedupKey(): DedupKey {
     const dedupKey: Mutable<DedupKey> = { user: this.text(maxNameBytes), key: this.text(maxNameBytes, 1) }
-    for (const [field, max] of dedupKeyFields) {
-      const isPresent = this.integer(1) === 1
-      if (isPresent) dedupKey[field] = this.integer(max)
-    }
+    if (this.#isPresent()) dedupKey.digest = this.integer(2 ** 31 - 1)
+    if (this.#isPresent()) dedupKey.ackedBelow = this.integer()
+    if (this.#isPresent()) dedupKey.keyCheckedUpTo = this.integer()
+    if (this.#isPresent()) dedupKey.windowMs = this.integer()
     return dedupKey
+  }
+
+  #isPresent(): boolean {
+    return this.integer(1) === 1
   }
 }
 
@@ -397,27 +411,27 @@ export const parseBlock = (raw: unknown): Buffer => {
 export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
   if (array(raw, 0, 2).length === 0) return []
   const [rawRows, rawContent] = array(raw, 2, 2)
-  const rows = new RowReader(parseBlock(rawRows))
   const content = parseBlock(rawContent)
-
-  const records: StampedBlock[] = []
-  let before = startAfter(after)
-  let at = 0
-  let count = 0
-  while (!rows.isAtEnd) {
-    before = rows.row(before, content, at)
-    at += before.head.length + before.tail.length
-    count += countOf(before)
-    records.push(before)
-    if (count > maxRecords) throw badFrame('too many records')
-  }
-  if (at < content.length) throw badFrame('content without a record')
-  return records
+  return new RowReader(parseBlock(rawRows)).rows(new ByteSlice(content, 0, content.length), after)
 }
 
 /** Parses records like `parseRecords`, and checks that their sequence numbers count up from `first` without a hole. */
-export const parseConsecutive = (raw: unknown, first: number): StampedBlock[] => {
-  const records = parseRecords(raw, first - 1)
+export const parseConsecutive = (raw: unknown, first: number): StampedBlock[] =>
+  checkConsecutive(parseRecords(raw, first - 1), first)
+
+/** Reads consecutive records that are written as the number of their byte strings, and then each of these. */
+export const readConsecutive = (reader: BinaryReader, first: number): StampedBlock[] => {
+  const count = reader.integer(2)
+  if (count === 0) return []
+  if (count === 1) throw badFrame('records without content')
+  const rowsStart = reader.skipBlock()
+  const rows = new RowReader(reader.bytes, rowsStart, reader.at)
+  const contentStart = reader.skipBlock()
+  const content = new ByteSlice(reader.bytes, contentStart, reader.at - contentStart)
+  return checkConsecutive(rows.rows(content, first - 1), first)
+}
+
+const checkConsecutive = (records: StampedBlock[], first: number): StampedBlock[] => {
   const last = records.at(-1)
   if (last && lastSeqOf(last) !== first + countAll(records) - 1) throw badFrame('records with a hole')
   return records

@@ -3,7 +3,9 @@
 // A write succeeds as soon as the kernel has copied it, and the kernel takes megabytes for each socket. That memory counts
 // against the container, although the process does not see it. Node.js cannot limit the size of a TCP socket's buffers, so
 // the node measures them. `../README.md` has the rules.
+
 import type { Socket } from 'node:net'
+import { countWritten } from '../../runtime/socket-internals.js'
 import type { TcpQueue, TcpQueues } from '../../runtime/tcp-queues.js'
 import type { HttpOptions } from '../limits.js'
 import { type Allocation, trustedUser } from './memory.js'
@@ -277,7 +279,7 @@ export class SocketBuffers {
   /** True if the client has not acknowledged what was in its buffer `slowMs` ago. Also updates its `mark`. */
   #isSlow({ tracked, sendBytes }: Holder, nowMs: number): boolean {
     const { socket, mark } = tracked
-    const writtenBytes = socket.bytesWritten - socket.writableLength
+    const writtenBytes = countWritten(socket) - socket.writableLength
     const hasPassedMark = !mark || writtenBytes - sendBytes >= mark.writtenBytes
     if (hasPassedMark) tracked.mark = { writtenBytes, ms: nowMs }
     return !hasPassedMark && nowMs - mark.ms >= this.options.slowMs

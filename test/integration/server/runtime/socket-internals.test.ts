@@ -1,9 +1,19 @@
-// Connections can be read with and without the undocumented functions of Node.js.
+// Connections can be read and written with and without the undocumented functions of Node.js.
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { test } from 'tap'
+import { buffer, text } from 'node:stream/consumers'
+import { setImmediate } from 'node:timers/promises'
+import { type Test, test } from 'tap'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
-import { acceptBufferedSockets, BufferedSocket, readFrom } from '../../../../src/server/runtime/socket-internals.js'
+import {
+  acceptBufferedSockets,
+  BufferedSocket,
+  connectBuffered,
+  countWritten,
+  maxDirectBytes,
+  readFrom,
+} from '../../../../src/server/runtime/socket-internals.js'
 
 for (const isBuffered of [true, false])
   test(`an accepted connection is read ${isBuffered ? 'into the shared buffer' : 'by node:net'}`, async (t) => {
@@ -23,3 +33,55 @@ for (const isBuffered of [true, false])
     )
     t.equal(input, 'hello')
   })
+
+const connectPair = async (t: Test): Promise<[BufferedSocket, Socket]> => {
+  const server = createServer({ pauseOnConnect: true }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const writer = connectBuffered({ port: (server.address() as AddressInfo).port, host: '127.0.0.1' })
+  const [[reader]] = await Promise.all([once(server, 'connection'), once(writer, 'connect')])
+  t.teardown(() => {
+    for (const each of [writer, reader]) each.destroy()
+    server.close()
+  })
+  return [writer as BufferedSocket, reader]
+}
+
+test('short writes bypass the stream until the kernel is full, and all arrive in order', async (t) => {
+  const [writer, reader] = await connectPair(t)
+  const sent: Buffer[] = []
+  const send = (): void => {
+    const bytes = randomBytes(maxDirectBytes - 7)
+    sent.push(bytes)
+    if (sent.length % 2 === 0) writer.write(bytes)
+    else writer.write(bytes.toString('latin1'), 'latin1')
+  }
+  while (writer.writableLength === 0) send()
+  t.equal(writer.directBytes + writer.bytesWritten, sent.length * (maxDirectBytes - 7))
+  t.ok(writer.bytesWritten < maxDirectBytes, 'only the last write needs the stream')
+
+  // Once the reader has made room, a further write must still wait behind the queued ones.
+  const received = buffer(reader)
+  for (let i = 0; i < 200; i++) {
+    for (let j = 0; j < 3; j++) send()
+    await setImmediate()
+  }
+  const all = Buffer.concat(sent)
+  t.equal(countWritten(writer), all.length)
+  writer.end()
+  t.ok((await received).equals(all))
+})
+
+test('all other writes go through the stream', async (t) => {
+  const [writer, reader] = await connectPair(t)
+  writer.write('ä')
+  await new Promise((resolve) => writer.write('b', 'latin1', resolve))
+  writer.write(Buffer.alloc(maxDirectBytes + 1, 'c'))
+  writer.cork()
+  writer.write('d', 'latin1')
+  writer.end()
+  const late = once(writer, 'error')
+  writer.write('e', 'latin1')
+  t.match(await late, [{ code: 'ERR_STREAM_WRITE_AFTER_END' }])
+  t.equal(writer.directBytes, 0)
+  t.equal(await text(reader), `äb${'c'.repeat(maxDirectBytes + 1)}d`)
+})

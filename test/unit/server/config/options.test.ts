@@ -76,7 +76,7 @@ test('an option sets its own limits and no others', (t) => {
     [{ maxStreamingConnections: 7 }, { 'http.maxStreamingConnections': 7 }],
     [{ maxConnections: 7 }, { 'http.maxConnections': 7 }],
     [{ maxConnectionsPerAddress: 7 }, { 'http.maxConnectionsPerAddress': 7 }],
-    [{ standardSockets: true }, { 'http.standardSockets': true }],
+    [{ standardSockets: true }, { 'http.standardSockets': true, 'peer.standardSockets': true }],
     [{ corsOrigin: ['*'] }, { 'http.corsOrigins': ['*'] }],
     [{ allowHost: ['a'], url: 'https://b/c' }, { 'http.allowHost': ['a', 'b'] }],
     [{ trustProxy: ['10.0.0.1'] }, { 'http.trustProxy': ['10.0.0.1'] }],

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { test } from 'tap'
 import type { PeerMessage } from '../../../../../src/core/peer-messages.js'
+import { FrameSplitter } from '../../../../../src/server/cluster/mesh/frames.js'
 import { maxShortFrameBytes } from '../../../../../src/server/cluster/mesh/link.js'
 import { encode } from '../../../../../src/server/cluster/wire/codec.js'
 import { closeCodes } from '../../../../../src/server/cluster/wire/peer-error.js'
@@ -35,24 +36,29 @@ test('when one node dials, both are linked, and messages pass in both directions
   t.strictSame(a.eventsOf('message')[0]?.message, leave)
 })
 
-test('frames of every kind of header arrive in order, from both ends', async (t) => {
-  const { a, b } = await pairOf(t)
-  b.links.setSeeds([a.address])
-  await Promise.all([a.linkedTo(b), b.linkedTo(a)])
-  const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, maxShortFrameBytes - i]).flat()
-  for (const [from, to] of [
-    [a, b],
-    [b, a],
-  ] as const) {
-    for (const size of sizes) from.links.send([to.id], large(size))
-    await to.waitFor('message', from.id, sizes.length)
-    const payloads = to.eventsOf('message').map(({ message }) => message?.type === 'batch' && message.records[0]?.tail)
-    t.strictSame(
-      payloads.map((each) => /^x*/.exec(`${each}`)?.[0].length),
-      sizes,
-    )
-  }
-})
+for (const standardSockets of [false, true])
+  test(`frames of every kind of header arrive in order, from both ends, ${standardSockets ? 'with standard sockets' : 'in place'}`, async (t) => {
+    const { a, b } = await pairOf(t, { standardSockets })
+    const reads = t.capture(FrameSplitter.prototype, 'onData', FrameSplitter.prototype.onData)
+    b.links.setSeeds([a.address])
+    await Promise.all([a.linkedTo(b), b.linkedTo(a)])
+    const sizes = Array.from({ length: 60 }, (_, i) => [126 - i, 65_536 - i, maxShortFrameBytes - i]).flat()
+    for (const [from, to] of [
+      [a, b],
+      [b, a],
+    ] as const) {
+      for (const size of sizes) from.links.send([to.id], large(size))
+      await to.waitFor('message', from.id, sizes.length)
+      const payloads = to
+        .eventsOf('message')
+        .map(({ message }) => message?.type === 'batch' && message.records[0]?.tail)
+      t.strictSame(
+        payloads.map((each) => /^x*/.exec(`${each}`)?.[0].length),
+        sizes,
+      )
+      t.equal(reads().length > 0, !standardSockets)
+    }
+  })
 
 test('if two nodes dial each other simultaneously, one link remains', async (t) => {
   const { a, b } = await pairOf(t)

@@ -31,6 +31,12 @@ export interface TestPeerOptions {
   readonly resolve?: Resolve
 }
 
+/** Copies the payloads of a batch, as the core does. They lie in a buffer that is about to be reused. */
+const detach = (message: PeerMessage): PeerMessage =>
+  message.type === 'batch'
+    ? { ...message, records: message.records.map((each) => ({ ...each, tail: `${each.tail}` })) }
+    : message
+
 /** A listening `Links` that records all events, so that a test can inspect them later. */
 export class TestPeer {
   readonly links: Links
@@ -57,7 +63,8 @@ export class TestPeer {
       onOwnAddress: () => {},
       tls: undefined,
       step: (input) => {
-        if (input.type === 'received') this.#record({ event: 'message', peer: input.from, message: input.message })
+        if (input.type === 'received')
+          this.#record({ event: 'message', peer: input.from, message: detach(input.message) })
         else this.#record({ ...input, event: input.type })
         if (input.type === 'dialled' && input.refusals.length > 0)
           this.#record({ event: 'refusal', refusals: input.refusals })

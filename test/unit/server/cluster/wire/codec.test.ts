@@ -2,7 +2,7 @@ import { deepStrictEqual } from 'node:assert'
 import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
 import type { RecordBatch } from '../../../../../src/core/peer-messages.js'
-import { decode, encode } from '../../../../../src/server/cluster/wire/codec.js'
+import { decode, encode, InPlaceDecoder } from '../../../../../src/server/cluster/wire/codec.js'
 import { closeCodes, PeerError } from '../../../../../src/server/cluster/wire/peer-error.js'
 import { fc } from '../../../../support/seed.js'
 import { idOf } from '../mesh/support.js'
@@ -195,7 +195,7 @@ test('a batch with a wrong layout or range is refused, also inside a relay', (t)
   const cases: readonly (readonly [what: string, bytes: Uint8Array, reason: string])[] = [
     ['a byte too many', Buffer.concat([ackVector, hex('00')]), 'bytes after the end'],
     ['a byte too few', encode(good).subarray(0, -1), 'cut off'],
-    ['one block', Buffer.concat([ackVector.subarray(0, -1), hex('01 00')]), 'expected a list of 2 to 2 items'],
+    ['one block', Buffer.concat([ackVector.subarray(0, -1), hex('01 00')]), 'records without content'],
     ['three blocks', Buffer.concat([ackVector.subarray(0, -1), hex('03 00 00 00')]), 'expected an integer up to 2'],
     ['a bad proposer', hex('02 01 01 61 00 01 00'), 'expected a node id'],
     ['a row too long', encode({ ...good, ackVector: new Array(4097).fill(1) }), 'expected an integer up to 4096'],
@@ -204,7 +204,7 @@ test('a batch with a wrong layout or range is refused, also inside a relay', (t)
     ['a name too long', withRecords({ tenant: 'x'.repeat(258) }), 'expected an integer up to 257'],
     ['a name too long in UTF-8', withRecords({ tenant: 'é'.repeat(129) }), 'expected an integer up to 257'],
     ['too many channels', withRecords({ channel: 'x'.repeat(257_001) }), 'expected an integer up to 257000'],
-    ['an empty name', withRecords({ channel: '' }), 'a string that is empty or cut off'],
+    ['an empty name', withRecords({ channel: '' }), 'a string that is empty'],
     ['no tenant', withRecords({ tenant: '' }), invalid],
     ['times that do not increase', withRecords({ time: 5 }), invalid],
     ['times beyond exact', withRecords({ time: 2 ** 53 }), `expected an integer up to ${2 ** 53 - 1}`],
@@ -230,5 +230,31 @@ test('the outcome of a forwarded batch keeps the errors of its messages', (t) =>
 test('a survey cannot be relayed', (t) => {
   const survey = unpack(encode({ type: 'survey', asker: idOf(1), number: 1, isReply: false, text: '{}' }))
   t.equal(refusalOf(pack([12, idOf(1), idOf(2), survey])).reason, 'a message survey in a relay')
+  t.end()
+})
+
+test('a batch is read in place with its own view, and any other message is copied', (t) => {
+  const decoder = new InPlaceDecoder()
+  const shared = Buffer.alloc(1000)
+  const read = (bytes: Uint8Array, length = bytes.length) => {
+    shared.set(bytes, 10)
+    return decoder.decode(shared, 10, 10 + length)
+  }
+  for (const [ballot, proposer] of [
+    [1, 1],
+    [1, 1],
+    [1, 2],
+    [2, 2],
+  ] as const) {
+    const batch = { ...batchOf(5, 2), view: { ballot, proposer: idOf(proposer) } }
+    t.strictSame(toPlain(read(encode(batch))), toPlain(decode(encode(batch))))
+    const { length } = encode(batch)
+    for (const cut of [5, length - 1]) t.match(read(encode(batch), cut), { reason: /cut off/ })
+  }
+
+  const relay = encode({ type: 'relay', from: idOf(1), to: idOf(2), message: batchOf(5, 2) })
+  const relayed = read(relay)
+  shared.fill(0)
+  t.strictSame(toPlain(relayed), toPlain(decode(relay)))
   t.end()
 })
