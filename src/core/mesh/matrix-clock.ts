@@ -48,16 +48,16 @@ export class MatrixClock {
 
   /**
    * Applies each member's pending ack vector, provided that this node has received all records that the member had
-   * written when it sent the vector. Returns true if any entry of the matrix clock has advanced.
+   * written when it sent the vector. `logs` are those of the members. Returns true if any entry has advanced.
    */
-  applyAckVectors(receivedOf: (id: NodeId) => number): boolean {
+  applyAckVectors(logs: readonly { readonly received: number }[]): boolean {
     let changed = false
     for (let member = 0; member < this.members.length; member++) {
-      const id = this.members[member]
+      const log = logs[member]
       const pending = this.#pending[member]
       const ackVector = this.#ackVectors[member]
-      if (member === this.#me || !id || !pending || !ackVector) continue
-      if (receivedOf(id) < (pending[member] ?? missing())) continue
+      if (member === this.#me || !log || !pending || !ackVector) continue
+      if (log.received < (pending[member] ?? missing())) continue
       if (mergeInto(ackVector, pending)) changed = true
     }
     return changed

@@ -271,7 +271,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   publish(publish: Publish): void {
     this.admission.publish(publish)
-    this.replication.commit()
+    this.replication.advance(true)
     this.followers.flush(this.now.ms)
   }
 

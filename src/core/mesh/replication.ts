@@ -7,7 +7,7 @@
 import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, lastSeqOf, lastTimeOf } from '../log/block.js'
-import { earliestOf, precedes } from '../log/lamport-order.js'
+import { precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type Entry, type OriginLog, type Run, sizeOfRun } from '../log/record-store.js'
@@ -17,6 +17,17 @@ import type { OwnLog } from './own-log.js'
 import { Replicator } from './replicator.js'
 
 type ReplicationContext = MemberContext & { readonly own: OwnLog }
+
+/** Returns the first record in the total order that these logs have not committed. It ignores the log `besides`. */
+const findEarliestUncommitted = (origins: readonly OriginLog[], besides?: OriginLog): Entry | undefined => {
+  let earliest: Entry | undefined
+  for (const origin of origins) {
+    if (origin === besides || origin.committed === origin.received) continue
+    const head = origin.at(origin.committed + 1)
+    if (head && (!earliest || precedes(head, earliest))) earliest = head
+  }
+  return earliest
+}
 
 /**
  * Replicates records among the members of one view. Members send each other their new records and report how far they
@@ -69,8 +80,16 @@ export class Replication {
 
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
-    if (batch.records.length > 0) this.replicator.scheduleAck()
+    const hasRecords = batch.records.length > 0
+    if (hasRecords) this.replicator.scheduleAck()
     this.#onAckVector(from, batch.ackVector, now.ms)
+    this.advance(hasRecords)
+  }
+
+  /** Ends a step that has brought records or acknowledgements: a quiet node sends what is due, and any node commits. */
+  advance(hasRecords: boolean): void {
+    if (hasRecords) this.replicator.onRecords(this.mesh.now.ms)
+    if (this.replicator.isQuiet) this.flush()
     this.commit()
   }
 
@@ -79,9 +98,9 @@ export class Replication {
    * node's log.
    */
   #onAckVector(from: NodeId, ackVector: readonly number[], nowMs: number): void {
-    const { orderedLog, origin } = this.mesh
+    const { origin } = this.mesh
     this.#matrixClock.record(from, ackVector)
-    const hasAdvanced = this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))
+    const hasAdvanced = this.#matrixClock.applyAckVectors(this.#origins)
     if (!hasAdvanced) return
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
@@ -141,13 +160,12 @@ export class Replication {
    * and belong to one publish batch. Checking the first record is enough, because all members hold all of its batch.
    */
   #nextRun(origins: readonly OriginLog[], mayCommit: (first: Entry) => boolean): Run | undefined {
-    const heads = origins.map((origin) => origin.at(origin.committed + 1))
-    const first = earliestOf(heads)
+    const first = findEarliestUncommitted(origins)
     if (!first || !mayCommit(first)) return undefined
     if (first.seq === first.origin.received) return [first]
 
     // The run must end before the next record of any other log.
-    const rival = earliestOf(heads.filter((head) => head !== first))
+    const rival = findEarliestUncommitted(origins, first.origin)
     const precedesRival = rival && ((next: Entry) => precedes(next, rival))
     return this.mesh.store.runAt(first, precedesRival)
   }

@@ -4,6 +4,7 @@
 // acknowledges how far this node holds each member's log. The replicator guarantees that each member eventually
 // receives every record without a hole, as long as any route to that member works.
 
+import { missing } from '../../shared/missing.js'
 import { countAll } from '../log/block.js'
 import type { NodeId } from '../log/node-id.js'
 import type { StampedBlock } from '../log/record.js'
@@ -40,6 +41,15 @@ interface ReplicationProgress {
 type SendBatch = (to: readonly NodeId[], batch: RecordBatch) => void
 
 const maxRetryMs = 1000
+/**
+ * While records come at least this far apart on average, a turn of the event loop rarely brings two. Waiting for the end
+ * of the turn would then save no frame.
+ */
+export const quietGapMs = 1
+/** The weight of the latest gap in that average. */
+const gapWeight = 1 / 16
+/** A longer gap counts as this one, so that a burst after a pause is soon recognized. */
+const maxGapMs = 4 * quietGapMs
 /** The maximum number of records in one frame. */
 const maxRecords = 2000
 
@@ -58,6 +68,9 @@ export class Replicator {
   #flushedMs = Number.NEGATIVE_INFINITY
   /** The sequence number of the last record that was sent to all members. */
   #sent: number
+  /** The average time between the steps that have brought records, and when the last one came. */
+  #gapMs = maxGapMs
+  #arrivedMs = Number.NEGATIVE_INFINITY
 
   /** Starts to track every other member of `view`. `origin` is this node's own log. */
   constructor(
@@ -79,6 +92,18 @@ export class Replicator {
       rerouted: false,
     }
     this.#members = view.members.filter((id) => id !== origin.id).map((peer) => ({ peer, ...start }))
+  }
+
+  /** Notes that a step has brought records, from a publisher or from another member. */
+  onRecords(nowMs: number): void {
+    const gapMs = Math.min(maxGapMs, nowMs - this.#arrivedMs)
+    this.#gapMs += gapWeight * (gapMs - this.#gapMs)
+    this.#arrivedMs = nowMs
+  }
+
+  /** True if a frame that is due is sent in the same step. A busy node first reads all its input. */
+  get isQuiet(): boolean {
+    return this.#gapMs >= quietGapMs
   }
 
   /** Makes the next flush send this node's acknowledgements, even if there are no new records to send. */
@@ -110,8 +135,8 @@ export class Replicator {
     this.#owesAckVector = false
     this.#flushedMs = nowMs
     this.#sent = this.origin.received
-    for (const [sent, members] of this.#groupBySent()) {
-      let from = sent
+    for (const members of this.#groupBySent()) {
+      let from = members[0]?.sent ?? missing()
       const to = members.map(({ peer }) => peer)
       do {
         const records = this.#collectFrame(from + 1)
@@ -123,15 +148,11 @@ export class Replicator {
     }
   }
 
-  /** Groups the members by the last record that was sent to them. */
-  #groupBySent(): Map<number, ReplicationProgress[]> {
-    const groups = new Map<number, ReplicationProgress[]>()
-    for (const member of this.#members) {
-      const group = groups.get(member.sent)
-      if (group) group.push(member)
-      else groups.set(member.sent, [member])
-    }
-    return groups
+  /** Groups the members by the last record that was sent to them. Unless a link was replaced, there is one group. */
+  #groupBySent(): ReplicationProgress[][] {
+    const members = this.#members
+    if (members.every(({ sent }) => sent === members[0]?.sent)) return [members]
+    return [...Map.groupBy(members, ({ sent }) => sent).values()]
   }
 
   /** Returns the records for one frame, starting at the sequence number `first`. */

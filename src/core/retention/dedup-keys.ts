@@ -72,11 +72,8 @@ interface DedupContext {
 export class DedupKeys {
   /** For each node's log, the sequence number up to which the records kept for duplicate detection have expired. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
-  /**
-   * The cached result of the last `#findAccount` call. All messages in a producer's request share one `DedupKey`
-   * object, so they need only one lookup.
-   */
-  #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
+  /** The last result of `#findAccount`. Consecutive messages often have one user, and building its name takes long. */
+  #recent: DedupAccount | undefined
   /**
    * The `DedupKey` object that was last passed to `retain` for a producer. All messages of one publish request share
    * this object, so a different object means that a new request has begun.
@@ -361,11 +358,12 @@ export class DedupKeys {
    * Returns the `DedupAccount` that tracks this user's idempotency keys or producers, or a new empty account if there
    * is none. A new account counts towards the deduplication memory budget only once its first entry is added.
    */
-  #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
-    if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
-    const { user, digest } = dedupKey
+  #findAccount(tenant: string, { user, digest }: DedupKey): DedupAccount {
     const { quotas } = this.context
     const budget = digest === undefined ? quotas.producers : quotas.keys
+    const recent = this.#recent
+    const isRecent = recent?.quota === budget && recent.user === user && recent.tenant === tenant
+    if (isRecent && recent.size > 0) return recent
     const name = `${tenant}\0${user}`
     const account = budget.accounts.get(name) ?? {
       name,
@@ -376,7 +374,7 @@ export class DedupKeys {
       dedupKeys: new Map(),
       size: 0,
     }
-    this.#recent = { dedupKey, account }
+    this.#recent = account
     return account
   }
 

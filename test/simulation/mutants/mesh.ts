@@ -263,7 +263,7 @@ export const meshMutants: Mutants = {
   /** R3: a report of a member counts only once this node holds the member's own log up to it. */
   rowsNeedLog: {
     file: 'core/mesh/matrix-clock.ts',
-    edits: [['if (receivedOf(id) < (pending[member] ?? missing())) continue', '']],
+    edits: [['if (log.received < (pending[member] ?? missing())) continue', '']],
     caughtBy: ['messages', 6, 'commit order'],
   },
 
