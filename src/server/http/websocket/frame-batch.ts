@@ -1,11 +1,11 @@
 // The WebSocket frames of one delivery, which many subscribers share, each with or without compression.
 import type { DeliveredMessage, Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
+import { encodeFrameHead } from '../../runtime/frame-head.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import type { CompressibleOutput } from '../push/subscription.js'
 import { type CompressionContext, Content, compressionLimits, type Dictionary } from './compressor.js'
 import { encodeStoredBlock } from './deflate.js'
-import { encodeFrameHead } from './frames.js'
 
 /** One WebSocket message: `prefix`, followed by the text of `content` if it is long enough to be compressed. */
 interface Item {

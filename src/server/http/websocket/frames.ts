@@ -12,47 +12,34 @@ import type { WebSocket, WebSocketServer } from 'ws'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { createSizeError, NodeError } from '../../../shared/errors.js'
 import { missing } from '../../../shared/missing.js'
+import {
+  compressedBit,
+  encodeFrameHead,
+  findLengthEnd,
+  findPayloadStart,
+  maskBit,
+  maskBytes,
+  maxMedium,
+  maxShort,
+  readPayloadLength,
+  wholeBinary,
+  wholeText,
+} from '../../runtime/frame-head.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import type { PushConnection } from '../push/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../request.js'
 import { inflate, inflateStart, isPadded, maxCompressedBytes } from './deflate.js'
-import { MessagePreview, maskBytes } from './preview.js'
+import { MessagePreview } from './preview.js'
 
-/** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
-const wholeText = 0x81
-const wholeBinary = 0x82
+/** The first header byte of a pong frame, with the FIN bit set and no extension bits. */
 const wholePong = 0x8a
 /** The bits of the first header byte that mark the last frame of a message, and a control frame such as a ping. */
 const finalBit = 0x80
 const controlBit = 0x08
-/** The bit that marks the first frame of a compressed message (RFC 7692, section 6). */
-const compressedBit = 0x40
 
 /** The close codes for a message whose data is invalid, and for one that is too large (RFC 6455, section 7.4.1). */
 const invalidData = 1007
 const tooLarge = 1009
-
-/** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `maxShort`. */
-const maskBit = 0x80
-const maxShort = 125
-/** In place of a length, these values say that the length follows in 2 bytes (up to `maxMedium`) or in 8 bytes. */
-const mediumMark = 126
-const longMark = 127
-const maxMedium = 0xffff
-
-/**
- * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
- */
-export const encodeFrameHead = (bytes: number, isBinary = false, isCompressed = false): ByteString => {
-  const firstByte = (isBinary ? wholeBinary : wholeText) | (isCompressed ? compressedBit : 0)
-  if (bytes <= maxShort) return String.fromCharCode(firstByte, bytes)
-  if (bytes <= maxMedium) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
-  // A long header has two bytes, followed by the length in eight bytes.
-  const head = Buffer.alloc(10)
-  head.set([firstByte, longMark])
-  head.writeBigUInt64BE(BigInt(bytes), 2)
-  return head.toString('latin1')
-}
 
 /** Wraps a payload in a WebSocket frame. */
 export const encodeFrame = (text: ByteString, isBinary = false): ByteString =>
@@ -250,15 +237,13 @@ export class FrameReader implements ConnectionHandler {
     const isMessage = firstByte === wholeText || firstByte === wholeBinary
     if (!isMessage && firstByte !== wholePong) return undefined
 
-    // The payload starts after the header and the masking key. The header has 2 bytes, or 4 with a 16-bit length. A
-    // frame without a mask is invalid. It lacks `maskBit`, so its `length` comes out negative, and it is left to `ws`.
-    const isMedium = isMessage && secondByte === (maskBit | mediumMark)
-    const maskStart = isMedium ? 4 : 2
-    const payloadStart = maskStart + maskBytes
-    const length = isMedium && input.length >= payloadStart ? input.readUInt16BE(2) : secondByte - maskBit
+    // A frame without a mask is invalid, and is left to `ws`.
+    const payloadStart = findPayloadStart(secondByte)
+    if ((secondByte & maskBit) === 0 || payloadStart > input.length) return undefined
+    const maskStart = payloadStart - maskBytes
+    const length = readPayloadLength(input, 0)
     const { maxBytes = this.request.context.options.maxClientFrameBytes, previewBytes = maxBytes } = this.listener
-    const maxLength = Math.min(isMedium ? maxMedium : maxShort, previewBytes)
-    if (length < 0 || length > maxLength) return undefined
+    if (length > Math.min(isMessage ? maxMedium : maxShort, previewBytes)) return undefined
     if (payloadStart + length > input.length) return undefined
 
     const data = Buffer.allocUnsafe(length)
@@ -563,13 +548,6 @@ export class FrameReader implements ConnectionHandler {
  */
 const parseRemainingLength = (head: readonly number[]): number | undefined => {
   const [, secondByte] = head
-  if (secondByte === undefined) return undefined
-  const lengthField = secondByte & ~maskBit
-  let lengthBytes = 0
-  if (lengthField === mediumMark) lengthBytes = 2
-  else if (lengthField === longMark) lengthBytes = 8
-  if (head.length < 2 + lengthBytes) return undefined
-  // An extended length follows the first two bytes, in big-endian order.
-  const length = lengthBytes === 0 ? lengthField : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
-  return length + (secondByte & maskBit ? maskBytes : 0)
+  if (secondByte === undefined || head.length < findLengthEnd(secondByte)) return undefined
+  return readPayloadLength(head, 0) + (secondByte & maskBit ? maskBytes : 0)
 }

@@ -1,7 +1,6 @@
 // Collects the start of a WebSocket message that is still arriving. The `ws` library shows only complete messages.
 import type { ByteString } from '../../../shared/byte-string.js'
-
-export const maskBytes = 4
+import { maskBytes } from '../../runtime/frame-head.js'
 
 /** The unmasked payload of the frames that have been added (RFC 6455, section 5.3). */
 export class MessagePreview {
