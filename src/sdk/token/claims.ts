@@ -36,7 +36,7 @@ export interface TokenClaims {
   readonly revoke?: boolean
   /** Allows `purge` for the channels in `publish`. */
   readonly purge?: boolean
-  /** Allows the admin routes, which show the state of the nodes. */
+  /** Allows the admin routes, which show the state of the nodes. It counts only if the shared secret signs the token. */
   readonly admin?: boolean
   readonly [claim: string]: unknown
 }

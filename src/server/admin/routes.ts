@@ -34,7 +34,7 @@ export interface AdminParts {
 const notReady = 'the node is not ready; `carillon status` and the log of the node say why'
 
 const forAdminsOnly =
-  'only an admin may see this: use an API key with the admin permission (--api-key-file), a token with the claim admin, or --admin-listen. Without --auth, ask the node on its own machine, and not through a proxy'
+  'only an admin may see this: use an API key with the admin permission (--api-key-file), a token with the claim admin that the shared secret has signed, or --admin-listen. Without --auth, ask the node on its own machine, and not through a proxy'
 
 /**
  * Returns true if the client is an admin, who may see the node's full state. Returns false if the client may see only

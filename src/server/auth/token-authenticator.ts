@@ -323,8 +323,9 @@ export class TokenAuthenticator implements Authenticator {
     }
 
     // Whoever issues public keys also signs tokens for other applications (RFC 7519, section 4.1.3).
+    const hasPublicKey = alg !== 'HS256'
     const hasAudience = (claims['aud'] ?? undefined) !== undefined
-    if (hasAudience && alg !== 'HS256' && this.options.jwtAudience === '') refuse(unexpectedAudience)
+    if (hasAudience && hasPublicKey && this.options.jwtAudience === '') refuse(unexpectedAudience)
 
     const iat = readTimeClaim(claims, 'iat') ?? refuse(undated)
     const expires = readTimeClaim(claims, 'exp') ?? 0
@@ -335,7 +336,9 @@ export class TokenAuthenticator implements Authenticator {
 
     const source = { alg, kid, key: computeFingerprint(key), jti: readIdClaim(claims, 'jti'), iat }
     const untilMs = toMonotonicMs(expires + this.options.jwtLeeway)
-    const permissions = new TokenPermissions(claims, { expires, untilMs, source })
+    // In the token of an identity provider, `admin` usually means an admin of the application, and not of the cluster.
+    const granted = hasPublicKey ? { ...claims, admin: false } : claims
+    const permissions = new TokenPermissions(granted, { expires, untilMs, source })
     this.#refuseRevoked(permissions)
     return permissions
   }

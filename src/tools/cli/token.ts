@@ -36,6 +36,8 @@ const readSigningKey = async ({ secretFile, keyFile }: TokenFlags): Promise<stri
 
 /** Prints a signed token for testing. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
+  if (flags.admin && flags.keyFile)
+    throw new CommandError(2, '--admin needs --secret-file: with public keys, use an API key that has admin')
   const key = await readSigningKey(flags)
   const { publish, subscribe, admin, revoke, purge, occupancy, patterns, info, sender, expires, keyId } = flags
   const tenants = flags.tenants?.flatMap((list) => list.split(','))
@@ -55,7 +57,7 @@ export const command = (): Command =>
   createCommand('token', [
     `carillon token --secret-file jwt-secret --publish 'orders.*' --subscribe '*'`,
     `CARILLON_TOKEN=$(carillon token --secret-file jwt-secret --subscribe hello) carillon subscribe hello`,
-    'carillon token --key-file private.pem --admin --expires 300',
+    'carillon token --secret-file jwt-secret --admin --expires 300',
   ])
     .description('Sign a JWT for testing. The nodes must run with --auth jwt. In a pattern, * is a wildcard.')
     .option('--secret-file <file>', 'file with the signing secret (HS256)')

@@ -158,6 +158,8 @@ test('a token without sub shares no keys with an API key, nor with a token for o
   t.equal((await publish(apiKey, 'orders')).status, 200)
   t.equal((await publish(await tokenOf(), 'invoices')).status, 200)
   t.equal((await publish(await mint({ publish: 'guestbook', jti: 'renewed' }), 'guestbook')).duplicate, true)
+  const another = { channel: 'guestbook', key: 'order-17', message: { from: 'another guest' } }
+  t.equal((await post(await mint({ publish: 'guestbook' }), 'publish', another)).status, 409)
   for (const sub of ['api-key', 'no-sub:0']) t.equal((await publish(await tokenOf(sub), 'a')).status, 401)
 })
 

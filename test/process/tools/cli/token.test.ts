@@ -17,11 +17,12 @@ test('carillon token signs tokens that another library verifies', async (t) => {
     writeFileSync(at(`${name}.pub`), pemOf(pair.publicKey))
   }
   const all = ['--publish', 'a', 'b.*', '--subscribe', '*', '--tenants', 'main', '--user', 'me', '--expires', '60']
-  const [signed, byRsa, byEc, admin, neither, empty, missing] = await Promise.all([
+  const [signed, byRsa, byEc, admin, adminByKey, neither, empty, missing] = await Promise.all([
     run(['token', '--secret-file', at('secret'), '--id', 'j', '--patterns', '--info', '{"a":1}', ...all]),
     run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
     run(['token', '--key-file', at('ec'), '--key-id', 'k']),
     run(['token', '--secret-file', at('secret'), '--admin', '--revoke']),
+    run(['token', '--key-file', at('ec'), '--admin']),
     run(['token']),
     run(['token', '--secret-file', at('empty')]),
     run(['token', '--key-file', at('nowhere')]),
@@ -31,6 +32,7 @@ test('carillon token signs tokens that another library verifies', async (t) => {
   t.match(payload, { patterns: true, info: { a: 1 } })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
   t.match((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload, { admin: true, revoke: true })
+  t.match(adminByKey, { code: 2, stderr: /--admin needs --secret-file/ })
   t.match(neither, { code: 2, stderr: /--key-file/ })
   t.match(empty, { code: 1, stderr: /secret/ })
   t.match(missing, { code: 1, stderr: /ENOENT/ })

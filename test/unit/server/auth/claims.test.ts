@@ -45,6 +45,14 @@ test('a public key verifies only tokens of the expected audience', async (t) => 
   t.ok(resolveOptions({ ...provider, jwtAudience: 'push' }))
 })
 
+test("an identity provider's claim admin makes no admin of the cluster", async (t) => {
+  const { publicKey, privateKey } = ec()
+  const { admit } = createGuard({}, parseKeyFile(pemOf(publicKey), 'keys'))
+  const permissions = await admit({ admin: true, subscribe: 'news' }, { key: privateKey, alg: 'ES256' })
+  t.match(permissions, { isAdmin: false, mayRevoke: false, subscribe: { all: ['news'] } })
+  t.match(await createGuard().admit({ admin: true }), { isAdmin: true, mayRevoke: true }, 'with the shared secret')
+})
+
 test('a user ID with a wildcard gets no token and no access', async (t) => {
   const sub = '*@example.org'
   await t.rejects(createGuard().admit({ sub, subscribe: [`user:${sub}`] }), /sub must not contain \*/)
