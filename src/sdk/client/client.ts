@@ -596,10 +596,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Ends any back-off, and replaces the subscriptions' connection if it has gone silent. Call it when the app returns
-   * to the foreground or the network changes. In browsers, the client does that itself.
+   * to the foreground or the network changes. In browsers, the client does that itself. The call also requests a new
+   * token, which shows whether the client's user is still signed in.
    */
   checkConnection(): void {
-    this.#step({ type: 'check' })
+    this.#step({ type: 'check', renewsToken: true })
   }
 
   /** Returns this client's open presence session for a member of a room, or starts a new session. */

@@ -7,6 +7,7 @@ import { createDeferred } from '../client/deferred.js'
 import { withTimeout } from '../client/portable.js'
 import type { Bus, ConnectOptions, TokenRequest, TokenResponse } from '../client/public.js'
 import { isRefusal } from './refusal.js'
+import { announceUser } from './tabs.js'
 
 type TokenResult = TokenResponse | null | undefined
 
@@ -36,6 +37,7 @@ export class Session {
   #isClosed = false
   #isSignedOut = false
   #user: string | undefined
+  #stopListening: (() => void) | undefined
   /** Resolves at the first call of `setUser`. Until then, the session could not tell whose token it has got. */
   readonly #userKnown = createDeferred()
 
@@ -66,24 +68,27 @@ export class Session {
   setUser(user: string | undefined): void {
     this.#user = user
     this.#userKnown.settle()
+    this.#stopListening ??= announceUser(user, () => this.bus.checkConnection())
   }
 
   close(): void {
     this.#isClosed = true
+    this.#stopListening?.()
     // React allows no update of state during the insertion effect that calls this.
     queueMicrotask(() => this.bus.close())
   }
 
   /**
-   * Returns the user's next token, and throws if the user is signed out. The client then keeps asking, so it recovers
-   * if the user signs in again, also in another tab.
+   * Returns the user's next token, and throws if the user is signed out. The client then drops its token and keeps
+   * asking, so it recovers if the user signs in again, also in another tab.
    */
   async #getToken(request: TokenRequest): Promise<TokenResponse> {
     await this.#userKnown.promise
     const token = this.#isClosed ? undefined : await this.#requestToken(request)
     // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
     if (this.#isClosed) return new Promise(() => {})
-    if (token === null || token === undefined) throw this.#signOut(new Error('the user is signed out'))
+    if (token === null || token === undefined)
+      throw this.#signOut(new CarillonError('unauthorized', 'the user is signed out'))
 
     // The client learns its user from its first token. The provider knows the user sooner, so it can check that one too.
     const users = typeof token === 'string' ? listUsers(token) : listUsers(token.token, token.grants)

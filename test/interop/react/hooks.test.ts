@@ -23,8 +23,8 @@ const openBackend = async (t: Test, bundles: Bundles, servers: readonly string[]
 }
 
 /** A member that does not leave by itself stays for an hour, so a test sees whether a hook has left its room. */
-const withOneNode = async (t: Test, bundles: Bundles) => {
-  const presence = { presenceGrace: 1800, presenceTimeout: 3600 }
+const withOneNode = async (t: Test, bundles: Bundles, presenceGrace = 1800) => {
+  const presence = { presenceGrace, presenceTimeout: 3600 }
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, corsOrigin: ['*'], ...presence })
   return await openBackend(t, bundles, [url])
 }
@@ -228,8 +228,8 @@ for (const version of [18, 19] as const) {
     t.strictSame([tab.errors, await tab.reports()], [[], reports], 'a visitor is never signed out')
   })
 
-  test('a signed-out page leaves its rooms and moves no cursor, although its token is still valid', async (t) => {
-    const { bus, backend, openTab } = await withOneNode(t, bundles)
+  test('a signed-out page disconnects and moves no cursor, although its token is still valid', async (t) => {
+    const { bus, backend, openTab } = await withOneNode(t, bundles, 0.5)
     backend.expiresIn = 3600
     const positions: unknown[] = []
     await bus.subscribe('cursors:b1', ({ message }) => void positions.push(message?.x)).ready
@@ -242,7 +242,10 @@ for (const version of [18, 19] as const) {
     await tab.setSession(undefined)
     await askForToken()
     await other.shows({ members: ['bo fine'] })
+    await tab.shows({ status: 'waiting' })
     await tab.page.evaluate('move({ x: 1 })')
+    const outcome = "bus.publish('cursors:b1', { x: 0 }, { timeoutMs: 300 }).catch(({ code }) => code)"
+    t.equal(await tab.page.evaluate(outcome), 'unreachable')
 
     await tab.setSession('ann')
     await askForToken()
@@ -250,6 +253,20 @@ for (const version of [18, 19] as const) {
     await tab.page.evaluate('move({ x: 2 })')
     await until('a position arrives', () => positions.length > 0)
     t.strictSame(positions, [2])
+  })
+
+  test("a page notices the next user's tab, long before its token is due", async (t) => {
+    const { backend, openTab } = await withOneNode(t, bundles)
+    backend.expiresIn = 3600
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false, inbox: 'empty for ann' })
+
+    await tab.setSession('bo')
+    const second = await tab.page.context().newPage()
+    await second.goto(tab.page.url().replace('%22ann%22', '%22bo%22'))
+    await tab.shows({ status: 'waiting', inbox: null })
+    t.strictSame(await tab.reports(), ['ann is signed out', 'other_user'])
+    t.equal(await second.evaluate('localStorage.length'), 0)
   })
 
   test('a page whose first token is that of another user does not use it', async (t) => {

@@ -24,7 +24,7 @@ type UserInput =
    * resume.
    */
   | { readonly type: 'resume' }
-  | { readonly type: 'check' }
+  | { readonly type: 'check'; readonly renewsToken?: true }
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
@@ -170,6 +170,7 @@ export class ClientMachine {
         this.#multiplexer.check()
         this.#publishSocket.abort()
         this.#tokens.retryMs = 0
+        if (input.renewsToken) this.#tokens.requestNewer()
         break
       case 'page':
         this.#multiplexer.setPage(input.state)

@@ -193,7 +193,7 @@ export class Multiplexer {
       return
     }
 
-    if (this.tokens.isOtherUser) this.#disconnect(this.#server)
+    if (this.tokens.isSuspended) this.#disconnect(this.#server)
     if (this.#liveness.failsCheck()) this.#abort(this.server)
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
@@ -218,9 +218,9 @@ export class Multiplexer {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#collectWanted()
     const connection = this.#connection
-    const { hasFailed, isOtherUser, tokenCall } = this.tokens
+    const { hasFailed, isSuspended, tokenCall } = this.tokens
     const awaitsToken = (entry: MultiplexerEntry): boolean =>
-      isOtherUser || entry.awaitedCall > tokenCall || (token === undefined && wanted.has(entry))
+      isSuspended || entry.awaitedCall > tokenCall || (token === undefined && wanted.has(entry))
     if (hasFailed) this.#reportTokenFailure([...this.#entries.values()].filter(awaitsToken))
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)

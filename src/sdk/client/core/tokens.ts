@@ -74,7 +74,9 @@ export class Tokens {
   readonly canRenew: boolean
   /** True once a node has accepted this client's token. Reset when the nodes refuse the token and no retry is left. */
   wasAccepted = false
-  /** True from a token of another user until the next usable one. The client has no token meanwhile. */
+  /** True from a sign-out or a token of another user until the next usable token. The client has none meanwhile. */
+  isSuspended = false
+  /** True if a token of another user has arrived since the last usable one. */
   isOtherUser = false
   /** The client's user: the `sub` claim of the first token that had one. */
   #user: string | undefined
@@ -315,6 +317,7 @@ export class Tokens {
       return
     }
     this.#user = user
+    this.isSuspended = false
     this.isOtherUser = false
 
     const isNew = this.#token !== undefined && token !== this.#token
@@ -341,8 +344,7 @@ export class Tokens {
    */
   onFailure(call: number, cause: unknown): void {
     const { network } = this
-    const isOtherUser = cause instanceof CarillonError && cause.code === 'other_user'
-    if (isOtherUser && call > this.tokenCall) this.#suspend(cause)
+    if (cause instanceof CarillonError && call > this.tokenCall) this.#checkUser(cause)
     if (call !== this.calls || this.#callDeadlineMs === undefined) return
     this.#callDeadlineMs = undefined
     this.settledCall = call
@@ -354,10 +356,17 @@ export class Tokens {
     this.#failures++
   }
 
-  /** Drops the client's own token too, because whoever uses the page now must not act as the user who has left. */
-  #suspend(error: CarillonError): void {
-    if (!this.isOtherUser) this.network.effects.push({ type: 'report', error })
-    this.isOtherUser = true
+  /**
+   * Drops the client's own token if the error says that its user has left, because whoever uses the page now must not
+   * act as that user. After a sign-out, an expired token stays, so that a node can still report a ban.
+   */
+  #checkUser(error: CarillonError): void {
+    const isOtherUser = error.code === 'other_user'
+    const isSignedOut = error.code === 'unauthorized' && this.network.now.ms < this.#expiresMs
+    if (!isOtherUser && !isSignedOut) return
+    if (isOtherUser && !this.isOtherUser) this.network.effects.push({ type: 'report', error })
+    this.isOtherUser ||= isOtherUser
+    this.isSuspended = true
     this.#discarded = undefined
     this.#dropToken()
   }

@@ -1,6 +1,7 @@
 // A client uses no token of another user, says so, and waits for its own user.
 import { test } from 'tap'
 import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
+import { CarillonError } from '../../../../src/sdk/client/core/errors.js'
 import type { ConnectOptions } from '../../../../src/sdk/client/index.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
@@ -124,5 +125,39 @@ test('a subscription that is paused learns of the other user too', (t) => {
   awaitCall(script)
   script.giveToken(bob)
   t.match(slow.statuses.at(-1), { type: 'waiting', isOtherUser: true })
+  t.end()
+})
+
+const signOut = (script: Script): void => {
+  const error = new CarillonError('unauthorized', 'the user is signed out')
+  script.step({ type: 'tokenFailed', call: script.tokenCalls.length, error })
+}
+
+test('a check finds a sign-out, after which a valid token is no longer used', (t) => {
+  const { script, news } = connectAs(ann)
+  script.step({ type: 'check' })
+  t.equal(script.tokenCalls.length, 1, 'the return to a tab costs no token')
+  script.step({ type: 'check', renewsToken: true })
+  t.equal(script.tokenCalls.length, 2)
+
+  signOut(script)
+  script.publish('news')
+  t.strictSame([listCodes(script), script.openCalls], [['token_failed'], []])
+  t.match(news.statuses.at(-1), { type: 'waiting', isOtherUser: undefined })
+
+  awaitCall(script)
+  script.giveToken(ann)
+  t.equal(script.openCalls.length, 2)
+  t.end()
+})
+
+test('after a sign-out, an expired token is still tried, so that a node can report a ban', (t) => {
+  const { script } = connectAs(ann)
+  script.run(40_000)
+  script.last.send(errorFrame('unauthorized'))
+  awaitCall(script)
+  signOut(script)
+  script.runUntil(() => script.openCalls.length > 0)
+  t.match(script.openCalls, { length: 1, 0: { token: ann } })
   t.end()
 })
