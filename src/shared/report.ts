@@ -118,8 +118,10 @@ export const reportLevels = {
   config_mismatch: 'warn',
   /** Tokens are dated ahead of this node's clock. Revocations allow for that. */
   signer_clock_ahead: 'warn',
-  /** The default state file is new, but there is one for the same address or project. If it is this node's, pass it as `--state-file`. */
+  /** The default state file is new, but there are others. If one is this node's, pass it as `--state-file`. */
   state_file_new: 'warn',
+  /** By this node's clock, the state file was saved over a year ago, or in the future. `reason` says what to check. */
+  state_file_age: 'warn',
   /** Bans and last values are lost, because the only member that had them stopped without a state file. */
   state_discarded: 'warn',
   /** A JetStream stream cannot be read. The node retries. */

@@ -10,10 +10,7 @@ import type { Environment } from './variables.js'
 
 export interface DefaultStateFile {
   readonly path: string
-  /**
-   * Other default state files with the same address or project, which may hold this node's earlier state. Empty if the
-   * file at `path` exists.
-   */
+  /** The other default state files, which may hold this node's earlier state. Empty if the file at `path` exists. */
   readonly similar: readonly string[]
 }
 
@@ -80,13 +77,13 @@ const findDefault = (
   if (stateHome === undefined) return undefined
   const folder = join(stateHome, 'carillon')
   const prefix = `${identifyProject(options, configFile, environment)}-`
-  const suffix = `-${listen.replace(/[^\w.]/g, '_')}.state`
-  const ownName = prefix + suffix.slice(1)
+  const ownName = `${prefix}${listen.replace(/[^\w.]/g, '_')}.state`
 
-  // A node with peers copies the state from them, and the other files of its project are probably theirs.
-  const isAlone = options.join.length === 0 && options.quorum <= 1
-  const isSimilar = (name: string): boolean =>
-    name.endsWith(suffix) || (isAlone && name.startsWith(prefix) && name.endsWith('.state'))
+  // A node with peers copies the state from them, and the locked files of its project are probably theirs.
+  const hasPeers = options.join.length > 0 || options.quorum > 1
+  const isOfPeer = (name: string): boolean =>
+    hasPeers && name.startsWith(prefix) && listNames(join(folder, `${name}.lock`)).length > 0
+  const isSimilar = (name: string): boolean => name.endsWith('.state') && !isOfPeer(name)
   const names = listNames(folder)
   const similar = names.includes(ownName) ? [] : names.filter(isSimilar)
   return { path: join(folder, ownName), similar: similar.map((name) => join(folder, name)) }

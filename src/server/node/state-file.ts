@@ -3,7 +3,9 @@
 import { type FileHandle, mkdir, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { SavedState } from '../../core/retention/saved-state.js'
+import { revocationLimits } from '../../core/channels/revocations.js'
+import { coreDefaults } from '../../core/options.js'
+import type { SavedState, SaveTime } from '../../core/retention/saved-state.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError, refuseOption } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
@@ -17,6 +19,15 @@ import { type Disk, parseFile, StateJournal } from './state-journal.js'
  * - `maxFileBytes`: the largest file that Node.js reads. The file is rewritten instead of growing beyond it.
  */
 export const saveLimits = { intervalMs: 1000, waitMs: 2500, maxFileBytes: 2 ** 31 - 1 }
+
+/** Says what a file of this age can wrongly bring back. Returns undefined for an ordinary age. */
+const describeAge = (ageMs: number): string | undefined => {
+  if (ageMs < -coreDefaults.clockToleranceMs)
+    return 'the clock has gone back, so expired or deleted last values may return: synchronize it, and check them'
+  if (ageMs > revocationLimits.endedBanMs)
+    return 'the file is over a year old, so lifted bans may return: check the clock and carillon revoke --list'
+  return undefined
+}
 
 export class StateFile {
   /** Why the last save failed, with the remedy. Undefined if it succeeded. */
@@ -60,11 +71,17 @@ export class StateFile {
 
       // Check the format before the trial save, so that another program's file is never replaced. An empty file is not
       // checked: it is probably a mount point, and the trial save reports that with a more helpful error.
-      if (this.#content?.length) parseFile(this.#content)
+      if (this.#content?.length) this.#checkAge(parseFile(this.#content).saved)
       if (this.#unlock) await this.#trySaving().catch(ignore(tolerated)).finally(this.#removeNext)
     } catch (error) {
       this.#refuse(explain(error, 'used'))
     }
+  }
+
+  #checkAge({ wallMs }: SaveTime): void {
+    const reason = describeAge(Date.now() - wallMs)
+    const saved = new Date(wallMs).toISOString()
+    if (reason) this.report({ event: 'state_file_age', detail: { file: this.path, saved, reason } })
   }
 
   /** Locks the file, unless this node has the lock already. Throws NodeError if another node has it. */

@@ -6,8 +6,13 @@ import { Server } from 'node:net'
 import { constants } from 'node:os'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import { saveLimits } from '../../../../src/server/node/state-file.js'
+import { revocationLimits } from '../../../../src/core/channels/revocations.js'
+import { coreDefaults } from '../../../../src/core/options.js'
+import { StateFile, saveLimits } from '../../../../src/server/node/state-file.js'
+import { parseFile } from '../../../../src/server/node/state-journal.js'
 import { lockFile } from '../../../../src/server/runtime/file-lock.js'
+import type { Report } from '../../../../src/shared/report.js'
+import { stopWallClock } from '../../../support/clock.js'
 import { ask } from '../../../support/request.js'
 import { scratchFolder } from '../../../support/scratch-folder.js'
 import {
@@ -43,6 +48,25 @@ test('an embedded node retains its last values across a restart, in a private fi
   await second.whenReady()
   const { messages } = await second.history(['v:1', 'plain'], { from: 'last' })
   t.match(messages, { length: 1, 0: { channel: 'v:1', message: { n: 1 } } })
+})
+
+test('a node says so if its file is old enough to bring back a lifted ban, or its clock has gone back', async (t) => {
+  const path = join(scratchFolder(), 'state')
+  await (await start(t, path)).close()
+  const { wallMs } = parseFile(readFileSync(path)).saved
+  const clock = stopWallClock(t)
+  const openAfter = async (ageMs: number): Promise<string> => {
+    const reports: Report[] = []
+    const file = new StateFile(path, (report) => reports.push(report))
+    clock.ms = wallMs + ageMs
+    await file.open()
+    await file.close(false)
+    return JSON.stringify(reports)
+  }
+  t.equal(await openAfter(revocationLimits.endedBanMs), '[]')
+  t.match(await openAfter(revocationLimits.endedBanMs + 1), /state_file_age.*lifted bans may return/)
+  t.equal(await openAfter(-coreDefaults.clockToleranceMs), '[]')
+  t.match(await openAfter(-coreDefaults.clockToleranceMs - 1), /state_file_age.*the clock has gone back/)
 })
 
 test('a file that another program changes under a running node is written anew', async (t) => {

@@ -78,9 +78,11 @@ test('a new file names those that the node may have used before', (t) => {
   t.strictSame([withFile(path), withFile('off')], [none, none])
   const listen = '0.0.0.0:7400'
   t.strictSame([similarTo({}, '/moved.toml'), similarTo({ listen })], [[path], [path]])
-  t.strictSame(
-    [similarTo({}), similarTo({ listen }, '/other.toml'), similarTo({ listen, join: ['a:1'] })],
-    [[], [], []],
-  )
+  t.strictSame(similarTo({}), [])
+  const member = { listen, join: ['a:1'] }
+  t.strictSame([similarTo({ listen }, '/moved.toml'), similarTo(member)], [[path], [path]])
+  writeFileSync(join(`${path}.lock`, 'socket'), '')
+  t.strictSame(similarTo(member), [], 'the file of a running peer')
+  t.strictSame([similarTo({ listen }), similarTo(member, '/moved.toml')], [[path], [path]])
   t.end()
 })
