@@ -85,6 +85,6 @@ export interface ChatRouteOptions<Message extends UIMessage = UIMessage, Version
    * One user's requests may hold four times as much in memory, and so may the user's turns. Default: 16 MiB.
    */
   readonly maxChatBytes?: number | undefined
-  /** Receives the errors that no HTTP response can report, such as a failed model call. Default: `console.error`. */
+  /** Receives the errors that no HTTP response can report, such as a failed model or tool. Default: `console.error`. */
   readonly onError?: ((error: unknown) => void) | undefined
 }

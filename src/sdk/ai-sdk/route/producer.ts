@@ -23,6 +23,9 @@ export const saveLimits = {
 /** What the user sees of an error that may contain details of the backend. */
 const failureText = 'The response failed before it was complete.'
 
+const createToolError = ({ toolCallId, errorText }: Extract<UIMessageChunk, { type: 'tool-output-error' }>): Error =>
+  new Error(`the tool call ${toolCallId} has failed, and the user can read its error: ${errorText}`)
+
 type Respond = (signal: AbortSignal) => Promise<ReadableStream<UIMessageChunk> | Response>
 
 /** Why a response has ended before its last chunk. */
@@ -147,6 +150,8 @@ export class Producer {
     for (let next = await reader.read(); !next.done && !signal.aborted; next = await reader.read()) {
       const chunk = withoutMessageId(next.value)
       if (chunk.type === 'error') throw new ModelError(chunk.errorText)
+      // The SDK logs no exception of a tool, although it gives the text to the model and to the user.
+      if (chunk.type === 'tool-output-error') this.dependencies.onError(createToolError(chunk))
       this.#answer.add(chunk)
       const encoded = revisions.encode(chunk)
       if (encoded) await writer.write(pack(encoded))

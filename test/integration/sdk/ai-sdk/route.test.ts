@@ -105,6 +105,19 @@ test("a user can neither load, continue nor stop another user's chat", async (t)
   t.equal((await request('GET', 'ann', `id=c&version=${version}`)).status, 204)
 })
 
+test("the text of a tool's exception goes to onError", async (t) => {
+  const chunks: UIMessageChunk[] = [
+    { type: 'tool-input-available', toolCallId: 'a', toolName: 'refund', input: 5 },
+    { type: 'tool-output-error', toolCallId: 'a', errorText: 'db.internal is down' },
+  ]
+  const { post, settled, errors } = await startApp(t, { respond: () => streamOf(chunks) })
+  await post(ask(question('q')))
+  await settled()
+  t.strictSame(errors.map(String), [
+    'Error: the tool call a has failed, and the user can read its error: db.internal is down',
+  ])
+})
+
 test('a page sends only its decision, which is used once, and the input comes from the database', async (t) => {
   const prompts: unknown[] = []
   const call = (toolCallId: string) =>
