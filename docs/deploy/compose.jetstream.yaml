@@ -43,21 +43,21 @@ services:
   nats-1:
     <<: *nats
     command: >-
-      --name nats-1 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data
+      --name nats-1 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data --config /nats.conf
       --cluster_name carillon --cluster nats://0.0.0.0:6222 --routes nats://nats-2:6222,nats://nats-3:6222
-    volumes: ["nats-1:/data"]
+    volumes: ["nats-1:/data", "./nats.conf:/nats.conf:ro"]
   nats-2:
     <<: *nats
     command: >-
-      --name nats-2 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data
+      --name nats-2 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data --config /nats.conf
       --cluster_name carillon --cluster nats://0.0.0.0:6222 --routes nats://nats-1:6222,nats://nats-3:6222
-    volumes: ["nats-2:/data"]
+    volumes: ["nats-2:/data", "./nats.conf:/nats.conf:ro"]
   nats-3:
     <<: *nats
     command: >-
-      --name nats-3 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data
+      --name nats-3 --addr 0.0.0.0 --port 4222 --jetstream --store_dir /data --config /nats.conf
       --cluster_name carillon --cluster nats://0.0.0.0:6222 --routes nats://nats-1:6222,nats://nats-2:6222
-    volumes: ["nats-3:/data"]
+    volumes: ["nats-3:/data", "./nats.conf:/nats.conf:ro"]
   a:
     <<: *node
     # Only one service builds the image. Several builds of one tag fail with Docker's containerd image store.

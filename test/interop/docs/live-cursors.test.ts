@@ -8,6 +8,7 @@ import { signToken } from '../../../src/index.js'
 import { clientAt, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
 import { suspectFlags } from '../../support/limits.js'
 import { ProcessCluster } from '../../support/node-processes.js'
+import { askAnew } from '../../support/request.js'
 import { serve } from '../../support/serve.js'
 import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
@@ -29,7 +30,7 @@ const main = `
   const bus = connect({ servers, token: () => fetch('/token/' + user).then((response) => response.text()) })
   if (user === 'ann') {
     createRoot(element).render(<CarillonProvider bus={bus} user={user}><Board id="7" userId={user} /></CarillonProvider>)
-  } else window.stop = shareCursors(bus, 'board:7:cursors', user, element)`
+  } else window.stop = shareCursors(bus, 'doc:7:cursors', user, element)`
 
 test('each user sees the cursors of the others', async (t) => {
   const folder = reactProjectWith(t, {
@@ -135,8 +136,8 @@ test('each user sees the cursors of the others', async (t) => {
       // On a busy machine, a cursor can be gone before the test has looked.
       for (const page of [pages.bo, pages.ann]) {
         const cursors = await until('the second position is shown', async () => {
-          await eve.publish('board:7:cursors', { x: 'left', y: 1 })
-          await far.publish('board:7:cursors', { x: 9000, y: 1 })
+          await eve.publish('doc:7:cursors', { x: 'left', y: 1 })
+          await far.publish('doc:7:cursors', { x: 9000, y: 1 })
           const shown = await readCursors(page)
           return shown.includes('far') ? shown : undefined
         })
@@ -146,6 +147,14 @@ test('each user sees the cursors of the others', async (t) => {
       await haveNoCursors()
     },
   )
+
+  await t.test('a removal from the document covers its cursors', async (t) => {
+    const node = { name: '', url: cluster.urls[0] ?? '', transport: 'ws' } as const
+    const token = await signToken({ ...claims, sub: 'removed' }, jwtSecret)
+    await clientAt(t, node, { revoke: true }).revoke('removed', { channels: 'doc:7' })
+    const position = { channel: claims.publish[0], message: {}, ephemeral: true }
+    t.equal((await askAnew(cluster.nodes[0]?.port ?? 0, '/main/bus/publish', position, token)).status, 403)
+  })
 
   await t.test('while a node is down', async (t) => {
     await cluster.nodes[0]?.kill()
@@ -161,8 +170,7 @@ test('each user sees the cursors of the others', async (t) => {
     for (const node of cluster.nodes) node.start()
     const watcher = clientAt(t, { name: '', url: cluster.urls[0] ?? '', transport: 'ws' }, claims)
     const heights: unknown[] = []
-    await watcher.subscribe('board:7:cursors', ({ message }) => heights.push(message?.['y']), { from: 'earliest' })
-      .ready
+    await watcher.subscribe('doc:7:cursors', ({ message }) => heights.push(message?.['y']), { from: 'earliest' }).ready
     await bothMove(300)
     t.notOk(heights.includes(290), 'the last position of the outage is not sent afterwards')
   })

@@ -8,7 +8,7 @@ import { parse } from 'yaml'
 import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
 import { TestProcess } from '../../support/node-processes.js'
-import { readText } from '../../support/paths.js'
+import { fromRoot, readText } from '../../support/paths.js'
 import { askAnew } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { until } from '../../support/until.js'
@@ -31,12 +31,15 @@ test('three nodes on three NATS servers replicate a message, and ask for a token
   for (const address of new Set(text.match(/nats-\d:\d222/g))) ports.set(address, await freePort())
   for (const [address, port] of ports) local = local.replaceAll(address, `${host}:${port}`)
   const { services } = parse(local, { merge: true })
+  const monitoringPort = await freePort()
   const startServer = (name: string) => {
     const command: string = services[name].command
       .replaceAll('0.0.0.0', host)
       .replace(/\b[46]222\b/g, (port: string) => ports.get(`${name}:${port}`))
       .replace('/data', join(folder, name))
-    const server = spawn(natsProgram(), command.split(' '), { stdio: 'ignore' })
+      .replace('/nats.conf', fromRoot('docs/deploy/nats.conf'))
+    const monitoring = name === 'nats-1' ? ['--http_port', `${monitoringPort}`] : []
+    const server = spawn(natsProgram(), [...command.split(' '), ...monitoring], { stdio: 'ignore' })
     const [killOnExit, ended] = [new KillOnExit(join(folder, name)), once(server, 'exit')]
     killOnExit.hold(server.pid ?? 0)
     return async (): Promise<void> => {
@@ -71,4 +74,6 @@ test('three nodes on three NATS servers replicate a message, and ask for a token
     t.match(reply.text, '"replicas":2')
     t.match(await publish(), { status: 401 })
   }
+  const { text: settings } = await askAnew(monitoringPort, '/varz')
+  t.match(settings, /"sync_always": true/, 'a power failure of their machine loses no confirmed message')
 })

@@ -14,7 +14,7 @@ async function* produce({ abortSignal }) {
     do await sleep(5, undefined, { signal: abortSignal })
     while (i >= model.allowed)
     if (model.isBroken && i === 3) return yield { type: 'error', error: new Error('the model is overloaded') }
-    if (model.endsEarly && i === 3) return yield { type: 'finish', finishReason: { unified: 'interrupted' }, usage }
+    if (model.endsEarly && i === 3) return yield { type: 'finish', finishReason: { unified: 'length' }, usage }
     yield { type: 'text-delta', id: 't', delta: `word${i} ` }
   }
   yield { type: 'text-end', id: 't' }

@@ -33,6 +33,8 @@ const events = {
 
 const format = (event) => `${event.type ? `event: ${event.type}\n` : ''}data: ${JSON.stringify(event)}\n\n`
 
+const atTokenLimit = (text) => text.replace('"stop"', '"length"').replace('end_turn', 'max_tokens')
+
 let ending = 'complete'
 const server = createServer((request, response) => {
   const { start, rest } = request.url.includes('completions') ? events.openai : events.anthropic
@@ -40,6 +42,7 @@ const server = createServer((request, response) => {
   response.write(start.map(format).join(''))
   if (ending === 'complete') response.end(rest.map(format).join(''))
   if (ending === 'early') response.end()
+  if (ending === 'limited') response.end(atTokenLimit(rest.map(format).join('')))
 })
 await once(server.listen(0, '127.0.0.1'), 'listening')
 const url = `http://127.0.0.1:${server.address().port}`
@@ -59,6 +62,7 @@ after(() => {
 const expected = {
   complete: ['half and half', 'done'],
   early: ['half', 'stream_aborted'],
+  limited: ['half and half', 'stream_aborted'],
   cancelled: ['half', 'stream_cancelled'],
 }
 

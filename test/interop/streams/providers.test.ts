@@ -10,7 +10,7 @@ test('the examples for the SDKs of OpenAI and Anthropic never store half an answ
   }
   const examples = { openai: guide('new OpenAI'), anthropic: guide('new Anthropic') }
   for (const [provider, code] of Object.entries(examples)) {
-    for (const ending of ['complete', 'early', 'cancelled'])
+    for (const ending of ['complete', 'early', 'limited', 'cancelled'])
       files[`${provider}-${ending}.js`] = code.replace(/ann:\d+/, `${provider}:${ending}`)
     files[`${provider}-outage.js`] = duringOutage(code)
   }

@@ -36,6 +36,7 @@ const events = {
     rest: [
       { type: 'content_block_delta', index: 0, delta: { type: 'text_delta', text: ' and half' } },
       { type: 'content_block_stop', index: 0 },
+      { type: 'message_delta', delta: { stop_reason: 'end_turn' }, usage: {} },
       { type: 'message_stop' },
     ],
   },
@@ -103,6 +104,10 @@ const checkEndings = async (t: Test, provider: Provider, ask: () => Promise<Answ
   early.response.end()
   t.strictSame(await early.outcome, ['half', 'stream_aborted'], 'half an answer is not stored as complete')
 
+  const limited = await ask()
+  limited.response.end(format(events[provider].rest).replace('"stop"', '"length"').replace('end_turn', 'max_tokens'))
+  t.equal((await limited.outcome)[1], 'stream_aborted', 'nor is one that has reached its token limit')
+
   const stopped = await ask()
   await Promise.all([once(stopped.response, 'close'), stopped.stop()])
   t.strictSame(await stopped.outcome, ['half', 'stream_cancelled'], "Stop ends the provider's request")
@@ -136,7 +141,10 @@ const withAnthropic = (code: string): string =>
     .replace('chat.completions.create(', 'messages.create(max_tokens=9, ')
     .replace('event.choices', '[event]')
     .replace('choice.delta.content or ""', 'event.delta.text if event.type == "content_block_delta" else ""')
-    .replace('choice.finish_reason', 'event.type == "message_stop"')
+    .replace(
+      'choice.finish_reason == "stop"',
+      'event.type == "message_delta" and event.delta.stop_reason == "end_turn"',
+    )
 
 const respondToEachLine = `
 import sys
@@ -163,6 +171,6 @@ for (const provider of ['OpenAI', 'Anthropic'] as const) {
       program.process.stdin?.write(`${channel}\n`)
       return { ...(await follow(channel)), stop: () => cancelStream(bus, channel) }
     })
-    await t.resolves(program.shows(/^done\nfailed\nstream_cancelled\n$/), 'each block has ended')
+    await t.resolves(program.shows(/^done\nfailed\nfailed\nstream_cancelled\n$/), 'each block has ended')
   })
 }
