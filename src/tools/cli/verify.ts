@@ -97,7 +97,7 @@ const describeLoad = ({ counts }: Verdict): readonly string[] => {
   const count = (name: string): string => whole(counts[name] ?? 0)
   return [
     `Published: ${count('messages')} messages (${count('acknowledged')} acknowledged, ${count('refused')} refused, ${count('shared')} to two channels, ${count('numbered')} with a sequence number)`,
-    `Publish attempts: ${count('tries')} (${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
+    `Publish attempts: ${count('tries')} (${count('bySocket')} on WebSockets, ${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
     `Delivered: ${count('deliveries')} messages (${count('gaps')} gaps reported)`,
     ...Object.keys(counts).flatMap((name) => (name.startsWith('gaps: ') ? `Reason for ${count(name)} ${name}` : [])),
     `Subscribers: ${count('subscribers')} (${count('byPattern')} with a pattern, ${count('hops')} node changes)`,

@@ -97,6 +97,7 @@ export class RunClients {
     for (const name of channels) {
       if (signal.aborted) return undefined
       const isAcknowledged = await lastPublisher.publish(nameFinalMessage(name), name, mode)
+      lastPublisher.closeSockets()
       if (!isAcknowledged) return `no node accepted the last message of ${name}`
     }
 

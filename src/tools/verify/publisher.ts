@@ -8,7 +8,7 @@ import { getErrorMessage } from '../../shared/error-message.js'
 import type { ResultEvent } from './checker/history.js'
 import { attemptTimeoutMs, computeChecksum, type RunContext, sleep, type VerifiedNode } from './context.js'
 import type { Prng } from './prng.js'
-import { openSocket } from './transports.js'
+import { PublishSocket } from './publish-socket.js'
 
 /** Result of one attempt to publish. `isFinal` means that a retry would be refused, too. */
 type AttemptOutcome = Pick<ResultEvent, 'outcome' | 'id' | 'replicas' | 'duplicate' | 'why'> & {
@@ -57,6 +57,8 @@ interface PublishMode {
  * must refuse.
  */
 const tooManyReplicas = 256
+/** The share of the attempts that go on a WebSocket. The others are HTTP requests. */
+const socketShare = 0.5
 const retryTimeoutMs = 30_000
 const retryMs = { min: 10, max: 120 }
 
@@ -69,6 +71,8 @@ export class CheckedPublisher {
    * publisher uses sequence numbers rather than idempotency keys.
    */
   #numbering = { producer: randomUUID(), sequence: 0 }
+  /** This publisher's WebSocket to each node, by URL. */
+  readonly #sockets = new Map<string, PublishSocket>()
   #stopped = false
   #halted = false
 
@@ -97,6 +101,17 @@ export class CheckedPublisher {
       else this.#numbering = { producer: randomUUID(), sequence: 0 }
       onMessage()
     }
+    this.closeSockets()
+  }
+
+  closeSockets(): void {
+    for (const socket of this.#sockets.values()) socket.close()
+  }
+
+  #getOrCreateSocket({ url }: VerifiedNode): PublishSocket {
+    const socket = this.#sockets.get(url) ?? new PublishSocket(url, this.options.context)
+    this.#sockets.set(url, socket)
+    return socket
   }
 
   stop(): void {
@@ -149,7 +164,7 @@ export class CheckedPublisher {
     const { minReplicas, retry, also } = mode
     const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
-    const by = random.chance(0.2) ? 'ws' : 'http'
+    const by = random.chance(socketShare) ? 'ws' : 'http'
     const attemptNumber = this.#tries
     this.#tries++
 
@@ -171,8 +186,9 @@ export class CheckedPublisher {
     const unclosedJson = JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)
     const body = `${unclosedJson},"message":${text}${minReplicasJson}}`
 
-    const send = by === 'ws' ? publishBySocket : publishByHttp
-    const outcome = await send(context, node, body)
+    const sending =
+      by === 'ws' ? publishBySocket(this.#getOrCreateSocket(node), body) : publishByHttp(context, node, body)
+    const outcome = await sending
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: attemptNumber, ...result })
     return outcome
@@ -213,31 +229,13 @@ const parseOutcome = (reply: SocketReply): AttemptOutcome => {
 }
 
 /**
- * Publishes with one frame on a new WebSocket. If the connection fails or times out, the outcome is `refused` before
- * the frame was sent, and `unknown` afterwards.
+ * Publishes with one frame on a WebSocket. If the connection fails or times out, the outcome is `refused` before the
+ * frame was sent, and `unknown` afterwards.
  */
-const publishBySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
-  const socket = openSocket(url, context)
-  let isSent = false
-  const outcome = await new Promise<AttemptOutcome>((resolve) => {
-    const onTimeout = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => onTimeout('timed out'), attemptTimeoutMs)
-    socket.onopen = () => {
-      isSent = true
-      socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
-    }
-    socket.onmessage = ({ data }: { data: unknown }) => {
-      const reply: SocketReply = JSON.parse(String(data))
-      if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
-    }
-    socket.onerror = ({ message }: { message?: string }) => onTimeout(message ?? 'no socket')
-    socket.onclose = ({ code }: { code: number }) => {
-      clearTimeout(timer)
-      onTimeout(`closed with ${code}`)
-    }
-  })
-  socket.close(1000)
-  return outcome
+const publishBySocket = async (socket: PublishSocket, body: string): Promise<AttemptOutcome> => {
+  const result = await socket.publish(body)
+  if ('text' in result) return parseOutcome(JSON.parse(result.text))
+  return { outcome: result.isSent ? 'unknown' : 'refused', why: result.why }
 }
 
 /**

@@ -147,6 +147,7 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
     acknowledged: all.filter(({ acknowledged }) => acknowledged.length > 0).length,
     refused: all.filter(({ isRefused }) => isRefused).length,
     tries: sum(all.map(({ attempts }) => attempts.length)),
+    bySocket: sum(all.map(({ attempts }) => attempts.filter(({ sent }) => sent.by === 'ws').length)),
     unknown: sum(all.map(({ attempts }) => attempts.filter(({ result }) => result?.outcome === 'unknown').length)),
     duplicates: sum(all.map(({ acknowledged }) => acknowledged.filter(({ result }) => result.duplicate).length)),
     subscribers: subscribers.size,
