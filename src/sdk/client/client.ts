@@ -26,7 +26,7 @@ import {
   type Watcher,
   type WatchOptions,
 } from './occupancy.js'
-import { createRandomNumbers, getAbortReason, maxTimerMs, throwIfAborted } from './portable.js'
+import { createRandomNumbers, getAbortReason, maxTimerMs, runSoon, throwIfAborted } from './portable.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
@@ -694,7 +694,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    */
   #scheduleTick(at: number, nowMs: number): void {
     if (at <= nowMs) {
-      if (!this.#isTickQueued) queueMicrotask(() => this.#tick())
+      if (!this.#isTickQueued) runSoon(this.#tick)
       this.#isTickQueued = true
       return
     }
@@ -714,7 +714,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#timer = setTimeout(onTimer, delayMs)
   }
 
-  #tick(): void {
+  readonly #tick = (): void => {
     this.#isTickQueued = false
     this.#step({ type: 'tick' })
   }
@@ -741,7 +741,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         this.#report(effect.error)
         break
       default:
-        queueMicrotask(effect.notify)
+        runSoon(effect.notify)
     }
   }
 

@@ -35,13 +35,13 @@ export const hasCustomDispatcher = (): boolean => {
   return dispatcher !== undefined && dispatcher.constructor.name !== 'Agent'
 }
 
-const fetchAtImport = globalThis.fetch
+const builtInFetch = globalThis.fetch?.name === 'fetch' ? globalThis.fetch : null
 
 /**
  * True if the application has replaced `fetch`. A replacement that was installed before this module was imported is
  * recognized only if the function is not named `fetch`.
  */
-export const isFetchReplaced = (): boolean => globalThis.fetch !== fetchAtImport || fetchAtImport?.name !== 'fetch'
+export const isFetchReplaced = (): boolean => globalThis.fetch !== builtInFetch
 
 /**
  * Wraps `open`, the function that starts the client's network requests. The wrapper sends writes to the dispatcher

@@ -2,6 +2,7 @@
 // Node.js.
 import type { Failure, HttpReply } from './core/failure.js'
 import { type ClientEffect, type NetworkInput, noToken } from './core/network.js'
+import { runSoon } from './portable.js'
 
 /** A WebSocket of a browser or of the package `ws`. */
 export interface WebSocketLike {
@@ -100,7 +101,7 @@ const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform
     // input.
     socket.onmessage = ({ data }: { data: unknown }) => {
       texts.push(String(data))
-      if (texts.length === 1) queueMicrotask(flush)
+      if (texts.length === 1) runSoon(flush)
     }
     // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
     socket.onerror = ({ error }: { error?: unknown }) => reportFailure(error ?? 'the WebSocket failed')

@@ -51,5 +51,10 @@ export const createRandomNumbers = (count: number): number[] => {
   return [...numbers.map(() => (Math.random() * 2 ** 32) ^ Date.now())]
 }
 
+const resolved = Promise.resolve()
+
+/** Runs `work` in a microtask. In Node.js, `queueMicrotask` would create an `AsyncResource` for each call. */
+export const runSoon = (work: () => void): void => void resolved.then(work)
+
 /** The longest delay that `setTimeout` supports, about 24 days. */
 export const maxTimerMs = 2 ** 31 - 1

@@ -38,11 +38,11 @@ export class Discovery {
 
     // Probe each discovered node before using it, because its address may be unreachable from this client.
     for (const server of pool.toProbe) {
+      pool.toProbe.delete(server)
       this.#sendRequest({ server, token: noToken }, '/readyz', (_, failure) => {
         if (!failure) pool.recordSuccess(server)
       })
     }
-    pool.toProbe.clear()
 
     const isIdle = multiplexer.isEmpty && !isPublishing
     const limitMs = isIdle ? idleTimeoutMs : responseTimeoutMs * network.timeoutMultiplier

@@ -124,8 +124,7 @@ export class Failover {
     const token = this.tokens.getForAttempt()
     if (token === undefined) return undefined
 
-    const excluded = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
-    return { server: network.pool.pick(network.now.ms, excluded), token }
+    return { server: network.pool.pick(network.now.ms, this.#isExcluded), token }
   }
 
   /** The earliest time at which the `Retry-After` of some server has passed. */
@@ -137,9 +136,8 @@ export class Failover {
    * True if the server should be skipped for now: it has already failed in the current pass over all servers, or its
    * `Retry-After` delay has not elapsed.
    */
-  #isExcluded(server: string): boolean {
-    return this.#tried.has(server) || (this.#retryAfterMs.get(server) ?? 0) > this.network.now.ms
-  }
+  readonly #isExcluded = (server: string): boolean =>
+    this.#tried.has(server) || (this.#retryAfterMs.get(server) ?? 0) > this.network.now.ms
 
   /**
    * Requests a fresh token for publishes or subscriptions that were refused as `forbidden`, because the user may have
@@ -293,7 +291,7 @@ export class Failover {
       this.#retryAfterMs.set(server, now.ms + retryAfterMs + network.computeBackoffMs(0, retryAfterMs))
 
     // The delay grows only when all servers have failed, and a new round of attempts begins.
-    const haveAllFailed = pool.urls.every((url) => this.#isExcluded(url))
+    const haveAllFailed = pool.urls.every(this.#isExcluded)
     const waitMs = haveAllFailed ? network.computeBackoffMs(this.rounds, retryAfterMs) : network.computeBackoffMs(0)
     if (haveAllFailed) {
       this.#tried.clear()

@@ -440,8 +440,8 @@ export class Outbox {
 
   /** If one request is in flight and a full batch is waiting, sends that batch without waiting for the response. */
   #pipelineSecondRequest(): void {
-    const [first, second] = this.#requests
-    if (!first || second || !this.#mayOverlap) return
+    const first = this.#requests[0]
+    if (!first || this.#requests.length > 1 || !this.#mayOverlap) return
     // The node keeps the two requests in order by their sequence numbers. So the first request must end, and the second
     // must begin, with a message that has a sequence number instead of an idempotency key.
     if (first.batch.at(-1)?.number === undefined) return
@@ -486,27 +486,27 @@ export class Outbox {
    */
   #encodeBatch(batch: readonly QueuedMessage[], previous: PublishRequest | undefined): string {
     const producer = this.#producer
-    const parts = ['{"messages":[']
+    let body = '{"messages":['
+    let separator = ''
     for (const item of batch) {
       if (item.key === undefined) item.number ??= producer.next++
-      if (parts.length > 1) parts.push(',')
       const start = item.key === undefined ? '{' : `{"key":${JSON.stringify(item.key)},`
-      parts.push(start, item.text, item.publish.json, '}')
+      body += `${separator}${start}${item.text}${item.publish.json}}`
+      separator = ','
     }
-    parts.push(`]${batch[0]?.requestOptions}`)
+    body += `]${batch[0]?.requestOptions}`
 
     const { grants } = this.tokens
     const tokens = grants.isOnRequest ? batch.flatMap((item) => grants.select('publish', item.guardedChannels)) : []
-    if (tokens.length > 0) parts.push(encodeFields({ tokens: [...new Set(tokens)] }))
+    if (tokens.length > 0) body += encodeFields({ tokens: [...new Set(tokens)] })
 
     const sequence = batch.find(isNumbered)?.number
     if (sequence !== undefined) {
       producer.id ??= this.#createProducerId()
-      const ackedBelow = previous?.batch.find(isNumbered)?.number
-      parts.push(encodeFields({ producer: producer.id, sequence, acked_below: ackedBelow }))
+      body += `,"producer":"${producer.id}","sequence":${sequence}`
+      if (previous) body += encodeFields({ acked_below: previous.batch.find(isNumbered)?.number })
     }
-    parts.push('}')
-    return parts.join('')
+    return `${body}}`
   }
 
   /**
@@ -547,8 +547,7 @@ export class Outbox {
       else failed(parseErrorReply(path, reply))
     }
     // A retry goes over HTTP, which can reach another node behind a load balancer, and has the current cookies.
-    const isRetry = this.#failover.isRetrying || batch[0]?.inDoubt
-    const socket = isRetry ? undefined : this.publishSocket?.select(attempt, body.length)
+    const socket = this.#failover.isRetrying ? undefined : this.publishSocket?.select(attempt, body.length)
     const { attemptTimeoutMs } = network.options
     const listener = { onResponse: answered, onFailure: failed }
     const exchange = socket
@@ -597,7 +596,7 @@ export class Outbox {
     let index = 0
     let expectedNumber: number | undefined
     const { grants } = this.tokens
-    const batchGrants = new Set<string>()
+    const batchGrants = grants.isOnRequest ? new Set<string>() : undefined
     for (const item of this.#items.values()) {
       index++
       if (index <= skip) continue
@@ -615,17 +614,21 @@ export class Outbox {
       }
 
       if (this.#awaitsToken(item)) break
-      if (grants.isOnRequest) for (const grant of grants.select('publish', item.guardedChannels)) batchGrants.add(grant)
+      if (batchGrants) for (const grant of grants.select('publish', item.guardedChannels)) batchGrants.add(grant)
 
       // The first message is always taken, however large it is.
-      const [first] = batch
+      const first = batch[0]
       size += item.text.length + item.publish.json.length + itemOverhead
       const { channel } = item.publish
       channelCount += Array.isArray(channel) ? channel.length : 1
       if (first) {
         const exceedsLimit =
           batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > maxSize
-        if (exceedsLimit || batchGrants.size > outboxLimits.maxGrants || item.requestOptions !== first.requestOptions)
+        if (
+          exceedsLimit ||
+          (batchGrants?.size ?? 0) > outboxLimits.maxGrants ||
+          item.requestOptions !== first.requestOptions
+        )
           break
         // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
         // too and get the batch refused again, so the older messages might never be stored.
@@ -788,7 +791,7 @@ export class Outbox {
   #resolve(request: PublishRequest, response: PublishResponse, errors: readonly BatchError[] = []): void {
     const { attempt, batch } = request
     const { message_ids: ids, versions, replicas, duplicates } = response
-    const repeated = new Set(duplicates)
+    const repeated = duplicates && new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.recordSuccess(attempt.server)
     this.#forbiddenMs = Number.POSITIVE_INFINITY
@@ -807,7 +810,7 @@ export class Outbox {
     // the new one. If an old table has reached the old generation, this chain keeps all later messages alive until a
     // full collection, which costs a busy publisher a quarter of its time. A new Map starts a new chain. A large Map is
     // not copied, so that the work per message stays constant.
-    if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
+    if (this.#items.size <= 4 * batch.length) this.#items = this.isEmpty ? new Map() : new Map(this.#items)
     this.#refuseNamed(batch, errors, attempt.server)
 
     this.network.notify(() =>
@@ -816,7 +819,7 @@ export class Outbox {
         const published = versions ? { id: '', version: versions[i], replicas } : { id: ids?.[i] ?? '', replicas }
         // Tell the application that its message was a duplicate only if it supplied an idempotency key. Without a key,
         // a duplicate merely results from an automatic retry by this client.
-        const isDuplicate = publish.options.key !== undefined && repeated.has(i)
+        const isDuplicate = publish.options.key !== undefined && repeated?.has(i)
         publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
       }),
     )
@@ -879,12 +882,12 @@ export class Outbox {
 /** Serializes the properties that precede a message's payload in a request. See `QueuedMessage.text`. */
 export const encodeProperties = ({ channel, options, presence }: PublishCall): string => {
   const { traceparent, ttlMs } = options
-  const { field = 'message', ...member } = presence ?? {}
   const channelField = Array.isArray(channel) ? '"channels":' : '"channel":'
   const target = `${channelField}${JSON.stringify(channel) ?? null}`
   const hasOptional = traceparent ?? ttlMs ?? presence
-  const optional = hasOptional ? encodeFields({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member }) : ''
-  return `${target}${optional},"${field}":`
+  if (!hasOptional) return `${target},"message":`
+  const { field = 'message', ...member } = presence ?? {}
+  return `${target}${encodeFields({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member })},"${field}":`
 }
 
 /**

@@ -139,9 +139,9 @@ export class Pool {
     return `${path}${path.includes('?') ? '&' : '?'}cluster=${this.#cluster}`
   }
 
-  /** Returns the URL of the node to use now. The nodes in `besides` are chosen only if there is no other node. */
-  pick(nowMs: number, besides: ReadonlySet<string> = new Set()): string {
-    if (this.#current === undefined || besides.has(this.#current)) this.#current = this.#choose(nowMs, besides)
+  /** Returns the URL of the node to use now. An excluded node is chosen only if there is no other node. */
+  pick(nowMs: number, isExcluded = (_url: string): boolean => false): string {
+    if (this.#current === undefined || isExcluded(this.#current)) this.#current = this.#choose(nowMs, isExcluded)
     return this.#current
   }
 
@@ -155,12 +155,12 @@ export class Pool {
   }
 
   /**
-   * Chooses a node, preferring in this order: one that is not in `besides`, is healthy, is in rotation, and is an
+   * Chooses a node, preferring in this order: one that is not excluded, is healthy, is in rotation, and is an
    * observer.
    */
-  #choose(nowMs: number, besides: ReadonlySet<string>): string {
+  #choose(nowMs: number, isExcluded: (url: string) => boolean): string {
     const verified = [...this.#nodes.values()].filter((node) => node.isVerified)
-    const nodes = narrow(verified, ({ url }) => !besides.has(url))
+    const nodes = narrow(verified, ({ url }) => !isExcluded(url))
     const healthy = nodes.filter((node) => isHealthy(node, nowMs))
     const inRotation = narrow(healthy, ({ wantsClients }) => wantsClients)
     const preferred = narrow(inRotation, isOpenObserver)

@@ -6,8 +6,8 @@ import { transportsByOption } from './options.js'
 export const publishSocketLimits = {
   /** A client opens a socket with this many requests in a row, each within `idleMs` of the one before. */
   minRequests: 10,
-  /** The socket is closed after this long without a request. Proxies drop idle connections, some of them silently. */
-  idleMs: 10_000,
+  /** The socket is closed after this long without a request. Proxies drop idle connections after a minute. */
+  idleMs: 30_000,
   /** How long a client opens no socket after one has failed. The time doubles with each failure in a row. */
   pause: { firstMs: 1000, maxMs: 600_000 },
 }

@@ -17,6 +17,11 @@ const knowing = (random: () => number, ...subscribers: readonly number[]): Pool 
   return pool
 }
 
+const excluding =
+  (...urls: readonly string[]) =>
+  (url: string): boolean =>
+    urls.includes(url)
+
 test('a client that is told where to start does so, and still knows the other servers', (t) => {
   const pool = new Pool([a, b], () => 0, `${b}/`)
   t.equal(pool.pick(0), b)
@@ -46,8 +51,8 @@ test('a node that has failed is avoided for a while, and there is always a node 
   pool.recordFailure(b, 0, 5000)
   t.equal(pool.pick(0), a, 'the first whose turn comes')
   pool.recordSuccess(a)
-  t.equal(pool.pick(0, new Set([a])), b)
-  t.equal(pool.pick(0, new Set([a, b])), a, 'b asked to be left alone')
+  t.equal(pool.pick(0, excluding(a)), b)
+  t.equal(pool.pick(0, excluding(a, b)), a, 'b asked to be left alone')
   pool.recordFailure('http://nobody', 0)
   pool.recordSuccess('http://nobody')
   t.end()
@@ -115,7 +120,7 @@ test('the less loaded of two random nodes is usually chosen, but not always, bec
   compare(t, count([0, 1000, 1000]), '>', 1900, 'all pairs with the empty one')
   compare(t, count([1000, 0, 0]), '<', 30)
   compare(t, Math.abs(count([0, 100]) - 2970), '<', 30)
-  t.equal(knowing(random, 3, 1).pick(0, new Set([b])), a)
+  t.equal(knowing(random, 3, 1).pick(0, excluding(b)), a)
   t.end()
 })
 
@@ -242,7 +247,7 @@ test('a node that is no longer listed is kept if it was given, or is in use', (t
   const pool = new Pool([a], prng())
   pool.updateNodes(members(0, 0, 0))
   for (const url of urls) pool.recordSuccess(url)
-  pool.pick(0, new Set([a, c]))
+  pool.pick(0, excluding(a, c))
   pool.updateNodes([])
   t.strictSame(pool.urls, [a, b])
   t.end()
