@@ -119,3 +119,34 @@ test('a browser with a token fails over to the next node on a WebSocket', async 
   await bus.publish('a', { n: 'after' })
   t.strictSame((await shows('after')).seen, ['from the page', 'after'])
 })
+
+test('a page publishes on the WebSocket of its subscriptions, or on one of its own', async (t) => {
+  const [node] = await startNodes(t, 1, { corsOrigin: ['*'] })
+  const url = await serve(t, fromRoot('dist/client'), () => '<!doctype html><title>a page</title>')
+  const tab = await openPage(t, browser)
+  await tab.goto(url)
+  const counts = await tab.evaluate(async (server) => {
+    const library = '/carillon.js'
+    const bus = (await import(library)).connect({ servers: [server], discover: false })
+    const { fetch } = globalThis
+    let posts = 0
+    globalThis.fetch = (...request) => {
+      posts++
+      return fetch(...request)
+    }
+    // The text is compressed, and has several bytes for each character.
+    const countPosts = async (): Promise<number> => {
+      const before = posts
+      await bus.publish('a', { text: '€'.repeat(5000) })
+      return posts - before
+    }
+    const subscription = bus.subscribe('other')
+    await subscription.ready
+    const subscribed = await countPosts()
+    await subscription.close()
+    const first = await countPosts()
+    while ((await countPosts()) > 0);
+    return [subscribed, first]
+  }, node?.url)
+  t.strictSame(counts, [0, 1])
+})

@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
 import type { UnknownOutcomeError } from '../../../../src/sdk/client/core/errors.js'
 import { outboxLimits } from '../../../../src/sdk/client/core/outbox.js'
+import { publishSocketLimits } from '../../../../src/sdk/client/core/publish-socket.js'
 import type { Prng } from '../../../../src/tools/verify/prng.js'
 import { fuzz, must } from '../../../support/fuzz.js'
 import { logUniform } from '../../../support/log-uniform.js'
@@ -10,8 +11,13 @@ import { type Consumer, errorReply, type Health, type Sent, servers, World } fro
 // new client continues from the cursors. The subscribers must have each message once, or receive a gap.
 
 const { batchCount } = outboxLimits
-/** `play` changes a limit of the library, and other files share this process. */
-const restoreLimits = (t: Test): void => t.teardown(() => void Object.assign(outboxLimits, { batchCount }))
+const { minRequests } = publishSocketLimits
+/** `play` changes limits of the library, and other files share this process. */
+const restoreLimits = (t: Test): void =>
+  t.teardown(() => {
+    Object.assign(outboxLimits, { batchCount })
+    Object.assign(publishSocketLimits, { minRequests })
+  })
 
 const channels = ['a', 'b', 'c', 'd']
 const faultyMs = 40_000
@@ -136,6 +142,8 @@ const play = (prng: Prng, stopStep: number): number => {
     forbidden: ['secret'],
   })
   if (prng.chance(0.5)) world.loads = new Map(servers.map((server) => [server, prng.integer(0, 100)]))
+  world.publishesFrames = prng.chance(0.7)
+  publishSocketLimits.minRequests = prng.pick([1, 3])
   const chains: Chain[] = []
   const sent: Sent[] = []
   let steps = 0
@@ -149,8 +157,15 @@ const play = (prng: Prng, stopStep: number): number => {
     must(world.open.size === 0 && world.machine.wakeAt === Number.POSITIVE_INFINITY, 'a closed client is not at rest')
   }
   world.onStep = () => {
-    const feeding = [...world.open.values()].filter(({ kind }) => kind !== 'publish' && kind !== 'other')
-    must(feeding.length <= 1, 'more than one connection', feeding)
+    const feeding = [...world.open.values()].filter(
+      ({ kind, query }) => kind !== 'publish' && kind !== 'other' && !query.has('publisher'),
+    )
+    // An earlier socket may stay open for the responses to its publishes.
+    must(
+      feeding.slice(0, -1).every(({ hasPublished }) => hasPublished),
+      'more than one connection',
+      feeding,
+    )
     if (isOn && ++steps === stopStep) world.after(0, stop)
   }
   plan(world, prng, chains, sent, () => isOn)

@@ -37,6 +37,8 @@ interface ClientFrame {
   readonly channels: readonly string[]
   readonly from: string
   readonly tokens?: readonly string[]
+  readonly id?: number
+  readonly sequence?: number
 }
 
 /** A request or socket that the client has opened. */
@@ -134,12 +136,14 @@ export class Script {
   readonly reports: CarillonError[] = []
   readonly troubles: string[] = []
   #ms = 0
+  /** How far the wall clock is ahead of the monotonic clock. */
+  skewMs = 0
   #isInTurn = false
 
-  constructor(options: Partial<ConnectOptions> = {}) {
+  constructor(options: Partial<ConnectOptions> = {}, mayPublishFrames?: () => boolean) {
     let producers = 0
     this.machine = new ClientMachine(
-      { ...withDefaults({ servers: [a, b], discover: false, ...options }), firstServer: a },
+      { ...withDefaults({ servers: [a, b], discover: false, ...options }), firstServer: a, mayPublishFrames },
       () => 0.5,
       () => `producer${producers++}`,
       (reason) => this.troubles.push(reason),
@@ -163,15 +167,19 @@ export class Script {
     return this.callsTo(route).at(-1) as Call
   }
 
+  #findCall(io: number): Call {
+    return this.calls.findLast(({ effect }) => effect.io === io) as Call
+  }
+
   step(input: ClientInput): void {
-    for (const effect of this.machine.step(input, { ms: this.#ms, wall: this.#ms })) {
+    for (const effect of this.machine.step(input, { ms: this.#ms, wall: this.#ms + this.skewMs })) {
       if (effect.type === 'notify') effect.notify()
       else if (effect.type === 'report') this.reports.push(effect.error)
       else if (effect.type === 'getToken') {
         this.tokenCalls.push(effect.isRefused)
         this.wanted = effect.channels
-      } else if (effect.type === 'abort') (this.calls[effect.io - 1] as Call).isOpen = false
-      else if (effect.type === 'send') this.calls[effect.io - 1]?.sent.push(JSON.parse(effect.text))
+      } else if (effect.type === 'abort') this.#findCall(effect.io).isOpen = false
+      else if (effect.type === 'send') this.#findCall(effect.io).sent.push(JSON.parse(effect.text))
       else this.calls.push(new Call(this, effect))
     }
     if (!this.#isInTurn && this.machine.wakeAt <= this.#ms) this.step({ type: 'tick' })

@@ -40,6 +40,8 @@ export interface Wire {
   /** When the last frame on it arrives. Later ones do not pass it. */
   lastMs: number
   isServed: boolean
+  /** True once a socket has carried a publish. */
+  hasPublished?: boolean
   /** The index in the log at which each subscription is. */
   readonly positions: Map<number, { readonly channels: readonly string[]; at: number }>
 }
@@ -129,6 +131,8 @@ export class World {
   forbidden: readonly string[] = []
   /** Whether a refusal names the forbidden messages of a batch. If not, the client must search for them. */
   namesErrors = false
+  /** Whether the client may publish on WebSockets. */
+  publishesFrames = false
   /** How far the client's calendar is ahead. */
   skewMs = 0
   readonly tokenCalls: boolean[] = []
@@ -156,7 +160,7 @@ export class World {
   #newMachine(): ClientMachine {
     const options = withDefaults({ servers, discover: false, ...this.options })
     return new ClientMachine(
-      options,
+      { ...options, mayPublishFrames: () => this.publishesFrames },
       this.prng.next,
       () => `producer-${this.#producers++}`,
       (reason) => this.troubles.push(reason),
@@ -256,7 +260,11 @@ export class World {
     else if (effect.type === 'send') {
       const connection = this.open.get(effect.io)
       if (!connection) throw new Error('the client sends on a closed socket')
-      this.#later(connection, () => this.#received(connection, JSON.parse(effect.text)))
+      const frame = JSON.parse(effect.text)
+      connection.hasPublished ||= frame.type === 'publish'
+      this.#later(connection, () =>
+        frame.type === 'publish' ? this.#published(connection, frame) : this.#received(connection, frame),
+      )
     } else {
       const { host, pathname, searchParams } = new URL(effect.url)
       const token = effect.type === 'connect' ? effect.token : (effect.headers['authorization']?.slice(7) ?? '')
@@ -349,13 +357,25 @@ export class World {
     else if (typeof health === 'object') this.#reply(connection, health)
     else if (connection.kind === 'other') this.#answer(connection, this.#list)
     else if (!this.#isAdmitted(connection)) this.#reply(connection, errorReply(401, 'unauthorized'))
-    else if (connection.kind === 'publish') this.#store(connection)
+    else if (connection.kind === 'publish')
+      this.#reply(connection, this.#store(connection, JSON.parse(connection.body)))
     else if (connection.kind === 'poll') this.#poll(connection)
     else this.#stream(connection)
   }
 
-  #store(connection: Wire): void {
-    const { messages: given, producer, sequence, acked_below: ackedBelow = sequence } = JSON.parse(connection.body)
+  /** Like a request, a frame is executed even if the client has given up on it. */
+  #published(connection: Wire, frame: { readonly id: number }): void {
+    const health = this.health.get(connection.server) ?? 'up'
+    if (health !== 'up' && health !== 'mute') return
+    const { status, text } = this.#isAdmitted(connection)
+      ? this.#store(connection, frame)
+      : errorReply(401, 'unauthorized')
+    const head = status === 200 ? { type: 'published', id: frame.id } : { type: 'error', id: frame.id, status }
+    this.#send(connection, [{ ...head, ...JSON.parse(text) }])
+  }
+
+  #store(connection: Wire, body: ReturnType<typeof JSON.parse>): HttpReply {
+    const { messages: given, producer, sequence, acked_below: ackedBelow = sequence } = body
     let number = sequence
     const messages: readonly { channel: string; key: string; message: { n: number } }[] = given.map(
       (each: { key?: string }) => ({ ...each, key: each.key ?? `carillon:${producer}:${number++}` }),
@@ -363,23 +383,15 @@ export class World {
     const { forbidden } = this.#claimsOf(connection)
     const error = { code: 'forbidden', message: 'because of forbidden', status: 403 }
     const errors = messages.flatMap(({ channel }, index) => (forbidden.includes(channel) ? { ...error, index } : []))
-    if (errors.length > 0) {
-      this.#reply(connection, errorReply(403, 'forbidden', this.namesErrors ? { error: { ...error, errors } } : {}))
-      return
-    }
+    if (errors.length > 0) return errorReply(403, 'forbidden', this.namesErrors ? { error: { ...error, errors } } : {})
     const indexOf = (key: string): number => this.log.findIndex((stored) => stored.key === key)
-    if (ackedBelow < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0) {
-      this.#reply(connection, errorReply(503, 'overloaded'))
-      return
-    }
+    if (ackedBelow < sequence && indexOf(`carillon:${producer}:${sequence - 1}`) < 0)
+      return errorReply(503, 'overloaded')
     const isSettled = ({ key }: { key: string }): boolean => {
       const [, id = '', digits] = key.split(':')
       return Number(digits) < (this.#ackedBelow.get(id) ?? 0) && indexOf(key) >= 0
     }
-    if (messages.some(isSettled)) {
-      this.#reply(connection, errorReply(409, 'key_conflict'))
-      return
-    }
+    if (messages.some(isSettled)) return errorReply(409, 'key_conflict')
     if (producer) this.#ackedBelow.set(producer, Math.max(ackedBelow, this.#ackedBelow.get(producer) ?? 0))
     const duplicates = messages.flatMap(({ key }, i) => (indexOf(key) < 0 ? [] : [i]))
     this.append(
@@ -387,11 +399,8 @@ export class World {
         .filter(({ key }) => indexOf(key) < 0)
         .map(({ channel, key, message: { n } }) => ({ channel, key, n })),
     )
-    this.#answer(connection, {
-      message_ids: messages.map(({ key }) => `c${indexOf(key) + 1}`),
-      replicas: 3,
-      duplicates,
-    })
+    const ids = messages.map(({ key }) => `c${indexOf(key) + 1}`)
+    return { status: 200, text: JSON.stringify({ message_ids: ids, replicas: 3, duplicates }) }
   }
 
   /** Returns the frames with which a subscription begins. */
@@ -404,7 +413,10 @@ export class World {
     if (from === 'earliest') at = this.floor
     if (Number.isNaN(at)) return refusal('bad_cursor')
     connection.positions.set(subscription, { channels, at })
-    return connection.kind === 'poll' ? [] : [{ type: 'subscribed', subscription, cursor: `c${at}` }]
+    if (connection.kind === 'poll') return []
+    const isCaughtUp = this.publishesFrames && at === this.log.length
+    const types = isCaughtUp ? ['subscribed', 'caught_up'] : ['subscribed']
+    return types.map((type) => ({ type, subscription, cursor: `c${at}` }))
   }
 
   /** Returns the frames of all new messages, and moves the positions. */
