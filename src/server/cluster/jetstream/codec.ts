@@ -8,7 +8,8 @@ import {
   type SavedValue,
 } from '../../../core/jetstream-messages.js'
 import type { Block } from '../../../core/log/record.js'
-import { attempt, ephemeralMessages, nodeInfo, packValue, unpack } from '../wire/codec.js'
+import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
+import { encodeEphemeral, parseEphemeral } from '../wire/ephemeral.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
 import { messageList, tenantName } from '../wire/records.js'
@@ -42,7 +43,10 @@ const announcement = struct<Announcement>({
   ),
 })
 
-const broadcast = struct<EphemeralBroadcast>({ from: nodeId, messages: ephemeralMessages })
+const broadcast = struct<EphemeralBroadcast>({
+  from: nodeId,
+  messages: { pack: encodeEphemeral, parse: parseEphemeral },
+})
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])
 

@@ -4,6 +4,7 @@
 // another byte follows (unsigned LEB128, as in Protocol Buffers). A block is its length followed by its bytes, and a
 // string is a block of UTF-8.
 import { isUtf8 } from 'node:buffer'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { decodeName, maxCachedBytes } from '../../json/recent-names.js'
 import { badFrame } from './peer-error.js'
 
@@ -45,6 +46,13 @@ export class BinaryWriter {
     this.integer(length)
     const bytes = this.#reserve(length)
     this.#at += bytes.write(value, this.#at)
+  }
+
+  /** Writes a string that has one character for each byte, as a block. */
+  byteString(value: ByteString): void {
+    this.integer(value.length)
+    const bytes = this.#reserve(value.length)
+    this.#at += bytes.write(value, this.#at, 'latin1')
   }
 
   block(value: Uint8Array): void {
@@ -113,6 +121,11 @@ export class BinaryReader {
       weight *= 128
     }
     throw badFrame(`expected an integer up to ${max}`)
+  }
+
+  /** Reads a length-prefixed block of at most `maxBytes` bytes, as a string with one character for each byte. */
+  byteString(maxBytes: number): ByteString {
+    return this.bytes.toString('latin1', this.skipBlock(maxBytes), this.#at)
   }
 
   /** Reads a length-prefixed UTF-8 string of `minBytes` to `maxBytes` bytes. */

@@ -1,11 +1,11 @@
 // Encodes and decodes the messages of `core/peer-messages.ts` as frames.
 //
 // A frame is a MessagePack array: a numeric tag for the message's type, followed by its fields in the order of the
-// tables below. Only `batch`, which every publish causes on every link, has a binary layout instead: see `encodeBatch`.
+// tables below. Only `batch` and `ephemeral`, which every publish causes on every link, have a binary layout instead:
+// see `encodeBatch` and `ephemeral.ts`.
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
-import { ephemeralLimits } from '../../../core/ephemeral/limits.js'
 import { lastSeqOf, lastTimeOf } from '../../../core/log/block.js'
 import type { Retirement } from '../../../core/log/record.js'
 import {
@@ -13,7 +13,6 @@ import {
   type CommittedRun,
   type DeadEnd,
   type Direct,
-  type EphemeralMessage,
   type Fetch,
   type Floor,
   isOfObserver,
@@ -33,10 +32,10 @@ import {
 import type { Outcome } from '../../../core/step.js'
 import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../../shared/errors.js'
 import { BinaryReader, BinaryWriter } from './binary.js'
+import { encodeEphemeral, ephemeralTag, readEphemeral } from './ephemeral.js'
 import {
   array,
   ascends,
-  byteString,
   clock,
   count,
   type Field,
@@ -57,7 +56,6 @@ import {
 import { badFrame, PeerError } from './peer-error.js'
 import {
   channelName,
-  maxAttributesBytes,
   messageList,
   packRecords,
   parseBlock,
@@ -75,10 +73,12 @@ const maxRuns = 65_536
 const maxMessages = 65_536
 const maxSettings = 64
 const maxIdBytes = 6144
-const maxPrincipalBytes = 2 ** 20
 
 /** The messages that are sent as MessagePack. */
-type PackedMessage = Exclude<LinkMessage, RecordBatch>
+type PackedMessage = Exclude<LinkMessage, { readonly type: 'batch' | 'ephemeral' }>
+
+const isPacked = (message: LinkMessage): message is PackedMessage =>
+  message.type !== 'batch' && message.type !== 'ephemeral'
 
 const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
 const deadEnd = { id: nodeId, seq: count, after: logEnds }
@@ -120,22 +120,6 @@ const run: Field<CommittedRun> = {
     return { origin: nodeId.parse(origin), first, records: parseConsecutive(records, first) }
   },
 }
-
-/** The messages of an ephemeral batch. A producer goes into JSON without escaping, so its characters are checked. */
-export const ephemeralMessages = list(
-  struct<EphemeralMessage>({
-    tenant: tenantName,
-    channel: channelName,
-    tail: byteString(ephemeralLimits.maxMessageBytes),
-    attributes: byteString(maxAttributesBytes),
-    principal: text(maxPrincipalBytes),
-    producer: where(text(64), 'a producer', (producer) => /^[\w-]*$/.test(producer)),
-    sequence: count,
-    ttlMs: count,
-    ageMs: count,
-  }),
-  maxMessages,
-)
 
 type AcceptedOutcome = Extract<Outcome, { ok: true }>
 type RefusedOutcome = Extract<Outcome, { ok: false }>
@@ -272,7 +256,14 @@ const readBatch = (reader: BinaryReader, previous?: ViewId): RecordBatch => {
   return { type: 'batch', view, ackVector, first, records }
 }
 
-const parseBatch = (bytes: Uint8Array): RecordBatch => readBatch(new BinaryReader(parseBlock(bytes)))
+const readBinary = (reader: BinaryReader, previous?: ViewId): LinkMessage => {
+  if (reader.bytes[reader.at] === ephemeralTag) return { type: 'ephemeral', messages: readEphemeral(reader) }
+  return readBatch(reader, previous)
+}
+
+const parseBinary = (bytes: Uint8Array): LinkMessage => readBinary(new BinaryReader(parseBlock(bytes)))
+
+const isBinaryTag = (byte: number | undefined): boolean => byte === batchTag || byte === ephemeralTag
 
 const purpose: Field<Fetch['purpose']> = oneOf('join', 'sync', 'follow')
 
@@ -306,9 +297,9 @@ const pagePart: Field<PagePart> = {
  * relays are refused, so that a message is forwarded at most once.
  */
 const direct: Field<Direct> = {
-  pack: (message) => (message.type === 'batch' ? encodeBatch(message) : pack(message)),
+  pack: (message) => (isPacked(message) ? pack(message) : encode(message)),
   parse: (raw) => {
-    const message = raw instanceof Uint8Array ? parseBatch(raw) : parse(raw)
+    const message = raw instanceof Uint8Array ? parseBinary(raw) : parse(raw)
     const cannotBeRelayed = message.type === 'relay' || message.type === 'survey' || isOfObserver(message)
     if (cannotBeRelayed) throw badFrame(`a message ${message.type} in a relay`)
     return message
@@ -428,7 +419,6 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
   pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count, have: logEnds })],
   directory: [23, shape<'directory'>({ observers })],
   survey: [24, shape<'survey'>({ asker: nodeId, number: count, isReply: flag, text: text(2 ** 20) })],
-  ephemeral: [25, shape<'ephemeral'>({ messages: ephemeralMessages })],
 }
 
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PackedMessage['type']]))
@@ -467,8 +457,10 @@ export const unpack = (bytes: Uint8Array): unknown => {
 
 export const packValue = (value: unknown): Uint8Array => packr.pack(value)
 
-export const encode = (message: LinkMessage): Uint8Array =>
-  message.type === 'batch' ? encodeBatch(message) : packValue(pack(message))
+export const encode = (message: LinkMessage): Uint8Array => {
+  if (isPacked(message)) return packValue(pack(message))
+  return message.type === 'batch' ? encodeBatch(message) : encodeEphemeral(message.messages)
+}
 
 /**
  * Calls `read` and returns its result. If `read` throws a `PeerError`, that error is returned instead. Other errors are
@@ -485,17 +477,20 @@ export const attempt = <T>(read: () => T): T | PeerError => {
 
 /** Decodes a frame into a peer message. For invalid bytes it returns an error instead of throwing. */
 export const decode = (bytes: Uint8Array): LinkMessage | PeerError =>
-  attempt(() => (bytes[0] === batchTag ? parseBatch(bytes) : parse(unpack(bytes))))
+  attempt(() => (isBinaryTag(bytes[0]) ? parseBinary(bytes) : parse(unpack(bytes))))
 
 /** Decodes the frames of one link from a buffer that is about to be reused. */
 export class InPlaceDecoder {
   #view: ViewId | undefined
 
-  /** Only a batch is read in place, because the core copies its payloads in the same step. It may keep other messages. */
+  /**
+   * Only the binary layouts are read in place: the core copies the payloads of a batch in the same step, and ephemeral
+   * messages consist of strings. It may keep other messages.
+   */
   decode(bytes: Buffer, start: number, end: number): LinkMessage | PeerError {
-    if (bytes[start] !== batchTag) return decode(Buffer.from(bytes.subarray(start, end)))
-    const batch = attempt(() => readBatch(new BinaryReader(bytes, start, end), this.#view))
-    if (!(batch instanceof PeerError)) this.#view = batch.view
-    return batch
+    if (!isBinaryTag(bytes[start])) return decode(Buffer.from(bytes.subarray(start, end)))
+    const message = attempt(() => readBinary(new BinaryReader(bytes, start, end), this.#view))
+    if (!(message instanceof PeerError) && message.type === 'batch') this.#view = message.view
+    return message
   }
 }

@@ -68,13 +68,6 @@ export const text = (maxBytes: number, minBytes = 0): Field<string> => ({
   },
 })
 
-/** Returns a field for a `ByteString` of at most `maxBytes` bytes. It is sent as text, with one character for each byte. */
-export const byteString = (maxBytes: number): Field<string> =>
-  asIs(
-    `at most ${maxBytes} bytes`,
-    (raw): raw is string => typeof raw === 'string' && raw.length <= maxBytes && !/[\u0100-\uffff]/.test(raw),
-  )
-
 export const bytes = (min: number, max: number): Field<Uint8Array> =>
   asIs(
     `${min} to ${max} bytes`,

@@ -33,13 +33,13 @@ const maxRecords = 65_536
  * The maximum length of a tenant or channel name, in bytes. It is one byte more than clients may use, because the
  * internal tenants for room presence add a prefix to the name.
  */
-const maxNameBytes = 257
+export const maxNameBytes = 257
 /**
  * The maximum length of a channel's internal name, in bytes. Such a name can join up to 1,000 names: those of a
  * message's channels, or the parts of a revocation or of a presence lease. Every frame that names a channel must use
  * this limit.
  */
-const maxChannelBytes = 1000 * maxNameBytes
+export const maxChannelBytes = 1000 * maxNameBytes
 const maxOrigins = 4096
 export const maxAttributesBytes = 4096
 /**

@@ -11,7 +11,7 @@ export interface Protocols {
  * The protocol versions that this node supports. Raise `max` whenever you change a frame's format.
  * Keep `min` low enough to include the previous minor release's version, so that rolling upgrades work.
  */
-export const protocols: Protocols = { min: 10, max: 10 }
+export const protocols: Protocols = { min: 11, max: 11 }
 
 /**
  * The HTTP header in which both nodes announce their protocol versions during the WebSocket upgrade. A header is used

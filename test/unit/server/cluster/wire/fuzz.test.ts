@@ -38,7 +38,7 @@ const writeTree = (writer: BinaryWriter, value: unknown): void => {
 
 /** Returns the frame of a message with some bytes changed, or with one value changed. */
 const spoil = (message: PeerMessage, prng: Prng): Uint8Array => {
-  if (prng.chance(0.5)) return mutated(encode(message), prng, words)
+  if (message.type === 'ephemeral' || prng.chance(0.5)) return mutated(encode(message), prng, words)
   if (message.type !== 'batch') return pack(mutateTree(unpack(encode(message)), prng))
   const { view, ackVector, first, records } = message
   const fields = mutateTree([view.ballot, view.proposer, ackVector, first, packRecords(records, first - 1)], prng)
