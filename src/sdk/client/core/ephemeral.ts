@@ -50,15 +50,15 @@ const setNewest = <Value>(map: Map<string, Value>, key: string, value: Value, ma
 }
 
 /**
- * Sends ephemeral messages on the subscriptions' WebSocket, or else through an outbox of their own. On both routes, the
- * key of a message has the client's producer id and a sequence number, by which nodes drop what arrives late or twice.
+ * Sends ephemeral messages on the subscriptions' WebSocket, or else through an outbox of their own. On both routes, a
+ * message has the client's producer id and a sequence number, by which nodes drop what arrives late or twice.
  */
 export class EphemeralSender {
   #producer = ''
   #sequence = 0
   #addedWallMs = Number.NEGATIVE_INFINITY
   /** The latest messages on the WebSocket, by the id of their frames. */
-  readonly #sent = new Map<string, { readonly publish: PublishCall; readonly key: string }>()
+  readonly #sent = new Map<string, readonly [publish: PublishCall, key: string]>()
   /** For each of the application's calls that waits in the outbox, its copy with a key. */
   readonly #queued = new WeakMap<PublishCall, PublishCall>()
 
@@ -81,11 +81,11 @@ export class EphemeralSender {
 
     const id = `${this.#sequence++}`
     const key = `carillon:${this.#producer}:${id}`
-    const properties = `"id":"${id}","ephemeral":true,"key":"${key}",${encodeProperties(publish)}`
+    const properties = `"id":"${id}","ephemeral":true,"producer":"${this.#producer}","sequence":${id},`
     const grantsField = this.#encodeGrants(publish)
-    const text = `{"type":"publish",${grantsField}${properties}${publish.json}}`
+    const text = `{"type":"publish",${grantsField}${properties}${encodeProperties(publish)}${publish.json}}`
     if (socket && grantsField !== undefined && text.length <= ephemeralClientLimits.maxFrameSize) {
-      setNewest(this.#sent, id, { publish, key }, ephemeralClientLimits.maxSent)
+      setNewest(this.#sent, id, [publish, key], ephemeralClientLimits.maxSent)
       network.effects.push({ type: 'send', io: socket.exchange.io, text, isEphemeral: true })
       network.notify(() => publish.resolve(unstored))
       return true
@@ -132,11 +132,11 @@ export class EphemeralSender {
     const sent = this.#sent.get(frame.id as string)
     const isLoad = code === rateLimitCode || code === 'overloaded'
     if (sent && !isLoad) {
-      this.outbox.add(this.#withKey(sent.publish, sent.key))
+      this.outbox.add(this.#withKey(...sent))
       return
     }
     const error = new RefusedError(code, reason, status, server)
-    this.network.notify(() => this.report(error, sent?.publish.options.onError))
+    this.network.notify(() => this.report(error, sent?.[0].options.onError))
   }
 }
 

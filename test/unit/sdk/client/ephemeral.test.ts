@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
 import { EphemeralFilter, ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
+import { Multiplexer } from '../../../../src/sdk/client/core/multiplexer.js'
 import { createNetworkIo, maxUnsentBytes } from '../../../../src/sdk/client/io.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
@@ -27,9 +28,18 @@ test('a message goes on the open WebSocket, and a large one over HTTP, with the 
   t.strictSame(script.publish('news', ephemeral).value, unstored)
   t.equal(script.callsTo('publish').length, 0)
   script.publish('news', ephemeral, { json: JSON.stringify({ text: 'x'.repeat(ephemeralClientLimits.maxFrameSize) }) })
-  const key = published()[0]?.['key'] ?? ''
-  t.match(script.lastTo('publish').body, { ephemeral: true, messages: [{ key: key.replace(/0$/, '1') }] })
+  t.match(published(), [{ sequence: 0 }])
+  const key = `carillon:${published()[0]?.['producer']}:1`
+  t.match(script.lastTo('publish').body, { ephemeral: true, messages: [{ key }] })
   t.equal(published().length, 1)
+  t.end()
+})
+
+test('a message on the WebSocket causes no further step of the state machine', (t) => {
+  const { script } = connect()
+  const evaluate = t.capture(Multiplexer.prototype, 'evaluate', Multiplexer.prototype.evaluate)
+  script.publish('news', ephemeral)
+  t.equal(evaluate.calls.length, 0)
   t.end()
 })
 
@@ -38,7 +48,7 @@ test('a client that has paused takes a new producer id', (t) => {
   script.publish('news', ephemeral)
   script.run(ephemeralClientLimits.maxPauseMs + 1)
   script.publish('news', ephemeral)
-  t.equal(new Set(published().map((frame) => frame['key']?.split(':')[1])).size, 2)
+  t.equal(new Set(published().map((frame) => frame['producer'])).size, 2)
   t.end()
 })
 
@@ -63,7 +73,7 @@ test('a refusal for load goes to onError, any other is tried over HTTP, and the 
   socket.send(errorFrame('too_many_requests', { id: first?.['id'] }))
   t.match(script.reports, [{ name: 'RefusedError', code: 'too_many_requests', status: 429 }])
   socket.send(errorFrame('forbidden', { id: second?.['id'] }))
-  t.match(script.callsTo('publish'), [{ body: { messages: [{ key: second?.['key'] }] } }])
+  t.match(script.callsTo('publish'), [{ body: { messages: [{ key: `carillon:${second?.['producer']}:1` }] } }])
   t.ok(socket.isOpen)
   t.end()
 })
