@@ -56,6 +56,8 @@ export interface ReplicatedLog {
    * from this node's own clients.
    */
   forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void
+  /** False if `forwardEphemeral` would send the messages of the node `from` to nobody, so that they need not be kept. */
+  forwardsEphemeral(from: NodeId): boolean
   /**
    * Handles any other input. On `drain`, the log ends the requests that it has queued, and on `leave` it sends an
    * outcome to all pending publishes.

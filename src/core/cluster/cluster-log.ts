@@ -212,6 +212,10 @@ export abstract class ClusterLog {
     return this.refusal ?? this.leaseRefusal
   }
 
+  forwardsEphemeral(from: NodeId): boolean {
+    return this.followers.ids.size > 0 || this.listEphemeralPeers(from).some((id) => id !== from)
+  }
+
   /** Sends ephemeral messages along the links that carry the log, in both directions, except back to `from`. */
   forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void {
     const to = [...this.listEphemeralPeers(from), ...this.followers.ids].filter((id) => id !== from && id !== this.self)

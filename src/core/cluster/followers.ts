@@ -74,7 +74,7 @@ export class Followers implements CommitListener {
     return [...byId.values()]
   }
 
-  get ids(): Iterable<NodeId> {
+  get ids(): ReadonlySet<NodeId> {
     return this.#followers
   }
 

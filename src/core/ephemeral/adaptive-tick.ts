@@ -11,11 +11,15 @@ export const tickLimits = {
   /** The rate is averaged over about this time. */
   rateMs: 100,
   /** A node has time to spare while its load is below this. See the input `load`. */
-  targetLoad: 0.65,
+  targetLoad: 0.7,
   /** While messages arrive, the load is measured over this time, which is longer than a tick or a garbage collection. */
   loadMs: 100,
-  /** In this time, the affordable rate changes by the factor by which the load differs from its target. */
-  adaptMs: 500,
+  /**
+   * In these times, the affordable rate falls or rises by the factor by which the load differs from its target. It rises
+   * more slowly, because the load stays low until the moment at which a container's CPU limit is reached.
+   */
+  fallMs: 200,
+  riseMs: 1000,
 }
 
 /**
@@ -55,7 +59,7 @@ export class AdaptiveTick {
 
   /** Moves the affordable rate by the load and the messages since the previous call. */
   adapt(load: number, nowMs: number): void {
-    const { targetLoad, minRate, maxMs, loadMs, adaptMs } = tickLimits
+    const { targetLoad, minRate, maxMs, loadMs, fallMs, riseMs } = tickLimits
     const elapsedMs = Math.max(loadMs, nowMs - this.#adaptedMs)
     const rate = (1000 * this.#count) / elapsedMs
     this.#adaptedMs = nowMs
@@ -63,6 +67,7 @@ export class AdaptiveTick {
 
     // The affordable rate stays near what the measurements show. It falls only while that lengthens the tick, and rises
     // only to the rate that would reach the target, if the load were proportional to the rate.
+    const adaptMs = load > targetLoad ? fallMs : riseMs
     const factor = (targetLoad / load) ** Math.min(1, elapsedMs / adaptMs)
     const needsLongerTick = load > targetLoad && rate > minRate && this.ms < maxMs
     const affordsMore = load < targetLoad && rate * targetLoad > this.#affordableRate * load

@@ -16,7 +16,7 @@ import { Sequences } from './sequences.js'
 
 /** The ephemeral messages at one node. The engine calls `begin` in each step, and `flush` on each tick. */
 export class EphemeralMessages {
-  readonly #log: Pick<ReplicatedLog, 'ephemeralRefusal' | 'forwardEphemeral' | 'storeOf'>
+  readonly #log: Pick<ReplicatedLog, 'ephemeralRefusal' | 'forwardEphemeral' | 'forwardsEphemeral' | 'storeOf'>
   readonly #self: NodeId
   readonly #results: LogContext['results']
   readonly #sequences: Sequences
@@ -122,10 +122,14 @@ export class EphemeralMessages {
     const arrival = { message, from, acceptedMs: this.#now.ms - message.ageMs }
     this.#tick.countMessage(this.#now.ms)
     this.#inbox.enqueue(arrival)
-    this.#outbox.push(arrival)
-    this.#outboxBytes += sizeOfEphemeral(message)
-    if (this.#outboxBytes >= ephemeralLimits.maxFrameBytes) this.#send()
+    if (!from || this.#log.forwardsEphemeral(from)) this.#addToOutbox(arrival)
     return true
+  }
+
+  #addToOutbox(arrival: Arrival): void {
+    this.#outbox.push(arrival)
+    this.#outboxBytes += sizeOfEphemeral(arrival.message)
+    if (this.#outboxBytes >= ephemeralLimits.maxFrameBytes) this.#send()
   }
 
   /** Sends and delivers what is due. */

@@ -69,7 +69,7 @@ export class FanOut {
     this.#chargePublishers(namesByArrival, admitted.length)
 
     // A subscriber gets no message from before its subscription. It may have received that message at another node.
-    const messages = [...namesByArrival].map(([arrival, names]) => toDelivered(arrival, names))
+    const messages = arrivals.map((arrival) => toDelivered(arrival, namesByArrival.get(arrival) ?? missing()))
     const sharing: WaitingSubscription[] = []
     for (const subscription of admitted) {
       const { sinceMs = 0 } = subscription.subscriber

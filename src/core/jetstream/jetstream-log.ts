@@ -219,8 +219,12 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   /** NATS passes a node's messages to all other nodes, so a node sends only those of its own clients. */
-  forwardEphemeral(messages: readonly EphemeralMessage[], from?: NodeId): void {
-    if (from === undefined) this.sendRequest({ type: 'ephemeral', broadcast: { from: this.context.self, messages } })
+  forwardsEphemeral(): boolean {
+    return false
+  }
+
+  forwardEphemeral(messages: readonly EphemeralMessage[]): void {
+    this.sendRequest({ type: 'ephemeral', broadcast: { from: this.context.self, messages } })
   }
 
   get nextMs(): number {

@@ -3,22 +3,26 @@
 import { performance } from 'node:perf_hooks'
 import { tryRead } from './system-file.js'
 
+/**
+ * Waiting for a CPU counts this many times as much as running. It shows that other processes are short of time too,
+ * such as a proxy or the other workers, and each write of this process causes work for them.
+ */
+const waitingWeight = 2
+
 /** Totals since the start of the thread, in milliseconds. */
 export interface ThreadTimes {
   /** The time that the event loop has spent outside and inside its wait for events. */
   readonly activeMs: number
   readonly idleMs: number
-  /**
-   * The time that the thread has run or waited for a CPU, or 0 if the system does not say. The event loop counts the
-   * wait after a wake-up as idle, so this shows sooner that the cores are crowded.
-   */
-  readonly runnableMs: number
+  /** The time that the thread has run, and has waited for a CPU. Both are 0 if the system does not report them. */
+  readonly runningMs: number
+  readonly waitingMs: number
 }
 
 export const readThreadTimes = (read = tryRead): ThreadTimes => {
   const { active, idle } = performance.eventLoopUtilization()
   const [runningNs = 0, waitingNs = 0] = read('/proc/thread-self/schedstat').split(' ').map(Number)
-  return { activeMs: active, idleMs: idle, runnableMs: (runningNs + waitingNs) / 1e6 }
+  return { activeMs: active, idleMs: idle, runningMs: runningNs / 1e6, waitingMs: waitingNs / 1e6 }
 }
 
 export class LoadMeter {
@@ -36,7 +40,9 @@ export class LoadMeter {
 
     const activeMs = now.activeMs - before.activeMs
     const elapsedMs = activeMs + now.idleMs - before.idleMs
-    const busyMs = Math.max(activeMs, now.runnableMs - before.runnableMs)
+    // The event loop counts the wait for a CPU after a wake-up as idle, so the scheduler shows crowded cores sooner.
+    const runnableMs = now.runningMs - before.runningMs + waitingWeight * (now.waitingMs - before.waitingMs)
+    const busyMs = Math.max(activeMs, runnableMs)
     return elapsedMs > 0 ? Math.min(1, busyMs / elapsedMs) : 0
   }
 }

@@ -13,6 +13,8 @@ class Model {
   capacity = 4000
   /** The load of other work. */
   otherLoad = 0.02
+  /** A container's CPU limit, in cores. Beyond it, the load jumps to 1. */
+  quota = 1
   nowMs = 0
   #reportedMs = 0
   #busyMs = 0
@@ -20,7 +22,8 @@ class Model {
 
   loadAt(rate: number, tickMs = this.tick.ms): number {
     const writesPerMessage = 1 / (1 + tickMs / 8)
-    return Math.min(1, this.otherLoad + (rate / this.capacity) * (0.2 + 0.8 * writesPerMessage))
+    const cores = this.otherLoad + (rate / this.capacity) * (0.2 + 0.8 * writesPerMessage)
+    return cores > this.quota ? 1 : cores
   }
 
   /** Returns the tick after each message, shortest first. */
@@ -80,11 +83,29 @@ test('the tick comes when the node gets less CPU time at the same rate, and goes
   const model = new Model()
   model.run(1000, 2000)
   model.capacity = 800
-  model.run(1000, 1500)
-  compare(t, model.loadAt(1000, median(model.run(1000, 500))), '<', 0.75)
-  model.capacity = 4000
   model.run(1000, 500)
+  compare(t, model.loadAt(1000, median(model.run(1000, 500))), '<', targetLoad + 0.1)
+  model.capacity = 4000
+  model.run(1000, 1000)
   t.equal(model.run(1000, 2000).at(-1), 0)
+  t.end()
+})
+
+test("under a container's CPU limit, the tick keeps the node below that limit most of the time", (t) => {
+  const model = new Model()
+  model.quota = 0.2
+  const ticks = model.settle(1200)
+  const throttled = ticks.filter((tickMs) => model.loadAt(1200, tickMs) === 1)
+  compare(t, throttled.length / ticks.length, '<', 0.5)
+  t.end()
+})
+
+test('one long measurement does not erase what a node knows of its capacity', (t) => {
+  const tick = new AdaptiveTick(0)
+  for (let n = 0; n < 10_000; n++) tick.countMessage(n)
+  tick.adapt(1, 10_000)
+  compare(t, tick.ms, '>', 0)
+  compare(t, tick.ms, '<', maxMs / 2)
   t.end()
 })
 

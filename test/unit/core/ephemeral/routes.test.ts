@@ -1,5 +1,6 @@
 // How ephemeral messages travel between members and observers.
 import { test } from 'tap'
+import { ClusterLog } from '../../../../src/core/cluster/cluster-log.js'
 import { tickLimits } from '../../../../src/core/ephemeral/adaptive-tick.js'
 import { ephemeralLimits } from '../../../../src/core/ephemeral/limits.js'
 import { coreDefaults } from '../../../../src/core/options.js'
@@ -41,6 +42,17 @@ test('a message crosses one link to each member and observer, wherever it is pub
     t.equal(reachedFrom(net, origin), 'abcopq', origin.name)
     t.equal(frames.length, net.nodes.length - 1)
   }
+  t.end()
+})
+
+test('a node does not queue a message for sending if it has nobody to pass it to', (t) => {
+  const net = new ScriptedNetwork()
+  const [a] = net.start(['a', 'b']) as Three
+  net.observe('o', [a])
+  net.until(() => net.nodes.every(({ engine }) => engine.ready))
+  const forward = t.capture(ClusterLog.prototype, 'forwardEphemeral', ClusterLog.prototype.forwardEphemeral)
+  t.equal(reachedFrom(net, a), 'abo')
+  t.equal(forward.calls.length, 1)
   t.end()
 })
 
