@@ -165,7 +165,7 @@ export class Engine {
     this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
     if (input.type === 'tick') this.#leases.wallMs = now.wall
-    this.#log.begin(now)
+    this.#log.begin(now, input)
     this.#ephemeral.begin(now)
 
     this.#handle(input, now.ms)

@@ -47,7 +47,8 @@ export interface ReplicatedLog {
    * tenant is opened when necessary, and its memory is charged to `principal`.
    */
   storeOf(tenant: string, open?: boolean, principal?: string): MessageStore | undefined
-  begin(now: Now): void
+  /** Starts the step that handles this input. */
+  begin(now: Now, input?: Input): void
   publish(publish: Publish): void
   subscribe(request: Subscribe): void
   cancel(subscriber: Subscriber): void

@@ -13,6 +13,7 @@ import * as membership from '../scenarios/membership.js'
 import * as memory from '../scenarios/memory.js'
 import * as observers from '../scenarios/observers.js'
 import * as orphans from '../scenarios/orphans.js'
+import * as postponedCommits from '../scenarios/postponed-commits.js'
 import * as presence from '../scenarios/presence.js'
 import * as purges from '../scenarios/purges.js'
 import * as quorum from '../scenarios/quorum.js'
@@ -33,6 +34,7 @@ export const scenarios = {
   ...channels,
   ...lastValue,
   ...ages,
+  ...postponedCommits,
   ...presence,
   ...webhooks,
   ...quorum,

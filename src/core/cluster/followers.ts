@@ -74,6 +74,10 @@ export class Followers implements CommitListener {
     return [...byId.values()]
   }
 
+  get hasFollowers(): boolean {
+    return this.#followers.size > 0
+  }
+
   get ids(): ReadonlySet<NodeId> {
     return this.#followers
   }

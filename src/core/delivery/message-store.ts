@@ -1,5 +1,6 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
+import { Channel } from '../channels/channel.js'
 import type { MergedFloor } from '../log/floors.js'
 import { LamportOrderedLog } from '../log/lamport-ordered-log.js'
 import type { Position } from '../log/record.js'
@@ -16,6 +17,8 @@ import { Subscribers } from './subscribers.js'
  * pass commits on to observers.
  */
 export interface CommitListener {
+  /** True while the commits are passed on to another node. */
+  readonly hasFollowers: boolean
   commit(run: Run, nowMs: number): void
   /** Called after `commit` if the committed record has turned out to be a duplicate. */
   markDuplicate(): void
@@ -57,6 +60,19 @@ export class MessageStore {
   }
 
   /**
+   * False for a single ordinary message that nothing at this node waits for. Every other kind of record changes state
+   * that is used without a read, such as a ban or the state file.
+   */
+  isAwaited(run: Run): boolean {
+    const channel = run[0].channelRef
+    // An empty channel does not know which patterns match it.
+    if (run.length > 1 || !(channel instanceof Channel) || channel.ring.length === 0) return true
+    const isOrdinary = channel.retention.kind === 'history'
+    const hasReaders = channel.subscribers.length > 0 || channel.patterns.length > 0
+    return !isOrdinary || hasReaders || this.listener?.hasFollowers === true
+  }
+
+  /**
    * Adds a newly committed batch of messages to their channels, and returns undefined. There are three exceptions:
    * - The batch is a duplicate of a stored message. The batch is dropped, and the stored message is returned.
    * - The batch's payload is already gone. The batch is dropped as lost, so subscribers get a gap event.
@@ -65,7 +81,8 @@ export class MessageStore {
   commit(run: Run): Duplicate | undefined {
     const { results, options, ageMs } = this.context
     const messageAgeMs = Math.max(0, ageMs(run[0]))
-    if (messageAgeMs < options.retentionMs) results.deliveryTimes.add(messageAgeMs, run.length)
+    // A commit that nobody waits for may have been postponed.
+    if (messageAgeMs < options.retentionMs && this.isAwaited(run)) results.deliveryTimes.add(messageAgeMs, run.length)
     // The time to live counts from the publish, however long the message took to reach this node.
     if (run[0].ttlMs !== undefined && this.hasClusterClock) {
       for (const entry of run) entry.acceptedAtMs = Math.min(entry.acceptedAtMs, results.nowMs - messageAgeMs)

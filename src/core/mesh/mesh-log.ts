@@ -37,7 +37,7 @@ import {
 import type { LeaseSource, LogContext, LogState, ReplicatedLog } from '../replicated-log.js'
 import { ForwardedPublisher } from '../results.js'
 import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
-import type { Publish } from '../step.js'
+import type { Input, Publish } from '../step.js'
 import { AbsentObservers } from './absent-observers.js'
 import { CatchUp } from './catch-up.js'
 import { DurableState } from './durable-state.js'
@@ -253,9 +253,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /**
    * Starts an engine step. If this process was paused, the peers' timeouts are restarted first, so that the pause is
-   * not mistaken for their silence.
+   * not mistaken for their silence. Any input but a batch may read the log, and so ends the postponement of commits.
    */
-  override begin(now: Now): void {
+  override begin(now: Now, input?: Input): void {
     const lostMs = now.ms - this.now.ms
     super.begin(now)
     if (lostMs > this.options.pauseMs) {
@@ -267,11 +267,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       if (lostMs > this.options.retentionMs && !frozen && view.members.length > 1 && !this.draining)
         this.viewChange.wait()
     }
+    const isBatch = input?.type === 'received' && input.message.type === 'batch'
+    if (!isBatch) this.replication.commitPostponed()
   }
 
   publish(publish: Publish): void {
     this.admission.publish(publish)
-    this.replication.advance(true)
+    this.replication.flushIfQuiet(true)
+    this.replication.commit()
     this.followers.flush(this.now.ms)
   }
 

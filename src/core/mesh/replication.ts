@@ -16,13 +16,18 @@ import { MatrixClock } from './matrix-clock.js'
 import type { OwnLog } from './own-log.js'
 import { Replicator } from './replicator.js'
 
-type ReplicationContext = MemberContext & { readonly own: OwnLog }
+type ReplicationContext = MemberContext & { readonly own: OwnLog; readonly admission: { readonly size: number } }
+
+/** Records that nobody waits for are committed once they have this size, so that no step gets long. */
+export const maxPostponedBytes = 8192
+
+const hasUncommitted = ({ committed, received }: OriginLog): boolean => committed < received
 
 /** Returns the first record in the total order that these logs have not committed. It ignores the log `besides`. */
 const findEarliestUncommitted = (origins: readonly OriginLog[], besides?: OriginLog): Entry | undefined => {
   let earliest: Entry | undefined
   for (const origin of origins) {
-    if (origin === besides || origin.committed === origin.received) continue
+    if (origin === besides || !hasUncommitted(origin)) continue
     const head = origin.at(origin.committed + 1)
     if (head && (!earliest || precedes(head, earliest))) earliest = head
   }
@@ -39,6 +44,8 @@ export class Replication {
   #matrixClock: MatrixClock
   /** The logs of the view's members. Within a view, no other log has uncommitted records. */
   #origins: readonly OriginLog[]
+  /** False while nobody at this node waits for any uncommitted record. Their commit is then postponed. */
+  #isAwaited = false
   readonly #send = (to: readonly NodeId[], batch: RecordBatch): void => this.mesh.send(to, batch)
 
   constructor(private readonly mesh: ReplicationContext) {
@@ -62,7 +69,7 @@ export class Replication {
    * batch is invalid, the link is closed instead.
    */
   receive(from: NodeId, batch: RecordBatch): void {
-    const { orderedLog, clock, own, store, results, now } = this.mesh
+    const { orderedLog, clock, own, admission, store, results, now } = this.mesh
     const origin = orderedLog.get(from)
     if (!origin || !this.#matrixClock.has(from)) return
     const fault = this.#findViolation(origin, batch, now.ms)
@@ -76,6 +83,7 @@ export class Replication {
       const run = origin.append(block, block.seq, block.time, now.ms, store.channels)
       own.uncommittedBytes += sizeOfRun(run)
       clock.witness(origin.time)
+      this.#isAwaited ||= store.isAwaited(run)
     }
 
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
@@ -83,14 +91,14 @@ export class Replication {
     const hasRecords = batch.records.length > 0
     if (hasRecords) this.replicator.scheduleAck()
     this.#onAckVector(from, batch.ackVector, now.ms)
-    this.advance(hasRecords)
+    this.flushIfQuiet(hasRecords)
+    if (this.#isAwaited || admission.size > 0 || own.uncommittedBytes > maxPostponedBytes) this.commit()
   }
 
-  /** Ends a step that has brought records or acknowledgements: a quiet node sends what is due, and any node commits. */
-  advance(hasRecords: boolean): void {
+  /** Lets a quiet node send what is due, in a step that has brought records or only acknowledgements. */
+  flushIfQuiet(hasRecords: boolean): void {
     if (hasRecords) this.replicator.onRecords(this.mesh.now.ms)
     if (this.replicator.isQuiet) this.flush()
-    this.commit()
   }
 
   /**
@@ -129,10 +137,19 @@ export class Replication {
 
   /**
    * Commits records in Lamport order for as long as all members hold the next one (rule R5), and wakes their
-   * subscribers.
+   * subscribers. The remaining records are committed as soon as possible, because the caller may wait for them.
    */
   commit(): void {
     if (!this.mesh.viewChange.frozen) this.#commitWhile(this.#origins, this.#isHeldByAll)
+    this.#isAwaited = this.#origins.some(hasUncommitted)
+  }
+
+  /**
+   * Commits the records that nobody has waited for. Committing several together is much cheaper, and leaves the CPU to
+   * the nodes that deliver them. To the protocol, the delay is the same as that of late acknowledgements.
+   */
+  commitPostponed(): void {
+    if (!this.#isAwaited) this.commit()
   }
 
   /** Commits records in Lamport order up to these ends, on which a view change has decided. */

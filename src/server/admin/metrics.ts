@@ -163,7 +163,7 @@ export const families: readonly Family[] = [
   { type: 'histogram', name: 'carillon_publish_duration_seconds', read: ({ status }) => status.times.publish,
     help: 'Time from a publish until all cluster members hold the message.' },
   { type: 'histogram', name: 'carillon_delivery_lag_seconds', read: ({ status }) => status.times.delivery,
-    help: 'Time from when any node accepts a message until this node commits it. Includes clock skew between nodes.' },
+    help: 'Time from when any node accepts a message until this node commits it. Leaves out most messages without a subscriber here. Includes clock skew between nodes.' },
   measured('carillon_retained_messages', 'retained_messages', 'Retained messages.'),
   measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
   measured('carillon_record_table_bytes', 'record_table_bytes', 'Memory allocated for message metadata, including reusable free space.'),

@@ -157,7 +157,7 @@ export class NodeRuntime implements NodeHandle {
       siblings,
       surveys,
       removeNode: siblings?.removeNode ?? ((id) => this.monitor.remove(id)),
-      inspected: { surveys, stores: () => this.#engine?.channels ?? [] },
+      inspected: { surveys, stores: () => this.#readEngine()?.channels ?? [] },
       authenticator: this.#authenticator,
       options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
       adminListen: parseAddress(options.adminListen),
@@ -272,8 +272,8 @@ export class NodeRuntime implements NodeHandle {
    * while the node is starting.
    */
   status(): NodeStatus {
-    if (!this.#engine) throw new NodeError('not_ready', 'the node is starting')
-    const engine = this.#engine.status(clock.now())
+    const engine = this.#readEngine()?.status(clock.now())
+    if (!engine) throw new NodeError('not_ready', 'the node is starting')
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const failure = this.stateFile?.failure
     const aheadMs = this.#authenticator?.signerAheadMs ?? 0
@@ -470,6 +470,12 @@ export class NodeRuntime implements NodeHandle {
    * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step
    * loop, the monitor, webhooks and the bridges to Tryton's databases.
    */
+  /** Returns the engine for a read of its state. The tick commits the messages that nobody has waited for. */
+  #readEngine(): Engine | undefined {
+    if (this.#engine) this.step({ type: 'tick' })
+    return this.#engine
+  }
+
   #startEngine(): void {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'

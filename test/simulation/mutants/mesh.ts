@@ -267,6 +267,33 @@ export const meshMutants: Mutants = {
     caughtBy: ['messages', 6, 'commit order'],
   },
 
+  /** Any input but a batch ends the postponement of commits. */
+  postponedRead: {
+    file: 'core/mesh/mesh-log.ts',
+    edits: [
+      ['if (!isBatch) this.replication.commitPostponed()', "if (input?.type === 'tick') this.replication.commit()"],
+    ],
+    caughtBy: 'readSeesPostponed',
+  },
+  /** A commit is not postponed if a subscriber waits for the record. */
+  postponedAwaited: {
+    file: 'core/mesh/replication.ts',
+    edits: [['this.#isAwaited ||= store.isAwaited(run)', '']],
+    caughtBy: 'awaitedIsNotPostponed',
+  },
+  /** Nor if the subscriber has come after the record. */
+  postponedForLate: {
+    file: 'core/mesh/replication.ts',
+    edits: [['this.#isAwaited = this.#origins.some(hasUncommitted)', 'this.#isAwaited = false']],
+    caughtBy: 'lateSubscriberEndsPostponement',
+  },
+  /** Nor while a publish waits. */
+  postponedForPublish: {
+    file: 'core/mesh/replication.ts',
+    edits: [[' || admission.size > 0', '']],
+    caughtBy: 'waitingPublishEndsPostponement',
+  },
+
   /** A member that lacks presence records is not the presence leader. */
   leaderHasAllRooms: {
     file: 'core/mesh/mesh-log.ts',

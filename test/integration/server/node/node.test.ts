@@ -273,3 +273,13 @@ test('a message of the maximum size is replicated', async (t) => {
   const { messages } = await poll(two, { channels: ['a'], cursor: 'earliest' })
   t.equal(messages[0]?.message.text, text)
 })
+
+test('the status of a node counts a confirmed message that nobody waits for there', async (t) => {
+  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
+  const counts = []
+  for (let i = 1; i <= 20; i++) {
+    await publish(one, 'a', { i })
+    counts.push((two.status().gauges.retained_messages ?? 0) - i)
+  }
+  t.strictSame(new Set(counts), new Set([0]))
+})

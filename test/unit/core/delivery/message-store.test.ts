@@ -18,6 +18,7 @@ test('delivery times are never negative, and leave out messages older than the r
   const bare = new BareStore({ retentionMs: 1000 })
   for (const ageMs of [-500, 7, 1000]) {
     bare.ageMs = ageMs
+    bare.wait('now', ['a'])
     bare.commit([message('a', ageMs)])
   }
   const { counts, sum } = bare.results.deliveryTimes.data()

@@ -3,13 +3,15 @@ import { quietGapMs } from '../../../../src/core/mesh/replicator.js'
 import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { killInBatch, sendHalf, size } from '../../../scenarios/batches.js'
-import { play } from '../../../scenarios/support/play.js'
+import * as postponedCommits from '../../../scenarios/postponed-commits.js'
+import { play, playAll } from '../../../scenarios/support/play.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../../support/scripted-network.js'
 import { message } from '../../../support/single-node.js'
 
 const all = Array.from({ length: size }, (_, i) => i)
 
 play(killInBatch)
+playAll(postponedCommits)
 
 test('no part of a batch is shown before all members hold all of it', (t) => {
   const { net, nodes } = sendHalf()

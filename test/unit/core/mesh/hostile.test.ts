@@ -301,7 +301,8 @@ test('batches that two members accept together are committed in one order', (t) 
 test('a node stops rather than commit a record that sorts before a committed one', (t) => {
   const { net, a, b } = pair()
   const message = batch(a, [record(net, 1, -1000)], [1, 1])
-  const effects = a.engine.step({ type: 'received', from: b.id, message }, a.now)
+  const inputs = [{ type: 'received', from: b.id, message }, { type: 'tick' }] as const
+  const effects = inputs.flatMap((input) => a.engine.step(input, a.now))
   t.match(
     effects.filter(({ type }) => type === 'report' || type === 'stop'),
     [{ report: { event: 'invariant_broken' } }, { type: 'stop', reason: /I4/, isBroken: true }],
