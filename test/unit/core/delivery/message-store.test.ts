@@ -70,7 +70,7 @@ for (const [how, lose] of Object.entries(losses))
   test(`a record that ${how} is logged, and waiting subscribers and observers learn of the loss`, (t) => {
     const bare = new BareStore()
     let restarts = 0
-    bare.store.listener = { commit: () => {}, markDuplicate: () => {}, restart: () => restarts++ }
+    bare.store.listener = { hasFollowers: true, commit: () => {}, markDuplicate: () => {}, restart: () => restarts++ }
     const answers = bare.wait('now', ['other'])
     const before = bare.log.position()
     const run = bare.append([message('a', 1)])
