@@ -140,8 +140,9 @@ test('two users get everything once, while tokens expire and a node is stopped a
   await bo.page.press('input', 'Enter')
   await bo.page.waitForSelector('[role=alert]', { state: 'detached' })
 
-  said.push('look, @Ann')
-  await say(bo.page, 'look, @Ann')
+  const mention = 'look, @a @b @c @d @e @f @g @h @i @j @Ann'
+  said.push(mention)
+  await say(bo.page, mention)
 
   const check = async (view: View, name: string, notifications: readonly string[]): Promise<void> => {
     await view.shows('.posts', /look/)
@@ -153,13 +154,13 @@ test('two users get everything once, while tokens expire and a node is stopped a
     t.strictSame(await textsOf(view.page, '.notifications li p'), notifications)
     t.strictSame(view.errors, [])
   }
-  await check(ann, 'Ann', ['look, @Ann'])
+  await check(ann, 'Ann', [mention])
   await check(bo, 'Bo', [])
   await ann.shows('.members li', /Annbusy/)
   await ann.page.reload()
   await ann.shows('.members li', /Annbusy/)
   t.equal(await ann.page.inputValue('select'), 'busy', 'a status outlasts a killed node and a reload')
-  await check(ann, 'a page that opens late', ['look, @Ann'])
+  await check(ann, 'a page that opens late', [mention])
   t.equal(await ann.overhang(), 0)
   t.strictSame(await ann.flaws(), [])
 
