@@ -244,7 +244,7 @@ paths:
         content: { application/json: { schema: { $ref: '#/components/schemas/TrytonPoll' } } }
       responses:
         '200':
-          description: The next message, or null values if the poll timed out.
+          description: The next message, or null values if the poll timed out. A poll with a `chat:` channel and no valid `last_message` gets a message of type `position` instead of null values, after at most 0.1 seconds.
           content: { application/json: { schema: { $ref: '#/components/schemas/TrytonMessage' } } }
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }

@@ -278,6 +278,12 @@ export const httpDefaults = {
   firstPollWindowMs: 300_000,
   /** The same for popups, if that poll also names a chat. See `server/protocols/tryton/poll.ts`. */
   chatPopupWindowMs: 5000,
+  /**
+   * How long such a poll with a chat waits for a message, before it gets a position instead. It is not 0, because the
+   * desktop client stops listening if the response overtakes the start of its thread, and because a client that drops
+   * the position would poll in a tight loop.
+   */
+  positionWaitMs: 100,
   /** Whether common requests are parsed without node:http. Only tests turn this off. */
   fastPath: true,
   /** If true, client connections use only documented functions of Node.js, which is slower. */

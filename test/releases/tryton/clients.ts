@@ -92,6 +92,23 @@ const compareChat = async (t: Test, stage: Stage, pair: Pair): Promise<void> => 
   await expectBoth(t, pair, 'after the chat', [popup('after the chat')], 'popups go on')
 }
 
+/** A chat opens, and its polls find nothing new. Then a popup arrives during an outage. */
+const compareQuietChat = async (t: Test, stage: Stage, pair: Pair): Promise<void> => {
+  const record = 'res.user,2'
+  // Otherwise the last popup would be repeated, and give the client an id.
+  await sleep(httpDefaults.chatPopupWindowMs + 500)
+  await pair.builtIn.openChat(record)
+  await pair.carillon.openChat(record)
+  await until('the client polls with a position', () => pair.carillon.polls(record).length > 1)
+
+  await commitDuringOutage(stage, pair, notifyBoth(pair, 'missed'))
+  t.ok((await pair.builtIn.shows('missed')).includes(popup('missed')), 'an outage with an open chat: built-in bus')
+  t.strictSame(await pair.carillon.shows('missed'), [popup('missed')], 'an outage with an open chat: Carillon')
+  const withoutId = pair.carillon.polls(record).filter((poll) => poll.endsWith('None'))
+  t.equal(withoutId.length, 1, 'the client keeps the position, so it does not poll in a loop')
+  expectRow(t, 'A poll with a chat and without `last_message` finds no message')
+}
+
 const checkNotifyCommand = async (t: Test, stage: Stage, { carillon }: Pair): Promise<void> => {
   const env = { CARILLON_SERVER: stage.cluster.urls.join(','), CARILLON_TOKEN: apiKey }
   await run(['notify', 'Backup done', '--user', `${carillon.user}`, '--tenant', 'tryton'], '', env)
@@ -113,6 +130,10 @@ export const compareClients = async (t: Test, stage: Stage): Promise<void> => {
   await expectBoth(t, pair, 'first', [popup('first')], 'an outage before the first message')
   await compareCommits(t, stage, pair)
   await compareBurst(t, stage, pair)
-  if (stage.isVersion8) await compareChat(t, stage, pair)
+  if (stage.isVersion8) {
+    // This comes first, because a retained post would give the client an id.
+    await compareQuietChat(t, stage, pair)
+    await compareChat(t, stage, pair)
+  }
   await checkNotifyCommand(t, stage, pair)
 }

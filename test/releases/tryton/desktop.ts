@@ -45,6 +45,11 @@ export class Desktop {
     await until('the client polls for the chat', () => this.python.stderr.includes(`chat:${record}`))
   }
 
+  /** Returns the client's log lines for its polls with this chat. Each ends with the poll's message id, or `None`. */
+  polls(record: string): readonly string[] {
+    return this.python.stderr.split('\n').filter((line) => line.includes(`chat:${record}`))
+  }
+
   disconnect(): void {
     this.network.lay(undefined)
     this.network.cut()
