@@ -25,6 +25,12 @@ interface Encoding {
 /** How many encodings of one batch are cached. A further one is built again for each subscriber, from cached blocks. */
 export const maxEncodings = 8
 
+/**
+ * The most bytes that are joined into one WebSocket message. A client gets such a message whole, so a thousand short
+ * frames would fill its backlog before its handler could run, and it would have to subscribe again.
+ */
+export const maxJoinedBytes = 2 ** 14
+
 /** True if a message is long enough to be compressed. */
 const isLong = ({ head, tail }: DeliveredMessage): boolean => head.length + tail.length >= compressionLimits.minBytes
 
@@ -71,7 +77,8 @@ export class FrameBatch implements CompressibleOutput {
   /** Appends a text that is never compressed. */
   add(text: ByteString): void {
     const last = this.#items.at(-1)
-    if (this.separator && last && !last.content) last.prefix += this.separator + text
+    const hasRoom = last && !last.content && last.prefix.length + text.length < maxJoinedBytes
+    if (this.separator && hasRoom) last.prefix += this.separator + text
     else this.#items.push({ prefix: text })
   }
 
