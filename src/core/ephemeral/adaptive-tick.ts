@@ -38,6 +38,7 @@ export class AdaptiveTick {
   #adaptedMs: number
   /** The number of messages since `#adaptedMs`. */
   #count = 0
+  #wasBusy = false
 
   constructor(nowMs: number) {
     this.#countedMs = nowMs
@@ -65,12 +66,19 @@ export class AdaptiveTick {
     this.#adaptedMs = nowMs
     this.#count = 0
 
+    // One busy measurement starts no tick, because compiling or another process often causes one.
+    const isBusy = load > targetLoad
+    const staysBusy = isBusy && (this.#wasBusy || this.ms > 0)
+    this.#wasBusy = isBusy
+
+    // A long measurement counts no more than a usual one, because it mostly covers a pause between messages.
+    const adaptMs = isBusy ? fallMs : riseMs
+    const factor = (targetLoad / load) ** (loadMs / adaptMs)
+
     // The affordable rate stays near what the measurements show. It falls only while that lengthens the tick, and rises
     // only to the rate that would reach the target, if the load were proportional to the rate.
-    const adaptMs = load > targetLoad ? fallMs : riseMs
-    const factor = (targetLoad / load) ** Math.min(1, elapsedMs / adaptMs)
-    const needsLongerTick = load > targetLoad && rate > minRate && this.ms < maxMs
-    const affordsMore = load < targetLoad && rate * targetLoad > this.#affordableRate * load
+    const needsLongerTick = staysBusy && rate > minRate && this.ms < maxMs
+    const affordsMore = !isBusy && rate * targetLoad > this.#affordableRate * load
     if (needsLongerTick) this.#affordableRate = Math.max(minRate, Math.min(rate, this.#affordableRate) * factor)
     if (affordsMore) this.#affordableRate *= factor
     this.#update()

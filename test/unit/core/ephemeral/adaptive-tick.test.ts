@@ -100,8 +100,24 @@ test("under a container's CPU limit, the tick keeps the node below that limit mo
   t.end()
 })
 
+test('two busy measurements in a row start a tick, and then each single one lengthens it', (t) => {
+  const tick = new AdaptiveTick(0)
+  let nowMs = 0
+  const ticks = [0.5, 0.5, 0.5, 1, 0.5, 1, 1, targetLoad, 1].map((load) => {
+    for (let n = 0; n < loadMs; n++) tick.countMessage(++nowMs)
+    tick.adapt(load, nowMs)
+    return tick.ms
+  })
+  const [first = 0, second = 0, third = 0] = ticks.splice(6)
+  t.strictSame(ticks, [0, 0, 0, 0, 0, 0])
+  compare(t, first, '>', 0)
+  compare(t, third, '>', second)
+  t.end()
+})
+
 test('one long measurement does not erase what a node knows of its capacity', (t) => {
   const tick = new AdaptiveTick(0)
+  tick.adapt(1, 0)
   for (let n = 0; n < 10_000; n++) tick.countMessage(n)
   tick.adapt(1, 10_000)
   compare(t, tick.ms, '>', 0)
@@ -115,6 +131,16 @@ test('a node that knows its capacity has a tick for a burst before it has measur
   model.run(100, 60_000)
   model.nowMs += 60_000
   compare(t, Math.max(...model.run(12_000, 0.7 * loadMs)), '>', 10)
+  t.end()
+})
+
+test('a pause between two bursts does not make a node forget its capacity', (t) => {
+  const model = new Model()
+  model.otherLoad = 0
+  model.settle(6000)
+  model.run(6000, loadMs / 2)
+  model.nowMs += 2000
+  compare(t, Math.max(...model.run(12_000, loadMs)), '>', 10)
   t.end()
 })
 

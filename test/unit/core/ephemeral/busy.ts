@@ -9,6 +9,7 @@ export const makeBusy = (step: (input: Input) => void): void => {
     step({ type: 'publish', publisher: {}, messages, minReplicas: 1, isEphemeral: true })
   }
   step({ type: 'load', load: 0 })
+  step({ type: 'load', load: 1 })
   send(20)
   step({ type: 'load', load: 1 })
   send(100)
