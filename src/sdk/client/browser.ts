@@ -34,4 +34,6 @@ const platform: Platform = {
  * ```
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, Object.assign(createNetworkIo(platform), { mayPublishFrames: () => true }))
+  // Without a token, a cookie may identify the user. A WebSocket keeps the cookie with which it was opened, so it would
+  // go on publishing as a user who has signed out.
+  new Client(options, Object.assign(createNetworkIo(platform), { mayPublishFrames: () => Boolean(options.token) }))

@@ -127,7 +127,7 @@ test('a page publishes on the WebSocket of its subscriptions, or on one of its o
   await tab.goto(url)
   const counts = await tab.evaluate(async (server) => {
     const library = '/carillon.js'
-    const bus = (await import(library)).connect({ servers: [server], discover: false })
+    const bus = (await import(library)).connect({ servers: [server], discover: false, token: 'any' })
     const { fetch } = globalThis
     let posts = 0
     globalThis.fetch = (...request) => {
@@ -149,4 +149,30 @@ test('a page publishes on the WebSocket of its subscriptions, or on one of its o
     return [subscribed, first]
   }, node?.url)
   t.strictSame(counts, [0, 1])
+})
+
+test('a page publishes with its current cookie, and not with the one that has opened its WebSocket', async (t) => {
+  const [node] = await startNodes(t, 1, { auth: 'jwt', jwtSecret })
+  const tokens = await Promise.all(
+    ['ann', 'bob'].map((sub) => mint({ sub, publish: 'a', subscribe: 'a', sender: true })),
+  )
+  const tab = await openPage(t, browser)
+  await tab.goto(`${node?.url}/carillon.js`)
+  const results = await tab.evaluate(async ([ann, bob]) => {
+    const { document } = globalThis as unknown as { document: { cookie: string } }
+    const library = '/carillon.js'
+    const bus = (await import(library)).connect({ servers: ['/'], discover: false })
+    document.cookie = `carillon=${ann}`
+    const received = Promise.withResolvers<{ sender: string }>()
+    await bus.subscribe('a', received.resolve).ready
+
+    document.cookie = `carillon=${bob}`
+    await bus.publish('a', {})
+    const { sender } = await received.promise
+
+    document.cookie = 'carillon=; max-age=0'
+    const signedOut = await bus.publish('a', {}).catch((error: unknown) => error)
+    return { sender, status: signedOut.status }
+  }, tokens)
+  t.strictSame(results, { sender: 'bob', status: 401 })
 })
