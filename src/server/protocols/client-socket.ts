@@ -173,9 +173,11 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     } catch (error) {
       // The code `forbidden` usually means that the session's user or profile (`info`) has changed, so the client must
       // reconnect. But some sessions differ on every check, for example by a random guest id, and their clients would
-      // reconnect forever. So if no two consecutive checks have ever agreed, keep the session's old claims.
+      // reconnect forever. So if no two consecutive checks have ever agreed, keep the session's old claims. A socket
+      // that only publishes needs no such exception, because its client falls back to HTTP.
       if (!(error instanceof NodeError && error.code === 'forbidden')) throw error
-      if (this.#hasStableSession) throw new NodeError('unauthorized', 'the permissions of the session have changed')
+      const mustEnd = this.#hasStableSession || this.pushConnection.transport.isPublisher
+      if (mustEnd) throw new NodeError('unauthorized', 'the permissions of the session have changed')
       return
     }
 

@@ -1,11 +1,12 @@
 // The client library publishes on WebSockets to real nodes, with the same results as over HTTP.
 import { subscribe } from 'node:diagnostics_channel'
+import { once } from 'node:events'
 import tap, { type Test, test } from 'tap'
 import { signToken } from '../../../../src/index.js'
 import { type Client, type ConnectOptions, connect } from '../../../../src/sdk/client/index.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { NodeClient } from '../../../support/node-client.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { embed, startNode } from '../../../support/test-nodes.js'
 import { unhurried } from '../../../support/unhurried.js'
 import { until } from '../../../support/until.js'
 
@@ -130,6 +131,18 @@ test('a socket publishes with the permissions and the sender of its latest token
   t.ok(await isFramed(node, () => bus.publish('a', {})))
   await until('both messages', () => senders.length === 2)
   t.strictSame(senders, [undefined, 'ann'])
+})
+
+test('a socket that only publishes takes no frame once its session belongs to another user', async (t) => {
+  let session = { sub: 'ann', publish: ['a'] }
+  const node = await embed(t, { listen: '127.0.0.1:0', authenticate: () => session })
+  const socket = new WebSocket(`${node.url.replace('http', 'ws')}/main/bus/socket?publisher=1`)
+  t.teardown(() => socket.close())
+  await once(socket, 'open')
+  session = { sub: 'guest', publish: [] }
+  socket.send(JSON.stringify({ type: 'publish', id: 1, channel: 'a', message: {} }))
+  const [{ data }] = await once(socket, 'message')
+  t.match(JSON.parse(data), { type: 'error', id: 1, status: 401 })
 })
 
 /** Keeps the next publish from the node's core. Resolves with a function that passes it on. */
