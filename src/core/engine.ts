@@ -209,6 +209,9 @@ export class Engine {
         this.#ephemeral.flush()
         this.#tick(nowMs)
         break
+      case 'read':
+        // The log has done all that is needed at the beginning of the step.
+        break
       case 'load':
         this.#ephemeral.onLoad(input.load)
         break

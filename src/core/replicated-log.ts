@@ -110,7 +110,10 @@ export interface LogContext {
 }
 
 /** The inputs that the log handles, apart from clients' requests. */
-export type LogInput = Exclude<Input, { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' | 'load' }>
+export type LogInput = Exclude<
+  Input,
+  { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' | 'load' | 'read' }
+>
 
 /**
  * The part of the node's status that the replicated log reports. Its counters and gauges are added to those of the

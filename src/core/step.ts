@@ -179,6 +179,11 @@ export type Input =
    */
   | { readonly type: 'tick' }
   /**
+   * Precedes a read of the engine's state, so that the read sees postponed commits. Unlike a tick, it runs no timers,
+   * which could end the request that the reader is handling.
+   */
+  | { readonly type: 'read' }
+  /**
    * Sets how many `bytes` of messages fit into the free memory (see `Eviction.limitTo`), and how much of
    * `CoreMemory.heavyPublisherBytes` must be freed for them.
    */

@@ -213,7 +213,7 @@ export abstract class ClusterLog {
   }
 
   forwardsEphemeral(from: NodeId): boolean {
-    return this.followers.ids.size > 0 || this.listEphemeralPeers(from).some((id) => id !== from)
+    return this.followers.hasFollowers || this.listEphemeralPeers(from).some((id) => id !== from)
   }
 
   /** Sends ephemeral messages along the links that carry the log, in both directions, except back to `from`. */

@@ -78,7 +78,7 @@ export class Followers implements CommitListener {
     return this.#followers.size > 0
   }
 
-  get ids(): ReadonlySet<NodeId> {
+  get ids(): Iterable<NodeId> {
     return this.#followers
   }
 

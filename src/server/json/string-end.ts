@@ -78,7 +78,7 @@ export const decodeIndex = (found: number): number => found & ~signBit
 const { memory, find } = createFinder()
 
 /**
- * The buffer into which all client sockets read. Its bytes are valid only until the next read, so use or copy them
+ * The buffer into which the sockets of clients and peers read. Its bytes are valid only until the next read, so use or copy them
  * immediately.
  */
 export const shared = Buffer.from(memory, 0, sharedBytes)

@@ -466,16 +466,16 @@ export class NodeRuntime implements NodeHandle {
     this.#log = this.#log.child({ at: name })
   }
 
+  /** Returns the engine for a read of its state. It first commits the messages that nobody has waited for. */
+  #readEngine(): Engine | undefined {
+    if (this.#engine) this.step({ type: 'read' })
+    return this.#engine
+  }
+
   /**
    * Creates the engine and restores its saved state. Then starts everything that needs it: the transport, the step
    * loop, the monitor, webhooks and the bridges to Tryton's databases.
    */
-  /** Returns the engine for a read of its state. The tick commits the messages that nobody has waited for. */
-  #readEngine(): Engine | undefined {
-    if (this.#engine) this.step({ type: 'tick' })
-    return this.#engine
-  }
-
   #startEngine(): void {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'

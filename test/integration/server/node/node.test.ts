@@ -3,6 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
+import type { Effect } from '../../../../src/core/step.js'
 import type { NodeRuntime } from '../../../../src/server/node/node.js'
 import { compare } from '../../../support/compare.js'
 import { RawConnection } from '../../../support/raw-connection.js'
@@ -282,4 +283,16 @@ test('the status of a node counts a confirmed message that nobody waits for ther
     counts.push((two.status().gauges.retained_messages ?? 0) - i)
   }
   t.strictSame(new Set(counts), new Set([0]))
+})
+
+test('reading the status runs no timers, so it cannot end a request that the reader is responding to', async (t) => {
+  const node = await startNode(t)
+  const results: string[] = []
+  const subscriber = { principal: undefined, settle: ({ type }: Effect) => results.push(type) }
+  node.step({ type: 'subscribe', subscriber, tenant: 'main', channels: ['a'], from: 'now', limit: 1, waitMs: 1 })
+  // Let the poll time out while the event loop is blocked.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
+  node.status()
+  t.strictSame(results, [])
+  await until('the timeout of the poll', () => results.includes('page'))
 })
