@@ -303,6 +303,8 @@ test('a report writes a bounded number of leases, and their capacity is used aga
   const tracker = trackerOf(a)
   const names = tracker.enter('main', feeds(2 * shardNames * leasesPerReport))
   net.until(() => ask(b, 'feed:0') === '1')
+  // The leases of one report may come in two frames.
+  net.pass(20)
   t.equal(b.gauge('channels'), 3 + leasesPerReport)
   tracker.leave(names, false)
   net.pass(12_000)

@@ -57,6 +57,8 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   const sendRivals = (prefix: string): void => {
     for (let ms = 0; ms < 5; ms++, net.pass(1)) send(numbered(0, 50, 0, `${prefix}${ms}`), nodes[1])
   }
+  // It must be sent before its node has seen the first request.
+  net.delay = () => 2
   sendRivals('before')
   const first = send(numbered(0, 50))
   sendRivals('after')
