@@ -65,10 +65,10 @@ export class PeerState {
   busyUntilMs = 0
   busyMs = 0
   /**
-   * How far the peer's wall clock is ahead of this node's. Undefined until the peer has reported its clock over a
-   * direct link.
+   * The peer's wall clock minus this node's monotonic clock, which stays right if this node's wall clock is set.
+   * Undefined until the peer has reported its clock over a direct link.
    */
-  wallAheadMs: number | undefined
+  wallOffsetMs: number | undefined
 
   constructor(
     public state: MemberState,

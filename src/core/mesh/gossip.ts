@@ -166,7 +166,7 @@ export class Clocks {
     const { clock, detector, now, isCaughtUp } = this.mesh
     const peer = detector.get(id)
     if (!peer) return
-    peer.wallAheadMs = clocks.wallMs - now.wall
+    peer.wallOffsetMs = clocks.wallMs - now.ms
     if (!ready) return
     if (isCaughtUp) clock.advanceClock(clocks.clusterMs, now.ms)
     else clock.setClock(clocks.clusterMs, now.ms)
@@ -213,6 +213,7 @@ export class Clocks {
   /** For each live peer, the milliseconds by which its wall clock is ahead of this node's. */
   get #differences(): readonly number[] {
     const { detector, now } = this.mesh
-    return detector.listAlive(now.ms).flatMap(({ wallAheadMs }) => wallAheadMs ?? [])
+    const offsets = detector.listAlive(now.ms).flatMap(({ wallOffsetMs }) => wallOffsetMs ?? [])
+    return offsets.map((offsetMs) => offsetMs + now.ms - now.wall)
   }
 }

@@ -267,6 +267,16 @@ export const meshMutants: Mutants = {
     caughtBy: ['messages', 6, 'commit order'],
   },
 
+  /** A step of a node's own wall clock does not move its estimates of the other clocks. */
+  steppedClock: {
+    file: 'core/mesh/gossip.ts',
+    edits: [
+      ['clocks.wallMs - now.ms', 'clocks.wallMs - now.wall'],
+      ['offsetMs + now.ms - now.wall', 'offsetMs'],
+    ],
+    caughtBy: ['dense', 70013, 'horizon ahead'],
+  },
+
   /** Any input but a batch ends the postponement of commits. */
   postponedRead: {
     file: 'core/mesh/mesh-log.ts',

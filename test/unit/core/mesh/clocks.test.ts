@@ -168,3 +168,14 @@ test('a subscriber loses nothing when all nodes restart with clocks that were se
   t.strictSame(gaps, ['unknown_cursor'], 'told once')
   t.end()
 })
+
+test('a node whose wall clock has just been corrected does not correct it again', (t) => {
+  const net = new ScriptedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [ScriptedNode, ScriptedNode]
+  const c = join(net, 'c', [a, b], -hour)
+  together(net, [a, b, c])
+  c.aheadMs = 0
+  net.step(c, { type: 'tick' })
+  t.equal(c.engine.checkedWallMs, c.now.wall)
+  t.end()
+})
