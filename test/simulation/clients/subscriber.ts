@@ -72,7 +72,9 @@ export class Subscriber {
 
   #poll(): void {
     const { world, settings } = this.#run
-    if (this.#hops) this.#home = this.#prng.pick(world.hosts)
+    // Each attempt at a retired host costs a pause. At one message a poll, the subscriber would not finish in time.
+    const hosts = this.#draining ? world.hosts.filter(({ abandoned }) => !abandoned) : world.hosts
+    if (this.#hops) this.#home = this.#prng.pick(hosts)
     const waitMs = this.#draining ? 0 : this.#waitMs
     new Request(world, {
       host: this.#home,
