@@ -185,7 +185,7 @@ declare module 'carillon/react' {
   interface Register {
     channels: {
       [changes: \`board:\${string}:changes\`]: { version: number }
-      [cursors: \`board:\${string}:cursors\`]: { x: number; y: number }
+      [cursors: \`doc:\${string}:cursors\`]: { x: number; y: number }
       [document: \`doc:\${string}\`]: object
       [typing: \`doc:\${string}:typing\`]: { field: string }
     }
