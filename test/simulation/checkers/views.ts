@@ -164,7 +164,7 @@ export class Views {
     if (incarnation.host.isObserver) return
     const { nowMs } = this.#world
     this.#wallOffsetMs = Math.max(this.#wallOffsetMs, incarnation.host.wall(nowMs) - nowMs)
-    for (const effect of effects) if (effect.type === 'send') this.#onFrame(effect.message)
+    for (const effect of effects) if (effect.type === 'send') this.#onFrame(incarnation.id, effect.message)
     if (incarnation.leaving && !this.#isRecovering) this.#checkMajority(incarnation)
     const hasReported = (event: string): boolean =>
       effects.some((effect) => effect.type === 'report' && effect.report.event === event)
@@ -196,8 +196,9 @@ export class Views {
     this.#world.trace.log(this.#world.nowMs, () => 'the cluster has recovered')
   }
 
-  #onFrame(message: PeerMessage): void {
-    if (message.type === 'relay') this.#onFrame(message.message)
+  /** Ignores the frames that a node only relays, because they may come long after their view. */
+  #onFrame(sender: NodeId, message: PeerMessage): void {
+    if (message.type === 'relay' && message.from === sender) this.#onFrame(sender, message.message)
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
     else if (message.type === 'sync') this.#onSync(message)
   }
