@@ -30,7 +30,7 @@ const allowed = [
   /^src\/sdk\/python\/(pyproject\.toml|PYPI\.md)$/,
   /^src\/sdk\/python\/carillon\/\w+\.py$/,
   /^src\/sdk\/python\/carillon\/py\.typed$/,
-  /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml)$/,
+  /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml|nats\.conf)$/,
   /^docs\/deploy\/helm\/(Chart\.yaml|values\.yaml|values\.schema\.json|files\/(alerts\.yml|grafana\.json|options\.txt))$/,
   /^docs\/deploy\/helm\/(files\/test\.mjs|templates\/tests\/pod\.yaml)$/,
   /^docs\/deploy\/helm\/templates\/[\w-]+\.(yaml|tpl|txt)$/,
