@@ -112,13 +112,13 @@ export const meshMutants: Mutants = {
   stateFilePartial: {
     file: 'core/mesh/durable-state.ts',
     edits: [['this.mesh.isCaughtUp && !this.isRestoring', 'this.mesh.isCaughtUp']],
-    caughtBy: ['statefiles', 7, 'state file'],
+    caughtBy: ['statefiles', 19, 'state file'],
   },
   /** New values are ordered after restored ones, even if the clock has gone back. */
   stateFileClock: {
     file: 'core/mesh/durable-state.ts',
     edits: [['clock.witness(lastValue.original.time)', '']],
-    caughtBy: ['statefiles', 11, 'state file'],
+    caughtBy: ['statefiles', 75, 'state file'],
   },
   /** Members restore one after the other. */
   stateFileTurns: {
@@ -458,7 +458,7 @@ export const meshMutants: Mutants = {
           .every(({ id }) => !this.#matrixClock.has(id) || this.#matrixClock.of(id, origin.id) >= seq)`,
       ],
     ],
-    caughtBy: ['messages', 8, 'commit order'],
+    caughtBy: ['messages', 1, 'commit order'],
   },
 
   /** A member that confirms records, but ever later, is excluded. */
@@ -567,6 +567,6 @@ export const meshMutants: Mutants = {
   truncateTails: {
     file: 'core/mesh/view-sync.ts',
     edits: [['origin.truncate(target.get(origin.id) ?? 0)', '{}']],
-    caughtBy: ['cuts', 3, 'causality'],
+    caughtBy: ['cuts', 137, 'causality'],
   },
 }

@@ -61,7 +61,7 @@ export const retentionMutants: Mutants = {
   floors: {
     file: 'core/retention/channels.ts',
     edits: [['channel.raiseFloor(origin, seq, nowMs)', '']],
-    caughtBy: ['tiny', 4, 'unreported gap'],
+    caughtBy: ['tiny', 14, 'unreported gap'],
   },
   /** R8: the messages of a forgotten origin leave the rings. */
   evictForgotten: {

@@ -9,7 +9,7 @@ export const serverMutants: Mutants = {
     edits: [
       ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
     ],
-    caughtBy: ['statefiles', 4, 'state file'],
+    caughtBy: ['statefiles', 1, 'state file'],
   },
   /** A save ends only when its header is on disk. */
   stateFileSyncsHeader: {
@@ -27,7 +27,7 @@ export const serverMutants: Mutants = {
   stateFileReset: {
     file: 'server/node/state-journal.ts',
     edits: [['    this.#current = undefined\n', '']],
-    caughtBy: ['statefiles', 10, 'state file'],
+    caughtBy: ['statefiles', 4, 'state file'],
   },
   /** The state file is rewritten after a purge. */
   purgeRewritesFile: {
@@ -58,7 +58,7 @@ export const serverMutants: Mutants = {
   recoveryQuietFloor: {
     file: 'core/log/floors.ts',
     edits: [['this.quiet.get(channelHash)?.seq ?? 0', '0']],
-    caughtBy: ['centrifugoquiet', 4, 'unreported gap'],
+    caughtBy: ['centrifugoquiet', 6, 'unreported gap'],
   },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
