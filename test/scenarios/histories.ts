@@ -308,3 +308,21 @@ export const forkOutlivesProposer = scenario(
     return expectAll([restarted[0].texts().join(), 'shared,new'], [observer.texts().join(), 'shared,new'])
   },
 )
+
+export const skippedNumbersComeLate = scenario(
+  "a cursor from before a member's return does not cover the numbers that this member skips",
+  () => {
+    const net = new ScriptedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], options) as Three
+    for (const node of [a, b]) net.cut(node, c)
+    c.publish(message('other', 'dropped'))
+    net.until(() => a.view === 'ab')
+    const channels = ['v:1', 'v:2']
+    for (const channel of channels) send(a, [message(channel, 'value')])
+    for (const node of [a, b]) net.heal(node, c)
+    net.until(() => a.view === 'abc')
+    const page = a.deliveries.get(a.poll({ last: 1 }, channels, { limit: 1 }))
+    const [position = ''] = page?.cursor.split('..') ?? []
+    return expectAll([page?.more, true], [position.includes(c.id), false], [tipOf(a).includes(c.id), true])
+  },
+)

@@ -239,7 +239,7 @@ export const meshMutants: Mutants = {
   skippedTime: {
     file: 'core/mesh/install-view.ts',
     edits: [['origin.skip(seq, sync.time,', 'origin.skip(seq, origin.time,']],
-    caughtBy: ['lasting', 21180, 'last value'],
+    caughtBy: 'skippedNumbersComeLate',
   },
   /** A joining node forgets what the members have forgotten before it gives messages their ids. */
   forgetBeforeJoining: {
