@@ -65,7 +65,7 @@ export class MessageStore {
    */
   isAwaited(run: Run): boolean {
     const channel = run[0].channelRef
-    // An empty channel does not know which patterns match it.
+    // `channel.patterns` is filled only while the channel retains messages, so an empty one may have unlisted readers.
     if (run.length > 1 || !(channel instanceof Channel) || channel.ring.length === 0) return true
     const isOrdinary = channel.retention.kind === 'history'
     const hasReaders = channel.subscribers.length > 0 || channel.patterns.length > 0

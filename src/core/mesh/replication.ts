@@ -95,7 +95,7 @@ export class Replication {
     if (this.#isAwaited || admission.size > 0 || own.uncommittedBytes > maxPostponedBytes) this.commit()
   }
 
-  /** Lets a quiet node send what is due, in a step that has brought records or only acknowledgements. */
+  /** Sends due frames in this step unless the node is busy. Only steps with records count towards being busy. */
   flushIfQuiet(hasRecords: boolean): void {
     if (hasRecords) this.replicator.onRecords(this.mesh.now.ms)
     if (this.replicator.isQuiet) this.flush()

@@ -12,7 +12,7 @@ export const publishSocketLimits = {
   pause: { firstMs: 1000, maxMs: 600_000 },
 }
 
-/** A WebSocket to a node, and the token that the node knows it by. */
+/** A WebSocket to a node, and the token with which it has authenticated. */
 interface Socket extends Attempt {
   readonly exchange: Exchange
   isOpen: boolean
@@ -30,7 +30,7 @@ export class PublishSocket {
   /** The number of requests since the last pause, or since the last socket was closed. */
   #requestCount = 0
   #usedMs = 0
-  /** The same on the wall clock, because the monotonic clock may stand still while a process is frozen. */
+  /** The same on the wall clock, because the monotonic clock may be paused while a process is frozen. */
   #usedWallMs = 0
   #failures = 0
   #pauseEndMs = 0

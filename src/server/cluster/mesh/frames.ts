@@ -44,7 +44,7 @@ export class FrameSplitter implements Receiver {
   /** The start of a header that the last read has cut off. */
   #head: Buffer | undefined
 
-  /** Must be called before the first frame arrives. A socket with a read buffer of its own stays with `ws`. */
+  /** Must be called before the first frame arrives. `ws` keeps reading any other socket, such as one with TLS. */
   constructor(private readonly socket: Duplex) {
     if (socket instanceof BufferedSocket && socket.readableLength === 0) socket.receiver = this
   }
