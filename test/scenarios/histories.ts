@@ -222,6 +222,24 @@ export const outdatedObserverRefuses = scenario(
   },
 )
 
+/** While the member of the former history joins, the new one knows its id, but has no record yet. */
+export const emptyCursorDuringMerge = scenario('a former history repeats nothing to a new one without messages', () => {
+  const { net, a, b, c } = refound((a) => {
+    send(a, [message('a', 'old')])
+    cutOffObserver(a, options)
+  })
+  const observer = net.nodes.find(({ name }) => name === 'o') as ScriptedNode
+  const cursors = new Set<string>()
+  net.delay = () => 20
+  for (const node of [b, c]) net.link(a, node)
+  net.until(() => {
+    cursors.add(tipOf(b))
+    return b.view === 'abc'
+  })
+  const deliveries = [...cursors].map((cursor) => observer.deliveries.get(observer.poll({ cursor }, ['a'])))
+  return expectAll([deliveries.flatMap((delivery) => delivery?.messages ?? []).length, 0])
+})
+
 export const observerOfCutOffMember = scenario('an observer lags when the member that it follows is cut off', () => {
   const net = new ScriptedNetwork()
   const [a, ...others] = net.start(['a', 'b', 'c']) as Three

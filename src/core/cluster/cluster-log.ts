@@ -96,6 +96,7 @@ export abstract class ClusterLog {
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
+    this.orderedLog.historyId = () => this.pageHeader.history
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
 
     // Last values expire by the Lamport clock, which jumps forward when a node joins whose wall clock is ahead. A value

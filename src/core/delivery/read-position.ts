@@ -144,15 +144,15 @@ export class ReadPosition {
       const seq = seqs[i] ?? missing()
       const origin = orderedLog.get(id)
       if (origin) this.seqs[origin.slot] = seq
-      else this.#readUnknownOrigin(id, seq, context)
+      else if (id !== orderedLog.historyId()) this.#readUnknownOrigin(id, seq, context)
     })
     this.#addForgotten(origins, context)
     this.#mergeSlots(orderedLog.withRetired(this.seqs))
 
-    // A cursor that names only unknown nodes comes from a cluster that was founded separately.
+    // A cursor that names only unknown nodes comes from a cluster that was founded separately, or from before a loss.
     if (origins.length === 0 || this.unknownOrigins.length < origins.length) return
     this.mayBeOfLaterHistory = (origins.at(-1) ?? '') > (orderedLog.ids.at(-1) ?? '')
-    this.#leaveHistory('unknown_cursor')
+    this.#leaveHistory(this.time < orderedLog.lossHorizon ? 'data_lost' : 'unknown_cursor')
   }
 
   /**
@@ -372,11 +372,10 @@ export class ReadPosition {
       if (seq > 0) entries.push([id, seq])
     }
 
-    // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
-    // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
-    // node id, and so can tell that the subscriber may have missed messages.
-    const [oldest] = this.orderedLog.ids
-    if (oldest && entries.length === 0) entries.push([oldest, 0])
+    // Before the first message, a cursor names its history, so that another history can tell that the subscriber may
+    // have missed messages. A node's id would not do, because a node can belong to both.
+    const history = this.orderedLog.historyId()
+    if (history && entries.length === 0) entries.push([history, 0])
 
     entries.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {

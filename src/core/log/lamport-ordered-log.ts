@@ -34,6 +34,8 @@ export class LamportOrderedLog {
   clockMs = (): number => 0
   /** Returns when a last value expires, in whole milliseconds of the cluster's clock. */
   expiryOf = (entry: Entry): number => entry.lastValue?.untilMs ?? 0
+  /** Returns the id of the history that the records belong to. On JetStream, that is the id of the only origin. */
+  historyId = (): NodeId | undefined => this.ids[0]
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /**

@@ -171,7 +171,7 @@ export const deliveryMutants: Mutants = {
   /** Each cursor names a node of its cluster. */
   cursorNamesCluster: {
     file: 'core/delivery/read-position.ts',
-    edits: [['entries.push([oldest, 0])', '{}']],
+    edits: [['entries.push([history, 0])', '{}']],
     caughtBy: 'restartBeforeFirstCursorMoves',
   },
   /** An expired message is skipped. */
@@ -219,6 +219,12 @@ export const deliveryMutants: Mutants = {
     file: 'core/delivery/subscribers.ts',
     edits: [['start.mayBeOfLaterHistory && ', 'false && ']],
     caughtBy: 'outdatedObserverRefuses',
+  },
+  /** R7: a cursor that has read nothing names its history, and not a node. */
+  emptyCursorNamesHistory: {
+    file: 'core/cluster/cluster-log.ts',
+    edits: [['() => this.pageHeader.history', '() => this.orderedLog.ids[0]']],
+    caughtBy: 'emptyCursorDuringMerge',
   },
   /** A poll whose search stops responds immediately. */
   searchResponds: {
