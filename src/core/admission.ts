@@ -11,6 +11,7 @@ import { Headroom, shareLimits } from '../shared/quota.js'
 import { isMarkerName, isPresenceName, kindOf, occupancyTenant } from './channels/names.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
+import { keepShapes } from './log/keep-shape.js'
 import type { Block } from './log/record.js'
 import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
@@ -44,7 +45,7 @@ export class PendingPublish {
    * Prepares the result of a publish. A duplicate gets the id of its original now, and all other messages are `fresh`.
    */
   constructor(
-    { publisher, minReplicas, messages }: Publish,
+    { publisher, minReplicas, messages }: Pick<Publish, 'publisher' | 'minReplicas' | 'messages'>,
     readonly sinceMs: number,
     /** For each message, the stored message that it duplicates, if there is one. */
     repeats: readonly (Duplicate | undefined)[],
@@ -509,3 +510,5 @@ class RequestQueue {
     return expired
   }
 }
+
+keepShapes(new PendingPublish({ publisher: {}, minReplicas: 0, messages: [] }, Number.EPSILON, []))

@@ -59,6 +59,8 @@ interface WakeRound {
  */
 export class Subscribers {
   readonly builder: DeliveryBuilder
+  /** Never read. It keeps the shapes of `DirectPush` and `ReadPosition` alive (see `keepShapes`). */
+  lastDirectPush: DirectPush | undefined
   readonly #results: Results
   readonly #waiting: WaitingList
   readonly #owedGaps = new WeakMap<Subscriber, GapReason>()
@@ -337,6 +339,7 @@ export class Subscribers {
     const hasNewMarker = before.time < this.context.channels.purges.latest
     if (isInOrder && !hasNewMarker) {
       const direct = new DirectPush(this.builder, before)
+      this.lastDirectPush = direct
       changed = changed.filter((channel) => !this.#pushDirectly(channel, direct, waking))
     }
 

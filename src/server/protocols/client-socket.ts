@@ -1,9 +1,11 @@
 // What every protocol on a client's WebSocket shares: pings, publishes in flight, checks of a login session, the
 // accounting of refusals, and closing. A front end extends `ClientSocket` with the format of its frames.
+
 import type { WebSocketServer } from 'ws'
+import { keepShapes } from '../../core/log/keep-shape.js'
 import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
-import type { Identity } from '../http/access/authenticator.js'
+import { anonymous, type Identity } from '../http/access/authenticator.js'
 import { BaseRequest } from '../http/base-request.js'
 import type { ErrorResponse } from '../http/errors.js'
 import type { ConnectionTransport } from '../http/push/connection.js'
@@ -248,3 +250,5 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     this.reader.close(code, reason.replace(/[^ -~]/g, '?').slice(0, 100))
   }
 }
+
+keepShapes(new SocketPublish({} as HttpRequest, anonymous, '', () => {}))

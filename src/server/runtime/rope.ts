@@ -1,4 +1,5 @@
 // Builds large responses from many strings without copying the payloads of messages.
+import { keepShapes } from '../../core/log/keep-shape.js'
 import type { ByteString } from '../../shared/byte-string.js'
 
 /** The body of a response or frame. Its `length` counts bytes. */
@@ -84,3 +85,5 @@ export const wrapOutput = (before: ByteString, body: Output, after = ''): Output
 /** Returns the body as a string or a buffer, for functions that do not accept a `Rope`. */
 export const toWritable = (body: ByteString | Buffer | Rope): ByteString | Buffer =>
   body instanceof Rope ? body.toBuffer() : body
+
+keepShapes(new RopeBuilder())

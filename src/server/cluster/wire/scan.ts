@@ -1,6 +1,7 @@
 // Validates the structure of a MessagePack frame before the decoder sees it, so that no frame can exhaust a node's
 // memory.
 import { isUtf8 } from 'node:buffer'
+import { keepShapes } from '../../../core/log/keep-shape.js'
 import { badFrame } from './peer-error.js'
 
 /** The deepest nesting of arrays allowed in a frame. The deepest valid message, a relayed heartbeat, has nine levels. */
@@ -116,3 +117,5 @@ class Scan {
 
 /** Throws `PeerError` unless these bytes have a valid MessagePack structure. */
 export const scan = (bytes: Uint8Array): void => new Scan(bytes).run()
+
+keepShapes(new Scan(Buffer.alloc(0)))

@@ -1,4 +1,5 @@
 // The WebSocket frames of one delivery, which many subscribers share, each with or without compression.
+import { keepShapes } from '../../../core/log/keep-shape.js'
 import type { DeliveredMessage, Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { encodeFrameHead } from '../../runtime/frame-head.js'
@@ -151,3 +152,5 @@ export class FrameBatch implements CompressibleOutput {
     return encodeFrameHead(stored.length + blocks.length, this.isBinary, true) + stored
   }
 }
+
+keepShapes(new FrameBatch())
