@@ -113,7 +113,7 @@ class LeanConnection {
     const abort = (): void => {
       if (this.#exchange === exchange) this.#close()
     }
-    return { send: (text) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
+    return { send: ({ text }) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
   }
 
   /**

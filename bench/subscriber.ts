@@ -147,7 +147,7 @@ export class MinimalSubscriber implements BenchSubscriber {
 
   /** Handles a network event: reads the received messages, and polls again after a response. Fails over on an error. */
   #receive(input: NetworkInput): void {
-    if (input.type === 'frames') this.#read(input.texts)
+    if (input.type === 'frames') this.#read(input.texts as readonly string[])
     else if (input.type === 'response' && input.reply.status === 200) {
       this.#read([input.reply.text])
       this.#connect()

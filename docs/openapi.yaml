@@ -23,6 +23,7 @@ paths:
     post:
       operationId: publish
       summary: Publish one message, or a batch
+      description: The body may also be the raw bytes of one message, with the channel in the URL. Only the HTTP API reference describes that form.
       parameters:
         - $ref: '#/components/parameters/tenant'
         - $ref: '#/components/parameters/cluster'
@@ -108,6 +109,7 @@ paths:
       operationId: openSocket
       summary: Subscribe and publish over a WebSocket
       parameters:
+        - { name: binary, in: query, schema: { type: string, enum: ['1'] }, description: 'Allows binary frames, which the HTTP API reference defines.' }
         - $ref: '#/components/parameters/compact'
         - $ref: '#/components/parameters/ping'
         - $ref: '#/components/parameters/known'
@@ -545,18 +547,22 @@ components:
     # Publishing
     Ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
     Payload: { type: object, additionalProperties: true, description: 'At most 1 MiB. A field `message_id` is refused.' }
+    Base64: { type: string, description: 'A binary message of at most 1 MiB, in place of `message`.' }
+    PayloadSize: { type: integer, minimum: 0, description: 'Only in a binary request, which the HTTP API reference defines: the size of a binary message.' }
     OutgoingMessage:
       type: object
       additionalProperties: false
-      description: Has either `channel` or `channels`, and one of `message`, `state` and `leave`.
+      description: Has either `channel` or `channels`, and one of `message`, `base64`, `bytes`, `state` and `leave`.
       if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
-      then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+      then: { anyOf: [{ required: [message] }, { required: [base64] }, { required: [bytes] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
       else: false
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
         ttl: { $ref: '#/components/schemas/Ttl' }
         message: { $ref: '#/components/schemas/Payload' }
+        base64: { $ref: '#/components/schemas/Base64' }
+        bytes: { $ref: '#/components/schemas/PayloadSize' }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member to which `state` or `leave` applies. }
@@ -571,13 +577,15 @@ components:
       if: { not: { required: [messages] } }
       then:
         if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
-        then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+        then: { anyOf: [{ required: [message] }, { required: [base64] }, { required: [bytes] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
         else: false
       properties:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
         ttl: { $ref: '#/components/schemas/Ttl' }
         message: { $ref: '#/components/schemas/Payload' }
+        base64: { $ref: '#/components/schemas/Base64' }
+        bytes: { $ref: '#/components/schemas/PayloadSize' }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member' }
@@ -645,6 +653,8 @@ components:
         ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
+        ttl: { $ref: '#/components/schemas/Ttl', description: The seconds until an ephemeral message expires. }
+        binary: { $ref: '#/components/schemas/Flag', description: The field `base64` of `message` has the published bytes. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
     Tokens:
@@ -782,7 +792,7 @@ components:
       if: { not: { required: [messages] } }
       then:
         if: { oneOf: [{ required: [channel] }, { required: [channels] }] }
-        then: { anyOf: [{ required: [message] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
+        then: { anyOf: [{ required: [message] }, { required: [base64] }, { required: [bytes] }, { required: [member, state] }, { required: [member, presence_session, leave] }] }
         else: false
       properties:
         type: { type: string, enum: [publish] }
@@ -791,6 +801,8 @@ components:
         channels: { $ref: '#/components/schemas/Channels' }
         ttl: { $ref: '#/components/schemas/Ttl' }
         message: { $ref: '#/components/schemas/Payload' }
+        base64: { $ref: '#/components/schemas/Base64' }
+        bytes: { $ref: '#/components/schemas/PayloadSize' }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string }
         member: { $ref: '#/components/schemas/Member' }
@@ -859,6 +871,8 @@ components:
         ephemeral: { $ref: '#/components/schemas/Flag', description: 'The message is not stored, and moves no cursor.' }
         producer: { type: string, description: Identifies the sender of an ephemeral message. }
         sequence: { type: integer, minimum: 0, description: Ascends with each ephemeral message of one `producer`. }
+        ttl: { $ref: '#/components/schemas/Ttl', description: The seconds until an ephemeral message expires. }
+        binary: { $ref: '#/components/schemas/Flag', description: The field `base64` of `message` has the published bytes. }
         traceparent: { $ref: '#/components/schemas/Traceparent' }
         sender: { $ref: '#/components/schemas/Sender' }
     GapFrame:

@@ -9,6 +9,7 @@ import type { CoreOptions } from './options.js'
 import type { ForwardId } from './peer-messages.js'
 import type { HistogramData } from './status.js'
 import type {
+  DeliveredEphemeral,
   DeliveredMessage,
   Delivery,
   Effect,
@@ -25,6 +26,9 @@ const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 
 
 /** The close code for a link whose peer has violated the protocol. */
 const protocolViolationCode = 4400
+
+/** Returns the number of a delivery's messages, both ordinary and ephemeral. */
+export const countMessages = ({ messages, ephemeral }: Delivery): number => messages.length + (ephemeral?.length ?? 0)
 
 /** Counts latencies in the buckets of `boundsMs`, for the metrics. */
 export class Histogram {
@@ -204,14 +208,14 @@ export class Results {
   }
 
   /** Pushes ephemeral messages, which leave the cursors of these subscriptions as they are. */
-  pushEphemeral(subscribers: readonly Subscriber[], messages: readonly DeliveredMessage[]): void {
-    const delivery = { messages, cursor: '' }
+  pushEphemeral(subscribers: readonly Subscriber[], ephemeral: readonly DeliveredEphemeral[]): void {
+    const delivery = { messages: [], ephemeral, cursor: '' }
     this.#count(subscribers, delivery, true)
     this.emit({ type: 'ephemeral', subscribers, delivery })
   }
 
-  #count(subscribers: readonly Subscriber[], { messages }: Delivery, isPush: boolean): void {
-    const count = messages.length * subscribers.length
+  #count(subscribers: readonly Subscriber[], delivery: Delivery, isPush: boolean): void {
+    const count = countMessages(delivery) * subscribers.length
     this.counters.delivered += count
     if (isPush) this.counters.delivered_to_streams += count
   }

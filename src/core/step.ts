@@ -214,7 +214,6 @@ export interface DeliveredMessage extends MessageBody {
    * All of the message's channels that the subscriber follows, if there are several. `channel` is the first of them.
    */
   readonly channels?: readonly string[]
-  /** Empty for an ephemeral message, whose `head` is empty too. */
   readonly id: string
   /**
    * Further JSON fields that are delivered with the message, such as `traceparent`, as text that begins with a comma.
@@ -222,6 +221,15 @@ export interface DeliveredMessage extends MessageBody {
   readonly attributes?: ByteString | undefined
   /** Who published the message, and how many milliseconds ago. It is never sent to subscribers. */
   readonly provenance?: { readonly publisher: string | undefined; readonly ageMs: number }
+}
+
+/** An ephemeral message as subscribers receive it. It has no id, and moves no cursor. */
+export interface DeliveredEphemeral extends Pick<DeliveredMessage, 'channel' | 'channels' | 'tail' | 'attributes'> {
+  /** Identifies the sender, whose messages have ascending sequence numbers. */
+  readonly producer: string
+  readonly sequence: number
+  /** The integer milliseconds until the message expires, at least 1. */
+  readonly ttlMs: number
 }
 
 /**
@@ -239,6 +247,8 @@ export type GapReason = 'evicted' | 'purged' | 'unknown_cursor' | 'log_replaced'
  */
 export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
+  /** The ephemeral messages, which follow `messages`. */
+  readonly ephemeral?: readonly DeliveredEphemeral[]
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
   /** True if further messages are already available after this delivery's cursor. */
@@ -257,7 +267,7 @@ export type Effect =
    * cursor.
    */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
-  /** Send ephemeral messages to push subscriptions, unless their clients are slow. The delivery's cursor is empty. */
+  /** Send ephemeral messages to push subscriptions, unless their clients are slow. The delivery has nothing else. */
   | { readonly type: 'ephemeral'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** A push subscription has caught up to this cursor, and receives new messages live from now on. */
   | {

@@ -98,8 +98,13 @@ export interface HistoryPage {
   readonly time: string
   /** True if this page of the channel's history is incomplete, because messages before or within it were evicted. */
   readonly gap: boolean
-  /** `text` is the JSON of the message as subscribers receive it. */
-  readonly messages: readonly { readonly time: string; readonly sender?: string | undefined; readonly text: string }[]
+  /** `text` is the JSON of the message as subscribers receive it. That of a `binary` message has its base64. */
+  readonly messages: readonly {
+    readonly time: string
+    readonly sender?: string | undefined
+    readonly text: string
+    readonly binary?: true | undefined
+  }[]
   /** The cursor of the next page, if there is one. */
   readonly next?: string | undefined
 }

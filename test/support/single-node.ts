@@ -50,8 +50,10 @@ export const messageText = (message: DeliveredMessage): string => {
   return `${encodeMessageStart(message).slice(length)}${message.tail}`
 }
 
-export const textsOf = ({ messages }: Delivery): unknown[] =>
-  messages.map((message) => JSON.parse(messageText(message)).text)
+export const textsOf = ({ messages, ephemeral = [] }: Delivery): unknown[] => [
+  ...messages.map((message) => JSON.parse(messageText(message)).text),
+  ...ephemeral.map(({ tail }) => JSON.parse(`{${tail}`).text),
+]
 
 let made = 0
 

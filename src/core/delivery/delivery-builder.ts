@@ -423,7 +423,10 @@ const areManyLastValues = (channels: readonly Channel[], { maxLastChannels }: Co
  * Takes a message that was published to several channels, and returns it as seen by a subscriber that follows only the
  * given `channels`.
  */
-export const onChannels = (message: DeliveredMessage, channels: readonly string[]): DeliveredMessage => {
+export const onChannels = <Kind extends Pick<DeliveredMessage, 'channel' | 'channels'>>(
+  message: Kind,
+  channels: readonly string[],
+): Kind => {
   const [channel = ''] = channels
   return channels.length > 1 ? { ...message, channel, channels } : { ...message, channel }
 }

@@ -10,7 +10,7 @@ import { type Cursor, formatPosition, parseCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
-import type { DeliveredMessage, Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
+import type { DeliveredEphemeral, Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
 import { type Audience, groupAudiences } from './audiences.js'
 import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
@@ -465,7 +465,7 @@ export class Subscribers {
    * Sends ephemeral messages to waiting subscribers. A poll ends as it would at its timeout, but with as many of the
    * newest messages as its limit allows.
    */
-  sendEphemeral(subscriptions: readonly WaitingSubscription[], messages: readonly DeliveredMessage[]): void {
+  sendEphemeral(subscriptions: readonly WaitingSubscription[], messages: readonly DeliveredEphemeral[]): void {
     const pushed: Subscriber[] = []
     const pollsByLimit = new Map<number, WaitingSubscription[]>()
     for (const subscription of subscriptions) {
@@ -507,7 +507,7 @@ export class Subscribers {
    * Ends these polls with a response that has no messages from the log. A poll that is ahead of this node, or is owed a
    * gap, gets its own response. All others share one.
    */
-  #endPolls(polls: readonly WaitingSubscription[], ephemeral: readonly DeliveredMessage[] = []): void {
+  #endPolls(polls: readonly WaitingSubscription[], ephemeral: readonly DeliveredEphemeral[] = []): void {
     const sharingResponse: Subscriber[] = []
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
@@ -520,13 +520,9 @@ export class Subscribers {
       }
       const reading = this.builder.ofSubscription(poll, channels)
       const reason = gap ?? reading.missed
-      this.#results.sendPage([subscriber], {
-        ...this.builder.build(channels, reading, [], reason),
-        messages: ephemeral,
-      })
+      this.#results.sendPage([subscriber], { ...this.builder.build(channels, reading, [], reason), ephemeral })
     }
-    if (sharingResponse.length > 0)
-      this.#results.sendPage(sharingResponse, { ...this.builder.buildEmpty(), messages: ephemeral })
+    if (sharingResponse.length > 0) this.#results.sendPage(sharingResponse, { ...this.builder.buildEmpty(), ephemeral })
   }
 
   /**

@@ -158,7 +158,7 @@ export class EphemeralMessages {
   /** Delivers the waiting messages, and then pauses the node and each publisher in proportion to the work. */
   #deliver(): void {
     const { ms } = this.#now
-    const fanOut = new FanOut(this.#inbox.drain(ms))
+    const fanOut = new FanOut(this.#inbox.drain(ms), ms)
     if (!this.#log.ephemeralRefusal) fanOut.run((tenant) => this.#log.storeOf(tenant))
 
     for (const [principal, writes] of fanOut.writesByPublisher) {

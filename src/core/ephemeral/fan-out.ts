@@ -5,7 +5,7 @@ import { isJoined, namesIn } from '../channels/names.js'
 import { groupAudiences } from '../delivery/audiences.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { MessageStore } from '../delivery/message-store.js'
-import type { DeliveredMessage } from '../step.js'
+import type { DeliveredEphemeral } from '../step.js'
 import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
 import { trimDelivery } from './trim.js'
 
@@ -24,7 +24,10 @@ export class FanOut {
   readonly writesByPublisher = new Map<string, number>()
   readonly #writesBySubscriber = new Map<string, number>()
 
-  constructor(private readonly arrivals: readonly Arrival[]) {}
+  constructor(
+    private readonly arrivals: readonly Arrival[],
+    private readonly nowMs: number,
+  ) {}
 
   /** Delivers all messages. `storeOf` returns the store of a tenant, if the tenant is open at this node. */
   run(storeOf: (tenant: string) => MessageStore | undefined): void {
@@ -69,7 +72,9 @@ export class FanOut {
     this.#chargePublishers(namesByArrival, admitted.length)
 
     // A subscriber gets no message from before its subscription. It may have received that message at another node.
-    const messages = arrivals.map((arrival) => toDelivered(arrival, namesByArrival.get(arrival) ?? missing()))
+    const messages = arrivals.map((arrival) =>
+      toDelivered(arrival, namesByArrival.get(arrival) ?? missing(), this.nowMs),
+    )
     const sharing: WaitingSubscription[] = []
     for (const subscription of admitted) {
       const { sinceMs = 0 } = subscription.subscriber
@@ -130,9 +135,13 @@ const mergeTargets = (lists: readonly Target[][]): Map<Arrival, string[]> => {
 }
 
 /** Returns a message as the subscribers of `followed` see it. They never learn the names of its other channels. */
-const toDelivered = ({ message }: Arrival, followed: readonly string[]): DeliveredMessage => {
-  const { channel, tail, producer, sequence } = message
-  const attributes = `,"ephemeral":true,"producer":"${producer}","sequence":${sequence}${message.attributes}`
-  const delivered = { channel, head: '', tail, id: '', attributes }
+const toDelivered = (
+  { message, acceptedMs }: Arrival,
+  followed: readonly string[],
+  nowMs: number,
+): DeliveredEphemeral => {
+  const { channel, tail, attributes, producer, sequence } = message
+  const ttlMs = Math.ceil(acceptedMs + message.ttlMs - nowMs)
+  const delivered = { channel, tail, attributes, producer, sequence, ttlMs: Math.max(1, ttlMs) }
   return isJoined(channel) ? onChannels(delivered, followed) : delivered
 }

@@ -12,11 +12,22 @@ import type { NodeId } from './node-id.js'
  * Usually `head` is empty and `tail` is everything after the opening brace, so the id becomes the first property. If
  * the object is empty or has a `message_id` of its own, the id goes between `head` and `tail`. The core never
  * parses a client's JSON. It parses only its own messages, such as member lists and occupancy leases.
+ *
+ * A binary message has an empty `head`, and its `tail` is `binaryMark` followed by the bytes. So the log, the peer
+ * protocol and the stored formats treat both kinds alike, and no payload is empty.
  */
 export interface MessageBody {
   readonly head: ByteString
   readonly tail: ByteString
 }
+
+/** The first character of a binary message's `tail`. No JSON text contains it. */
+export const binaryMark = '\0'
+
+export const isBinary = ({ tail }: Pick<MessageBody, 'tail'>): boolean => tail.charCodeAt(0) === 0
+
+/** Returns the bytes of a binary message. */
+export const bytesIn = ({ tail }: Pick<MessageBody, 'tail'>): ByteString => tail.slice(binaryMark.length)
 
 /**
  * The subset of `Buffer` that `ByteSlice` needs. It is declared here because the browser code of the status page
@@ -82,7 +93,8 @@ export interface DedupKey {
 }
 
 /**
- * A message that a client has published. The front end has checked its names, and that its payload is one JSON object.
+ * A message that a client has published. The front end has checked its names, and that its payload is one JSON object,
+ * or is marked as binary.
  */
 export interface NewMessage {
   readonly tenant: string

@@ -36,4 +36,7 @@ const platform: Platform = {
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
   // Without a token, a cookie may identify the user. A WebSocket keeps the cookie with which it was opened, so it would
   // go on publishing as a user who has signed out.
-  new Client(options, Object.assign(createNetworkIo(platform), { mayPublishFrames: () => Boolean(options.token) }))
+  new Client(
+    options,
+    Object.assign(createNetworkIo(platform), { mayPublishFrames: () => Boolean(options.token), hasBinaryFrames: true }),
+  )

@@ -7,6 +7,8 @@
 import { getErrorMessage } from '../../shared/error-message.js'
 import { type ConnectionStatus, StatusTracker } from './connection-status.js'
 import type { ApiRequest } from './core/api-call.js'
+import type { Payload } from './core/binary-frames.js'
+import { copyBytes } from './core/bytes.js'
 import { checkEphemeral } from './core/ephemeral.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
@@ -192,7 +194,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const servers = options.servers.map((server) => (isPath(server) ? new URL(server, baseUrl).href : server))
     this.#lacksPage = !isInPage && options.servers.some(isPath)
 
-    const resolved = { ...options, servers, firstServer, isInPage, mayPublishFrames: open.mayPublishFrames }
+    const { mayPublishFrames, hasBinaryFrames } = open
+    const resolved = { ...options, servers, firstServer, isInPage, mayPublishFrames, hasBinaryFrames }
     this.#machine = new ClientMachine(
       resolved,
       Math.random,
@@ -259,8 +262,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Publishes a JSON object to one or more channels. The message is delivered once, even if the client has to retry at
-   * another node. Messages published in the same tick are batched into one request, and all messages of a client keep
+   * Publishes a JSON object, or the bytes of a `Uint8Array` or `ArrayBuffer`, to one or more channels. The message is
+   * delivered once, even if the client has to retry at another node.
+   * Messages published in the same tick are batched into one request, and all messages of a client keep
    * their order. Only while the token function fails, a channel that awaits its grant lets other channels pass. A message published to several channels has one id, and reaches each subscription once.
    *
    * Rejects with `UnknownOutcomeError` if the message may or may not have been stored. To retry safely, publish the
@@ -278,7 +282,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     message: AnyChannels extends Channels ? object : Channels[Name],
     options: PublishOptions = {},
   ): Promise<Published> {
-    return this.#publish(channel, () => encodeMessage(message), options)
+    return this.#publish(channel, () => copyBytes(message) ?? encodeMessage(message), options)
   }
 
   /**
@@ -291,7 +295,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   #publish(
     channel: Names<string>,
-    json: () => string,
+    encode: () => Payload,
     options: PublishOptions,
     presence?: PublishCall['presence'],
   ): Promise<Published> {
@@ -303,7 +307,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       throwIfAborted(signal)
       checkOptions('publish', options, knownOptions.publish)
       checkEphemeral(options)
-      const publish = new PublishCall(channel, json(), options, resolve, reject, presence)
+      const publish = new PublishCall(channel, encode(), options, resolve, reject, presence)
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal && getAbortReason(signal) })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
@@ -728,7 +732,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
         break
       }
       case 'send':
-        this.#open.get(effect.io)?.send?.(effect.text, effect.isEphemeral)
+        this.#open.get(effect.io)?.send?.(effect)
         break
       case 'abort':
         this.#open.get(effect.io)?.abort()

@@ -79,7 +79,7 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
   const { io, url, method, headers, body } = effect
   const { origin, pathname, search } = new URL(url)
   const chunks: Buffer[] = []
-  const bytes = Buffer.from(body ?? '')
+  const bytes = effect.bytes ?? Buffer.from(body ?? '')
   let fields: ResponseHeaders = {}
   const getHeader = (name: string): string | null => fields[name]?.toString() ?? null
   let status = 0

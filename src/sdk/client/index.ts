@@ -38,5 +38,8 @@ const mayPublishFrames = (): boolean => !isFetchReplaced()
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
   new Client(
     options,
-    Object.assign(withDispatcher(createNetworkIo({ openSocket, describeFailure })), { mayPublishFrames }),
+    Object.assign(withDispatcher(createNetworkIo({ openSocket, describeFailure })), {
+      mayPublishFrames,
+      hasBinaryFrames: true,
+    }),
   )

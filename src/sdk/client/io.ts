@@ -1,7 +1,8 @@
 // Performs the network I/O that the client's state machine asks for, with `fetch` and WebSockets, in browsers and in
 // Node.js.
+import type { Received } from './core/event.js'
 import type { Failure, HttpReply } from './core/failure.js'
-import { type ClientEffect, type NetworkInput, noToken } from './core/network.js'
+import { type ClientEffect, type NetworkInput, noToken, type SendEffect } from './core/network.js'
 import { runSoon } from './portable.js'
 
 /** A WebSocket of a browser or of the package `ws`. */
@@ -11,7 +12,8 @@ export interface WebSocketLike {
   onclose: ((event: never) => void) | null
   onerror: ((event: never) => void) | null
   readonly bufferedAmount?: number
-  send(text: string): void
+  binaryType?: string
+  send(data: string | Uint8Array<ArrayBuffer>): void
   close(): void
   /**
    * Destroys the connection immediately. Only the `ws` package has this method. It is preferred to `close`, which keeps
@@ -29,7 +31,7 @@ export interface Platform {
 
 /** An open request or socket. */
 export interface Io {
-  send?(text: string, isEphemeral?: boolean): void
+  send?(effect: SendEffect): void
   abort(): void
 }
 
@@ -45,6 +47,8 @@ export interface OpenIo {
   (effect: FetchEffect | ConnectEffect, emit: Emit): Io
   /** Returns true if a publish may go on a WebSocket now. Without this function, each is an HTTP request. */
   readonly mayPublishFrames?: () => boolean
+  /** True if the sockets can carry binary frames. Those to a node in the same process cannot. */
+  readonly hasBinaryFrames?: boolean
 }
 
 export const subprotocol = 'carillon.v1'
@@ -75,7 +79,7 @@ export const maxUnsentBytes = 2 ** 16
 const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform: Platform, emit: Emit): Io => {
   let socket: WebSocketLike | undefined
   let isAborted = false
-  const texts: string[] = []
+  const texts: Received[] = []
 
   const flush = (): void => {
     if (texts.length > 0) emit({ type: 'frames', io, texts: texts.splice(0) })
@@ -92,6 +96,7 @@ const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform
 
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, listSubprotocols(token), isBackground)
+    socket.binaryType = 'arraybuffer'
     socket.onopen = () => {
       // React Native on Android ignores `close` until the socket has opened, and the user would stay online.
       if (isAborted) abort()
@@ -99,8 +104,8 @@ const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform
     }
     // Collect all frames that arrive in one read from the socket, so that the client's state machine gets them as one
     // input.
-    socket.onmessage = ({ data }: { data: unknown }) => {
-      texts.push(String(data))
+    socket.onmessage = ({ data }: { data: string | ArrayBuffer }) => {
+      texts.push(typeof data === 'string' ? data : new Uint8Array(data))
       if (texts.length === 1) runSoon(flush)
     }
     // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
@@ -113,9 +118,9 @@ const connectSocket = ({ io, url, token, isBackground }: ConnectEffect, platform
   }
 
   begin().catch(reportFailure)
-  const send = (text: string, isEphemeral = false): void => {
-    const isDropped = isEphemeral && (socket?.bufferedAmount ?? 0) > maxUnsentBytes
-    if (!isDropped) socket?.send(text)
+  const send = (effect: SendEffect): void => {
+    if (effect.isEphemeral && (socket?.bufferedAmount ?? 0) > maxUnsentBytes) effect.isDropped = true
+    else socket?.send(effect.bytes ?? effect.text)
   }
   return { send, abort }
 }
@@ -132,8 +137,11 @@ const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => 
 }
 
 /** Sends a request with `fetch`, and sends it again if the server has redirected it from HTTP to HTTPS. */
-const fetchResponse = async ({ url, method, headers, body }: FetchEffect, signal: AbortSignal): Promise<Response> => {
-  const request = { method, headers, body: body ?? null, signal }
+const fetchResponse = async (
+  { url, method, headers, body, bytes }: FetchEffect,
+  signal: AbortSignal,
+): Promise<Response> => {
+  const request = { method, headers, body: bytes ?? body ?? null, signal }
   const response = await fetch(url, request)
   if (response.ok || !isMoveToHttps(url, response)) return response
   await response.text()

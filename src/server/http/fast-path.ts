@@ -2,7 +2,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { ByteString } from '../../shared/byte-string.js'
 import type { RequestHead } from './parser.js'
-import { isJson, type RequestContext, type Route } from './request.js'
+import { isBinaryType, isJson, type RequestContext, type Route, takesBytes } from './request.js'
 import type { RouteMatch } from './router.js'
 
 /** A request head that has passed all the checks that do not depend on who sent it. */
@@ -21,7 +21,8 @@ const letterP = 0x50
 
 /** The longest head that the fast path handles. Common heads are shorter, and node:http parses longer ones. */
 export const maxText = 2048
-const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+(?:\?cluster=[\d-]+)?) HTTP\/1\.1$/
+const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+(?:\?[\w.~%&=:*+,/@-]+)?) HTTP\/1\.1$/
+const jsonQuery = /^(?:cluster=[\d-]+)?$/
 const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
 const hostPattern = /^[\w.:[\]-]+$/
 const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1\.1$/
@@ -39,7 +40,7 @@ const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade
 const isSimpleHeader = (name: string, value: string): boolean => {
   if (name === 'host') return hostPattern.test(value)
   if (name === 'content-length') return lengthPattern.test(value)
-  if (name === 'content-type') return isJson(value)
+  if (name === 'content-type') return isJson(value) || isBinaryType(value)
   if (name === 'connection') return value.toLowerCase() === 'keep-alive'
   return !critical.test(name)
 }
@@ -71,7 +72,7 @@ const parseHeaders = (lines: readonly string[], isSimple: typeof isSimpleHeader)
 type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts'>
 
 /**
- * Parses and checks the head of a POST request with a JSON body. Returns undefined if the head is unusual, exceeds a
+ * Parses and checks the head of a POST request with a body. Returns undefined if the head is unusual, exceeds a
  * limit or names no suitable route. node:http then parses it, and the slow path produces any error response.
  */
 const parseHead = (text: ByteString, context: Context, generation: number): KnownHead | undefined => {
@@ -89,6 +90,8 @@ const parseHead = (text: ByteString, context: Context, generation: number): Know
   const length = Number(headers['content-length'])
   const target = router.find(url)
   if (!target?.route.bodyLimit || length > options[target.route.bodyLimit]) return undefined
+  const isSimpleJson = isJson(headers['content-type']) && jsonQuery.test(target.query)
+  if (!isSimpleJson && !takesBytes(target.route, { headers })) return undefined
 
   return {
     method: 'POST',

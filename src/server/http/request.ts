@@ -6,6 +6,7 @@
 import { performance } from 'node:perf_hooks'
 import { detachString } from '../../core/log/block.js'
 import type { Delivery } from '../../core/step.js'
+import { binaryRequestType } from '../../shared/binary-frames.js'
 import type { ByteString } from '../../shared/byte-string.js'
 import { createSizeError, type Limit, NodeError } from '../../shared/errors.js'
 import { JsonReader } from '../json/reader.js'
@@ -51,6 +52,8 @@ export interface Route extends Routable {
   readonly postParameters?: QueryParameters
   /** Handles a request whose whole body has arrived. It may throw NodeError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
+  /** Replaces `handle` for a body of a binary type, and checks the query itself. Without it, such a body is refused. */
+  handleBytes?(request: HttpRequest, body: Buffer): void
   /**
    * Lets a route format its own error responses. Returns a complete response, after which the connection is closed, or
    * undefined to send the usual JSON error.
@@ -169,6 +172,10 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     return this.head.method === 'POST' ? this.#target?.route.bodyLimit : undefined
   }
 
+  get #hasBytes(): boolean {
+    return takesBytes(this.#target?.route, this.head)
+  }
+
   /** This request's long poll while it is waiting, and otherwise undefined. */
   get poll(): Required<Waiter> | undefined {
     return this.waiter?.stopWaiting && !this.hasResponded ? (this.waiter as Required<Waiter>) : undefined
@@ -207,8 +214,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // A node that is full of users still serves API keys, so that the backend can reach those users.
       if (isOverLimit && !this.identity.isServer) throw tooManyConnections(limit)
       this.assignConnection()
-      // The fast path admits no other parameter than `cluster`.
-      if (!fastPathRoute && target.query !== '') {
+      // With JSON, the fast path admits no other parameter than `cluster`.
+      if (!fastPathRoute && target.query !== '' && !this.#hasBytes) {
         const { parameters, postParameters = parameters } = route
         const { method } = this.head
         const kind = { isProbe: route.isProbe === true, isGet: method === 'GET' }
@@ -223,7 +230,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // If the fast path has found the route, it has also checked the headers that describe the body.
       if (!fastPathRoute) {
         if (this.head.size > 0) this.context.counters.slowPath++
-        checkPayload(this.head, this.context.options[bodyLimit])
+        checkPayload(this.head, this.context.options[bodyLimit], this.#hasBytes)
         if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
       this.connection.charges.report('head_accepted')
@@ -419,8 +426,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   #handle(bytes: Buffer, from: number, end: number): void {
     if (this.hasResponded) return
     try {
-      const body = new JsonReader(bytes, this.context.options, from, end).skipByteOrderMark()
-      this.#target?.route.handle(this, body)
+      const route = this.#target?.route
+      if (this.#hasBytes) route?.handleBytes?.(this, bytes.subarray(from, end))
+      else route?.handle(this, new JsonReader(bytes, this.context.options, from, end).skipByteOrderMark())
     } catch (error) {
       if (this.#target?.route.permission === 'publish') this.failPublish(error, end - from)
       else this.fail(error)
@@ -600,15 +608,23 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 /** True if a `Content-Type` names JSON. JSON is always UTF-8 (RFC 8259), so any other charset is refused. */
 export const isJson = (type: string): boolean => jsonType.test(type) && !otherCharset.test(type)
 
+export const isBinaryType = (type: string | undefined): boolean =>
+  type === 'application/octet-stream' || type === binaryRequestType
+
+/** True if a request has a body of a binary type, and its route takes that. */
+export const takesBytes = (route: Route | undefined, { headers }: Pick<RequestHead, 'headers'>): boolean =>
+  route?.handleBytes !== undefined && isBinaryType(headers['content-type'])
+
 /**
- * Throws NodeError unless the body is uncompressed JSON of at most `maxBytes`. Requiring the JSON type makes browsers
- * send a CORS preflight first. With any other type, every web page could publish here.
+ * Throws NodeError unless the body is uncompressed JSON or bytes of at most `maxBytes`. Requiring one of these types
+ * makes browsers send a CORS preflight first. With the type of a form, every web page could publish here.
  */
-const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void => {
+const checkPayload = ({ headers, length }: RequestHead, maxBytes: number, hasBytes: boolean): void => {
   const { 'content-encoding': encoding = 'identity', 'content-type': type = '' } = headers
   if (encoding.toLowerCase() !== 'identity')
     throw new NodeError('unsupported_encoding', 'the body must not be compressed')
-  if (!isJson(type)) throw new NodeError('unsupported_media_type', 'the body must be application/json, in UTF-8')
+  if (!hasBytes && !isJson(type))
+    throw new NodeError('unsupported_media_type', 'the body must be application/json, in UTF-8')
   if (Number.isFinite(length)) checkBodySize(length, maxBytes)
 }
 

@@ -7,7 +7,7 @@ import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { isPresenceName, joinNames, kindOf } from '../../core/channels/names.js'
 import { detachString } from '../../core/log/block.js'
-import type { DedupKey, Mutable, NewMessage } from '../../core/log/record.js'
+import { binaryMark, type DedupKey, type Mutable, type NewMessage } from '../../core/log/record.js'
 import type { ByteString } from '../../shared/byte-string.js'
 import { createSizeError, NodeError } from '../../shared/errors.js'
 import type { BaseRequest, PublishFormat } from '../http/base-request.js'
@@ -23,7 +23,7 @@ import {
   refuse,
   wrongType,
 } from '../json/fields.js'
-import type { JsonReader } from '../json/reader.js'
+import { JsonReader } from '../json/reader.js'
 import { toByteString } from '../json/to-byte-string.js'
 import { readChannels } from './subscribing.js'
 import { parseTraceparent } from './traceparent.js'
@@ -41,6 +41,24 @@ const readOwnId = (reader: JsonReader): string | null => {
   if (reader.kind === 'string') return reader.string()
   reader.skip()
   return refuseOwnId()
+}
+
+const checkMessageSize = (bytes: number, maxBytes: number): void => {
+  if (bytes > maxBytes) throw createSizeError(`a message is at most ${maxBytes} bytes`, maxBytes)
+}
+
+/** Returns the payload of a binary message. Throws NodeError if it is too large. */
+export const toBinaryPayload = (bytes: ByteString, { maxMessageBytes }: HttpOptions): MessagePayload => {
+  checkMessageSize(bytes.length, maxMessageBytes)
+  return { head: '', tail: binaryMark + bytes, ownId: undefined }
+}
+
+/** Parses a payload that consists of one JSON object. See `readMessage`. */
+export const parseJsonPayload = (json: Buffer, options: HttpOptions): MessagePayload => {
+  const reader = new JsonReader(json, options)
+  const message = readMessage(reader, options.maxMessageBytes)
+  reader.end()
+  return message
 }
 
 /**
@@ -74,7 +92,7 @@ export const readMessage = (reader: JsonReader, maxBytes: number): MessagePayloa
   }
 
   const end = reader.at
-  if (end - start > maxBytes) throw createSizeError(`a message is at most ${maxBytes} bytes`, maxBytes)
+  checkMessageSize(end - start, maxBytes)
 
   // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
   // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.

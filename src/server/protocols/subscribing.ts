@@ -2,7 +2,8 @@
 // formatting delivered messages.
 
 import { isPresenceName, patternName } from '../../core/channels/names.js'
-import type { DeliveredMessage, Membership } from '../../core/step.js'
+import { bytesIn, isBinary } from '../../core/log/record.js'
+import type { DeliveredEphemeral, DeliveredMessage, Membership } from '../../core/step.js'
 import type { ByteString } from '../../shared/byte-string.js'
 import { NodeError } from '../../shared/errors.js'
 import { parseJson } from '../../shared/parse-json.js'
@@ -165,20 +166,36 @@ const unescaped = /^[ !#-[\]-~]*$/
 
 const quote = (text: string): ByteString => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
+/** Returns the field `channels`, preceded by a comma, if the subscriber follows several of a message's channels. */
+export const encodeChannelsField = ({ channels }: Pick<DeliveredMessage, 'channels'>): ByteString =>
+  channels ? `,"channels":[${channels.map(quote)}]` : ''
+
+/** Returns the start of a message's own JSON, up to and including the field `message_id`. */
+export const encodePayloadStart = ({ head, id }: DeliveredMessage): ByteString =>
+  head === '' ? `{"message_id":"${id}",` : `${head}"${id}"`
+
+/** Returns the rest of a message's own JSON: the published bytes unchanged, or the base64 of a binary message. */
+export const encodePayloadRest = (message: Pick<DeliveredMessage, 'tail'>): ByteString =>
+  isBinary(message) ? `"base64":"${btoa(bytesIn(message))}"}` : message.tail
+
 /**
- * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
- * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged. An
- * ephemeral message has no such field.
+ * Returns the start of the JSON in which a message is delivered to subscribers, without the opening brace. The results
+ * of `encodePayloadRest` and `encodeMessageEnd` follow it.
  */
-export const encodeMessageStart = ({ channel, channels, head, id }: DeliveredMessage): ByteString => {
-  const channelsField = channels ? `"channels":[${channels.map(quote)}],` : ''
-  const start = `"channel":${quote(channel)},${channelsField}"message":`
-  if (id === '') return `${start}{`
-  return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
-}
+export const encodeMessageStart = (message: DeliveredMessage): ByteString =>
+  `"channel":${quote(message.channel)}${encodeChannelsField(message)},"message":${encodePayloadStart(message)}`
 
 /**
  * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
  * brace.
  */
-export const encodeMessageEnd = ({ attributes = '' }: DeliveredMessage): ByteString => `${attributes}}`
+export const encodeMessageEnd = (message: Pick<DeliveredMessage, 'tail' | 'attributes'>): ByteString =>
+  `${message.attributes ?? ''}${isBinary(message) ? ',"binary":true}' : '}'}`
+
+/** Returns the JSON in which an ephemeral message is delivered to subscribers, without the opening brace. */
+export const encodeEphemeral = (message: DeliveredEphemeral): ByteString => {
+  const { channel, producer, sequence, ttlMs } = message
+  const start = `"channel":${quote(channel)}${encodeChannelsField(message)},"message":{${encodePayloadRest(message)}`
+  const details = `,"ephemeral":true,"producer":"${producer}","sequence":${sequence},"ttl":${ttlMs / 1000}`
+  return start + details + encodeMessageEnd(message)
+}

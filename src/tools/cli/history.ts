@@ -10,10 +10,10 @@ import { print, printMessage } from './terminal.js'
  * Formats a message as one line of text or JSON, with its time and sender. The payload is inserted as it was published,
  * because parsing it would change large numbers.
  */
-const formatLine = ({ time, sender, text }: HistoryPage['messages'][number], json: boolean): string => {
+const formatLine = ({ time, sender, text, binary }: HistoryPage['messages'][number], json: boolean): string => {
   const message = text.replace(/[\r\n]+/g, ' ')
-  if (json) return `${JSON.stringify({ time, sender }).slice(0, -1)},"message":${message}}`
-  return escapeInvisible(`${time}  ${sender ?? '-'}  ${message}`)
+  if (json) return `${JSON.stringify({ time, sender, binary }).slice(0, -1)},"message":${message}}`
+  return escapeInvisible(`${time}  ${sender ?? '-'}  ${binary ? 'binary ' : ''}${message}`)
 }
 
 /** Runs `carillon history`: requests a channel's retained messages page by page, and prints each message and gap. */

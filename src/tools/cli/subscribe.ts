@@ -32,14 +32,21 @@ const reportGap = ({ reason, oldest }: Gap): void => {
   printMessage(`carillon: gap: messages were missed: ${gapDescriptions[reason] ?? reason}${oldestText}`)
 }
 
+/** Returns the JSON that stands for a binary message on the transports without raw bytes. */
+const formatBytes = ({ id, message, ephemeral }: Message<Uint8Array>): string =>
+  JSON.stringify({ message_id: ephemeral ? undefined : id, base64: Buffer.from(message).toString('base64') })
+
 /**
  * Formats a message as one line of JSON, with the payload as it was published. Parsing and re-serializing the payload
  * would change large numbers.
  */
-const formatLine = ({ channel, channels, text = '', traceparent, sender }: Message): string => {
+const formatLine = (event: Message): string => {
+  const { channel, channels, message, traceparent, sender } = event
+  const binary = message instanceof Uint8Array || undefined
+  const text = event.text ?? formatBytes(event as Message<Uint8Array>)
   // Replace line breaks with spaces. This is safe, because a line break inside a JSON string is always escaped.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
-  const rest = JSON.stringify({ traceparent, sender }).slice(1)
+  const rest = JSON.stringify({ traceparent, sender, binary }).slice(1)
   const head = JSON.stringify({ channel, channels }).slice(0, -1)
   const separator = rest === '}' ? '' : ','
   return `${head},"message":${oneLine}${separator}${rest}`

@@ -60,6 +60,8 @@ test('the status page follows a channel, and continues when the node that served
   await bus.publish('bells', { text: 'after' })
   await view.shows('#tail li', /"after"/)
   t.equal(await view.page.locator('#tail li').count(), 2, 'each once')
+  await bus.publish('bells', new Uint8Array([0, 171, 255]))
+  await view.shows('#tail li', /binary, 3 bytes: 00 ab ff$/)
 
   node.start()
   await view.shows('#sentence', /^All 3 nodes are ready\.$/)

@@ -45,6 +45,17 @@ const readAll = async (
 }
 
 export const backendFeatures: Readonly<Record<string, (t: Test, backend: Backend) => Promise<void>>> = {
+  'a binary message is read back unchanged': async (t, backend) => {
+    const node = await startAlone(t, backend, {})
+    const payloads = ['', 'AP8iew==']
+    await post(node, 'publish', { messages: payloads.map((base64) => ({ channel: 'a', base64 })) })
+    const { messages } = await poll(node, { channels: ['a'], cursor: 'earliest' })
+    t.match(
+      messages,
+      payloads.map((base64) => ({ binary: true, message: { base64 } })),
+    )
+  },
+
   'a pattern has the same messages and gaps as its channels, also after an eviction': async (t, backend) => {
     const node = await startAlone(t, backend, { retentionCount: 3 })
     const { cursor } = await poll(node, { channels: ['a'] })

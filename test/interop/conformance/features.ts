@@ -1,6 +1,7 @@
 // The table of public features, each as an application uses it. `conformance.test.ts` runs every row on every kind of
 // node and transport, all at the same time. A row may depend on `isJetStream` only for a difference that
 // docs/integrations/jetstream.md lists. A feature that needs nodes with other options goes into `backend-features.ts`.
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
@@ -76,6 +77,29 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.strictSame(same, order)
     for (const wanted of [[at('a'), at('b')], { patterns: at('*') }])
       t.strictSame(numbersIn(await bus.history(wanted, { from: got[1]?.[9]?.id })), order.slice(10))
+  },
+
+  'bytes cross nodes unchanged, with a key, in the history and as a last value': async (t, place) => {
+    const { at, bus, client, elsewhere } = place
+    const far = client({ publish: at('*'), subscribe: at('*') }, elsewhere)
+    const payloads = [0, 13, 20_000].map((size) => new Uint8Array(randomBytes(size)))
+    const got: unknown[] = []
+    await bus.subscribe(at('a'), ({ message }) => got.push(message)).ready
+    const publishAll = () => Promise.all(payloads.map((bytes, n) => far.publish(at('a'), bytes, { key: at(`${n}`) })))
+    await publishAll()
+    t.match(
+      await publishAll(),
+      payloads.map(() => ({ duplicate: true })),
+    )
+    await until('all messages', () => got.length >= payloads.length)
+    t.strictSame(got, payloads)
+    t.strictSame(
+      (await far.history(at('a'))).messages.map(({ message }) => message),
+      payloads,
+    )
+
+    await bus.publish(at('value:1'), payloads[1] as Uint8Array)
+    t.strictSame((await far.history(at('value:1'), { from: 'last' })).messages[0]?.message, payloads[1])
   },
 
   'an ephemeral message crosses nodes, moves no cursor, and is not retained': async (t, place) => {

@@ -9,7 +9,9 @@ import tap, { test } from 'tap'
 import type * as ClientLibrary from '../../../src/sdk/client/index.js'
 import { signToken } from '../../../src/sdk/token/index.js'
 import { jwtSecret } from '../../support/kinds-of-nodes.js'
+import { portOf } from '../../support/node-client.js'
 import { fromRoot } from '../../support/paths.js'
+import { askAnew } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { startNode } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
@@ -60,6 +62,11 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     })
     await subscription.close()
     t.match(await bus.history(channel, { from: 'last' }), { messages: [{ message: { n: 2 } }] })
+
+    const body = { channel, base64: 'AP8=' }
+    const sent = await askAnew(portOf(node), '/main/bus/publish', body, await sign('new'))
+    const message = { message_id: JSON.parse(sent.text).message_id, base64: 'AP8=' }
+    t.match(await bus.history(channel, { from: 'last' }), { messages: [{ message }] }, 'it gets bytes as base64')
 
     const room = bus.presence(transport, { member: transport })
     await room.ready

@@ -581,7 +581,7 @@ class Signals(unittest.TestCase):
 class Arguments(unittest.TestCase):
     def test_values_that_are_not_a_json_object_are_not_sent(self):
         node = Server(STORED)
-        for message in b'{}', '{}', [1], None, {'a': b'x'}, {'a': {1}}, {'a': float('nan')}, {'a': float('inf')}:
+        for message in '{}', [1], None, {'a': b'x'}, {'a': {1}}, {'a': float('nan')}, {'a': float('inf')}:
             self.assertRaisesRegex((TypeError, ValueError), 'JSON', connect(node).publish, 'a', message)
         self.assertEqual(connect(node).publish_batch([]), [])
         self.assertEqual(node.requests, [])

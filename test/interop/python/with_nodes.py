@@ -43,6 +43,22 @@ def numbers(subscription, count):
 client = Client(SERVERS, token=sign())
 
 
+class Binary(unittest.TestCase):
+    def test_bytes_arrive_unchanged_beside_json(self):
+        channel = uuid.uuid4().hex
+        payloads = [b'', bytes(range(256)), os.urandom(2**20), b'{"n":1}']
+        client.publish(channel, payloads[0])
+        client.publish_batch([(channel, memoryview(payloads[1])), (channel, payloads[2])])
+        queue, changing = client.publish_queue(), bytearray(payloads[3])
+        queue.publish(channel, changing)
+        changing.clear()
+        queue.publish(channel, {'base64': 'AA=='})
+        queue.flush()
+        *binary, json_message = [event.message for event in client.history(channel).messages]
+        self.assertEqual(binary, payloads)
+        self.assertEqual(json_message['base64'], 'AA==')
+
+
 class Ephemeral(unittest.TestCase):
     def test_a_waiting_subscriber_gets_them_in_order_and_keeps_its_cursor(self):
         channel = uuid.uuid4().hex

@@ -2,7 +2,8 @@
 // its standard input and writes events to its standard output, as one JSON object on each line. One driver runs many
 // apps, and the field `app` of each line names one.
 //
-// Every app unsubscribes in its publication handler if the payload has the field `isLast`.
+// Every app unsubscribes in its publication handler if the payload has the field `isLast`. In Go and Java, the payloads
+// of the channel `bytes` are binary, and commands and events have them as `base64`.
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -40,6 +41,9 @@ export interface Command extends SubscribeOptions {
   readonly compression?: true
   readonly channel?: string
   readonly data?: object
+  readonly base64?: string
+  /** In the first command of an app: makes centrifuge-go use Protobuf, as centrifuge-java always does. */
+  readonly protobuf?: true
   readonly limit?: number
   readonly reverse?: boolean
 }

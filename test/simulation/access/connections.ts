@@ -144,5 +144,5 @@ export const connectTo =
 
     toNode(() => runtime.http.server.adopt(socket as Socket, '127.0.0.1'))
     write(encodeRequest(effect))
-    return { send: (text) => write(encodeFrame(opcodes.text, text)), abort: () => toNode(() => socket.destroy()) }
+    return { send: ({ text }) => write(encodeFrame(opcodes.text, text)), abort: () => toNode(() => socket.destroy()) }
   }

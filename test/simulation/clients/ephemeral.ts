@@ -3,7 +3,7 @@
 
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { ephemeralLimits } from '../../../src/core/ephemeral/limits.js'
-import type { DeliveredMessage, Effect } from '../../../src/core/step.js'
+import type { DeliveredEphemeral, Effect } from '../../../src/core/step.js'
 import type { Prng } from '../../../src/tools/verify/prng.js'
 import { logUniform } from '../../support/log-uniform.js'
 import { Violation } from '../checkers/violation.js'
@@ -30,7 +30,7 @@ const settleMs = 3000
 /** In a healthy cluster, a message arrives within this time, also through a chain of observers and beside a flood. */
 const arrivalMs = 1000
 
-const parse = ({ tail }: DeliveredMessage): Content => JSON.parse(`{${tail}`)
+const parse = ({ tail }: DeliveredEphemeral): Content => JSON.parse(`{${tail}`)
 
 /** Senders hop from node to node, and one of them floods. Each host has a listener. */
 export class Ephemeral {
@@ -91,12 +91,9 @@ export class Ephemeral {
 
   /** Checks the ephemeral messages of a poll's response, and returns the response without them. */
   withoutEphemeral(incarnation: Incarnation, page: Effect & { type: 'page' }): typeof page {
-    const { messages } = page.delivery
-    const ephemeral = messages.filter(({ attributes }) => attributes?.startsWith(',"ephemeral":true'))
-    if (ephemeral.length === 0) return page
-    if (ephemeral.length < messages.length) throw new Violation('ephemeral misdelivered', 'a page has both kinds')
+    const { ephemeral = [], ...delivery } = page.delivery
     for (const message of ephemeral) checkDelivery(incarnation, message)
-    return { ...page, delivery: { ...page.delivery, messages: [] } }
+    return { ...page, delivery }
   }
 
   /** Lets a sender at each node send beside a flood, and checks that every listener gets each sender's last message. */
@@ -129,10 +126,10 @@ export class Ephemeral {
   }
 }
 
-const checkDelivery = ({ host, engine }: Incarnation, message: DeliveredMessage): void => {
-  const { id, channel, channels = [channel] } = message
+const checkDelivery = ({ host, engine }: Incarnation, message: DeliveredEphemeral): void => {
+  const { channel, channels = [channel] } = message
   const published = parse(message).to.split('\n')
-  const isRight = engine.ready && id === '' && channels.every((name) => published.includes(name))
+  const isRight = engine.ready && channels.every((name) => published.includes(name))
   if (!isRight) throw new Violation('ephemeral misdelivered', `${host.name} delivers ${JSON.stringify(message)}`)
 }
 
@@ -161,12 +158,12 @@ class Listener {
       onEmitted: () => {},
       onSubscribed: () => {},
       onDelivery: () => {},
-      onEphemeral: (incarnation, { messages }) => this.#check(incarnation, messages),
+      onEphemeral: (incarnation, { ephemeral = [] }) => this.#check(incarnation, ephemeral),
       onEnd: () => run.world.schedule.after(logUniform(prng, 20, 500), () => this.#connect()),
     })
   }
 
-  #check(incarnation: Incarnation, messages: readonly DeliveredMessage[]): void {
+  #check(incarnation: Incarnation, messages: readonly DeliveredEphemeral[]): void {
     if (incarnation !== this.#incarnation) this.lastByKey.clear()
     this.#incarnation = incarnation
     for (const message of messages) {

@@ -2,6 +2,7 @@
 // and which token to send for a channel.
 
 import { parseJson } from '../../../shared/parse-json.js'
+import { decodeUtf8 } from './bytes.js'
 
 /** The claims that list channels. Joining a room needs both. */
 export type Permission = 'subscribe' | 'publish'
@@ -13,9 +14,7 @@ export const decodeClaims = (token: string): Claims => {
   try {
     const base64url = token.split('.')[1] ?? ''
     const base64 = base64url.replace(/-/g, '+').replace(/_/g, '/')
-    // `decodeURIComponent` decodes UTF-8 also where `TextDecoder` is missing, as in React Native.
-    const escaped = atob(base64).replace(/[%\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`)
-    return parseJson(decodeURIComponent(escaped)) ?? {}
+    return parseJson(decodeUtf8(atob(base64))) ?? {}
   } catch {
     return {}
   }

@@ -1,9 +1,12 @@
 // Ephemeral messages in the client: how they are sent, and how a subscription keeps each sender's in order.
+import { maxRepeatedBytes } from '../../../shared/binary-frames.js'
+import { encodeBinaryRequest, encodeRepeat } from './binary-frames.js'
+import { encodeUtf8 } from './bytes.js'
 import { CarillonError, RefusedError } from './errors.js'
 import type { Frame } from './event.js'
 import { parseErrorFrame, rateLimitCode } from './failure.js'
-import type { Exchange, Network } from './network.js'
-import { encodeProperties, type Outbox, PublishCall, type PublishOptions } from './outbox.js'
+import { type Exchange, measureRequest, type Network, type SendEffect } from './network.js'
+import { encodePayload, encodeProperties, type Outbox, PublishCall, type PublishOptions } from './outbox.js'
 import type { Tokens } from './tokens.js'
 
 export const ephemeralClientLimits = {
@@ -57,10 +60,12 @@ export class EphemeralSender {
   #producer = ''
   #sequence = 0
   #addedWallMs = Number.NEGATIVE_INFINITY
-  /** The latest messages on the WebSocket, by the id of their frames. */
+  /** The latest messages on the WebSocket, by their sequence numbers. */
   readonly #sent = new Map<string, readonly [publish: PublishCall, key: string]>()
   /** For each of the application's calls that waits in the outbox, its copy with a key. */
   readonly #queued = new WeakMap<PublishCall, PublishCall>()
+  /** The latest message on a WebSocket, if a repeat frame may follow it. `fields` are those that a repeat keeps. */
+  #last: { readonly effect: SendEffect; readonly fields: string; readonly sequence: number } | undefined
 
   constructor(
     private readonly network: Network,
@@ -79,14 +84,10 @@ export class EphemeralSender {
     if (hasPaused) this.#producer = `${Math.floor(wall).toString(36)}${this.createId()}`.slice(0, producerLength)
     this.#addedWallMs = wall
 
-    const id = `${this.#sequence++}`
-    const key = `carillon:${this.#producer}:${id}`
-    const properties = `"id":"${id}","ephemeral":true,"producer":"${this.#producer}","sequence":${id},`
-    const grantsField = this.#encodeGrants(publish)
-    const text = `{"type":"publish",${grantsField}${properties}${encodeProperties(publish)}${publish.json}}`
-    if (socket && grantsField !== undefined && text.length <= ephemeralClientLimits.maxFrameSize) {
-      setNewest(this.#sent, id, [publish, key], ephemeralClientLimits.maxSent)
-      network.effects.push({ type: 'send', io: socket.exchange.io, text, isEphemeral: true })
+    const sequence = this.#sequence++
+    const key = `carillon:${this.#producer}:${sequence}`
+    if (socket && this.#trySend(publish, sequence, socket.exchange)) {
+      setNewest(this.#sent, `${sequence}`, [publish, key], ephemeralClientLimits.maxSent)
       network.notify(() => publish.resolve(unstored))
       return true
     }
@@ -95,6 +96,30 @@ export class EphemeralSender {
     this.#queued.set(publish, keyed)
     this.outbox.add(keyed)
     return false
+  }
+
+  /** Sends a message as a frame, and as a repeat frame if it can. Returns false if the message needs a request. */
+  #trySend(publish: PublishCall, sequence: number, { io }: Exchange): boolean {
+    const { payload } = publish
+    const { effects, options } = this.network
+    const grantsField = this.#encodeGrants(publish)
+    const fields = `"ephemeral":true,"producer":"${this.#producer}",${grantsField}${encodeProperties(publish)}`
+    const text = `{"type":"publish","id":"${sequence}","sequence":${sequence},${fields}${encodePayload(payload)}}`
+    const payloads = typeof payload === 'string' ? [] : [payload]
+    const isTooLarge = measureRequest({ body: text, payloads }) > ephemeralClientLimits.maxFrameSize
+    const lacksBinary = payloads.length > 0 && !options.hasBinaryFrames
+    if (grantsField === undefined || isTooLarge || lacksBinary) return false
+
+    // The node counts the repeats that arrive, so none may follow a frame that was dropped.
+    const last = this.#last
+    const isRepeat =
+      last?.effect.io === io && !last.effect.isDropped && last.fields === fields && last.sequence + 1 === sequence
+    const bytes = isRepeat ? encodeRepeat(payload) : encodeBinaryRequest(text, payloads)
+    const effect: SendEffect = { type: 'send', io, text, bytes, isEphemeral: true }
+    const isRepeatable = isRepeat || (options.hasBinaryFrames && encodeUtf8(text).length <= maxRepeatedBytes)
+    this.#last = isRepeatable ? { effect, fields, sequence } : undefined
+    effects.push(effect)
+    return true
   }
 
   /** Returns the field with the grants that a message needs, or undefined if it must wait for the token function. */
@@ -108,14 +133,14 @@ export class EphemeralSender {
   }
 
   /** Returns a copy of a call that has a key, and whose failure goes to `onError` instead of the promise. */
-  #withKey({ channel, json, options, resolve }: PublishCall, key: string): PublishCall {
+  #withKey({ channel, payload, options, resolve }: PublishCall, key: string): PublishCall {
     const { timeoutMs = ephemeralClientLimits.timeoutMs, onError } = options
     const fail = (error: unknown): void => {
       const isIntended = !(error instanceof CarillonError) || error.code === 'closed' || options.signal?.aborted
       if (!isIntended) this.report(error, onError)
       resolve(unstored)
     }
-    return new PublishCall(channel, json, { ...options, key, timeoutMs }, resolve, fail)
+    return new PublishCall(channel, payload, { ...options, key, timeoutMs }, resolve, fail)
   }
 
   cancel(reason: unknown, publish: PublishCall): void {
@@ -129,7 +154,9 @@ export class EphemeralSender {
    */
   onErrorFrame(frame: Frame, { server }: OpenSocket): void {
     const { code = '', reason, status = statusByCode[code] ?? 503 } = parseErrorFrame(frame)
-    const sent = this.#sent.get(frame.id as string)
+    // The id of a repeat frame is that of the frame that it repeats, a plus sign, and its number among the repeats.
+    const [first, count = 0] = String(frame.id).split('+')
+    const sent = this.#sent.get(`${Number(first) + Number(count)}`)
     const isLoad = code === rateLimitCode || code === 'overloaded'
     if (sent && !isLoad) {
       this.outbox.add(this.#withKey(...sent))

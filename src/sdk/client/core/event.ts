@@ -1,6 +1,8 @@
 // The events of a subscription, and how they are read from the frames that a node sends.
 import { frameSeparator } from '../../../shared/frame-separator.js'
 import { parseJson } from '../../../shared/parse-json.js'
+import { type BinaryFrame, type Payload, readBinaryFrames } from './binary-frames.js'
+import { joinBytes } from './bytes.js'
 
 /** The type of a message for which the application has not declared a type: any JSON object. */
 export interface Content {
@@ -20,7 +22,10 @@ export interface Message<Body = Content, Channel extends string = string> {
    * the subscription covers more than one of them.
    */
   readonly channels?: readonly string[]
-  /** The published object, plus the `message_id` that the node added. An ephemeral message lacks that field. */
+  /**
+   * The published object, plus the `message_id` that the node added, or the `Uint8Array` of a binary message. Binary
+   * and ephemeral messages lack that field.
+   */
   readonly message: Body & { readonly message_id: string }
   /**
    * The id of the message. The id is also a cursor: pass it as the option `from` to resume after this message. An
@@ -35,7 +40,7 @@ export interface Message<Body = Content, Channel extends string = string> {
   readonly traceparent?: string
   /** The verified `sub` of the publisher's token. Present only if that token has the claim `"sender": true`. */
   readonly sender?: string
-  /** The JSON of `message` exactly as published. Present only with the option `text`. */
+  /** The JSON of `message` exactly as published. Present only with the option `text`, and not for bytes. */
   readonly text?: string
 }
 
@@ -78,6 +83,9 @@ export interface Frame
   /** The sender of an ephemeral message, and the message's number. */
   readonly producer?: string
   readonly sequence?: number
+  /** True for a binary message. `parseFrame` adds its `bytes`. */
+  readonly binary?: true
+  bytes?: Uint8Array
   /**
    * True if the node has more messages than fit into a long poll's response. Appears only in the heartbeat frame at the
    * end of that response.
@@ -89,20 +97,40 @@ export interface Frame
 
 /**
  * Parses a frame. Returns undefined if the text does not look like a node's frame, so that the client never takes a
- * cursor from something like a proxy's error page.
+ * cursor from something like a proxy's error page. `payload` is given if the frame has arrived as a binary frame.
  */
-export const parseFrame = (text: string): Frame | undefined => {
+export const parseFrame = (text: string, payload?: Payload): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
   const hasTypeOrError = typeof frame?.type === 'string' || frame?.error
   if (!frame || !hasTypeOrError) return undefined
   // An ordinary message must have an id. In other frames, the cursor is optional.
   const cursor = frame.type === 'message' && !frame.ephemeral ? frame.message?.message_id : (frame.cursor ?? '')
-  return typeof cursor === 'string' ? frame : undefined
+  if (typeof cursor !== 'string') return undefined
+  try {
+    if (frame.binary) frame.bytes = (payload as Uint8Array | undefined) ?? joinBytes(atob(frame.message?.base64))
+    return frame
+  } catch {
+    return undefined
+  }
 }
 
+/** The content of a WebSocket message, or the data of a server-sent event. */
+export type Received = string | Uint8Array
+
+const isOneTextFrame = (data: Received): data is string => typeof data === 'string' && !data.includes(frameSeparator)
+
 /** Returns the frames in these WebSocket messages, each of which may hold a whole delivery. */
-export const splitFrames = (texts: readonly string[]): readonly string[] =>
-  texts.some((text) => text.includes(frameSeparator)) ? texts.join(frameSeparator).split(frameSeparator) : texts
+export const splitFrames = (messages: readonly Received[]): readonly (string | BinaryFrame)[] =>
+  messages.every(isOneTextFrame) ? messages : messages.flatMap(splitMessage)
+
+/** Splits one WebSocket message. A malformed one becomes a text that `parseFrame` refuses. */
+const splitMessage = (data: Received): readonly (string | BinaryFrame)[] => {
+  try {
+    return typeof data === 'string' ? data.split(frameSeparator) : readBinaryFrames(data)
+  } catch {
+    return ['']
+  }
+}
 
 /** Matches the start of a compact frame: the number of its subscription, and how its id differs from the last id. */
 const compactStart = /^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/
@@ -160,7 +188,8 @@ export const createEvent = (frame: Frame, text: string | undefined, cursor = '')
 
   const id = ephemeral ? cursor : message.message_id
   const event: { -readonly [Name in keyof Message]: Message[Name] } = { type, channel, message, id, late: false }
-  const messageText = text && extractProperty(text, 'message')
+  const messageText = text && !frame.bytes && extractProperty(text, 'message')
+  if (frame.bytes) event.message = frame.bytes as Message<Uint8Array>['message']
   if (channels) event.channels = channels
   if (traceparent) event.traceparent = traceparent
   if (sender) event.sender = sender

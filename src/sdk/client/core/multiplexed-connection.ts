@@ -37,10 +37,11 @@ export class MultiplexedConnection implements Attempt {
     wanted: readonly MultiplexerEntry[],
     { onOpen, onFrames, onResponse, onProgress, onFailure }: Required<ExchangeListener>,
   ) {
-    const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
+    const { attemptTimeoutMs, pingIntervalMs, discover, hasBinaryFrames } = network.options
     const discoveryQuery = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
     const route = transport === 'ws' ? 'socket' : 'events'
-    const path = `${network.path}/${route}?resumes=1&compact=2${discover ? discoveryQuery : ''}`
+    const binaryQuery = transport === 'ws' && hasBinaryFrames ? '&binary=1' : ''
+    const path = `${network.path}/${route}?resumes=1&compact=2${binaryQuery}${discover ? discoveryQuery : ''}`
     this.server = server
     this.token = token
 

@@ -1,6 +1,7 @@
 // One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns
 // the node's frames into events, and reports status changes to the application. It persists across reconnects.
 import type { Backlog } from './backlog.js'
+import type { BinaryFrame } from './binary-frames.js'
 import { EphemeralFilter } from './ephemeral.js'
 import type { CarillonError, RefusedError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'
@@ -133,6 +134,8 @@ export class MultiplexerEntry {
   /** The channel and id of the last message, which the next compact frame refers to. */
   lastChannel = ''
   lastId = ''
+  /** The texts of the last ephemeral message, which the next binary frame refers to. */
+  lastTexts: BinaryFrame['texts'] = []
   #ephemeralFilter: EphemeralFilter | undefined
 
   constructor(
@@ -233,7 +236,7 @@ export class MultiplexerEntry {
     if (isEndOfReplay) backlog.endReplay()
     if (event) {
       this.awaitsState = false
-      backlog.add(event, cursor, text.length)
+      backlog.add(event, cursor, measureFrame(frame, text))
     } else backlog.advance(cursor)
   }
 
@@ -246,7 +249,7 @@ export class MultiplexerEntry {
     const event = createEvent(frame, withText ? text : undefined, backlog.end)
     this.#ephemeralFilter ??= new EphemeralFilter()
     if (!event || !backlog.takesEphemeral || !this.#ephemeralFilter.tryAdvance(frame)) return false
-    backlog.add(event, backlog.end, text.length)
+    backlog.add(event, backlog.end, measureFrame(frame, text))
     return true
   }
 
@@ -278,6 +281,8 @@ export class MultiplexerEntry {
     this.network.notify(() => this.subscriber.onStatus(status))
   }
 }
+
+const measureFrame = ({ bytes }: Frame, text: string): number => text.length + (bytes?.length ?? 0)
 
 const emptyChannelGap: Gap = { type: 'gap', reason: 'empty' }
 

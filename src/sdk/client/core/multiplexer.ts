@@ -3,6 +3,7 @@
 // connection ends. `ClientMachine` calls `Multiplexer` on each step.
 
 import { parseJson } from '../../../shared/parse-json.js'
+import { type BinaryFrame, expandBinaryFrame } from './binary-frames.js'
 import { ConnectionLiveness, multiplexerLimits } from './connection-liveness.js'
 import { type CarillonError, RefusedError } from './errors.js'
 import { expandFrame, extractElements, type Frame, parseFrame, splitFrames } from './event.js'
@@ -353,7 +354,7 @@ export class Multiplexer {
    * Handles the frames that have arrived on a connection. Returns true if all of them were ordinary messages that have
    * changed no timeout and no subscription's state, so that the state machine can skip its evaluation.
    */
-  #receive(connection: MultiplexedConnection, texts: readonly string[]): boolean {
+  #receive(connection: MultiplexedConnection, texts: readonly (string | BinaryFrame)[]): boolean {
     const updated = new Set<MultiplexerEntry>()
     const { limitMs } = connection.exchange
     let messages = 0
@@ -361,8 +362,11 @@ export class Multiplexer {
 
     for (const received of texts) {
       if (this.#connection !== connection) break
-      const text = expandFrame(received, connection.entries)
-      const frame = parseFrame(text)
+      const isText = typeof received === 'string'
+      const text = isText
+        ? expandFrame(received, connection.entries)
+        : expandBinaryFrame(received, connection.entries.get(received.subscription))
+      const frame = parseFrame(text, isText ? undefined : received.payload)
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#onFailure(connection, { reason: 'the response is not from a node', inDoubt: true })
       else if (frame.error && typeof frame.id === 'string') this.onPublishRefused(frame, connection)

@@ -1,7 +1,10 @@
 // The network interface of the client's I/O-free state machine. It defines the effects that the state machine asks
 // `Client` to perform, and the network events that `Client` reports back. It also tracks the timeouts of open requests
 // and sockets.
+import { binaryRequestType } from '../../../shared/binary-frames.js'
+import { encodeBinaryRequest } from './binary-frames.js'
 import type { CarillonError } from './errors.js'
+import type { Received } from './event.js'
 import { type Failure, type HttpReply, parseErrorReply } from './failure.js'
 import type { ClientOptions, TokenRequest } from './options.js'
 import { Pool } from './pool.js'
@@ -15,6 +18,8 @@ export type ClientEffect =
       readonly method: string
       readonly headers: { readonly [name: string]: string }
       readonly body: string | undefined
+      /** A binary request, which is sent in place of `body`. */
+      readonly bytes?: Uint8Array<ArrayBuffer> | undefined
       /**
        * True if the response is expected to be SSE (`text/event-stream`). Its events are then passed to the client's
        * state machine as they arrive, as inputs of type `frames`.
@@ -34,8 +39,7 @@ export type ClientEffect =
       readonly token: string
       readonly isBackground?: boolean
     }
-  /** Sends a frame on a WebSocket. An ephemeral frame is dropped if the socket has much unsent data. */
-  | { readonly type: 'send'; readonly io: number; readonly text: string; readonly isEphemeral?: true }
+  | SendEffect
   /**
    * Tells `Client` to close a request or socket, if it is still open. The state machine asks for this exactly once for
    * every HTTP request and socket.
@@ -50,6 +54,18 @@ export type ClientEffect =
    */
   | { readonly type: 'notify'; readonly notify: () => void }
 
+/** Sends a frame on a WebSocket. */
+export interface SendEffect {
+  readonly type: 'send'
+  readonly io: number
+  readonly text: string
+  /** A binary frame, which is sent in place of `text`. */
+  readonly bytes?: Uint8Array<ArrayBuffer> | undefined
+  /** The I/O layer drops an ephemeral frame if the socket has much unsent data, and then sets `isDropped`. */
+  readonly isEphemeral?: true
+  isDropped?: boolean
+}
+
 /** An event on a request or socket, which `Client` reports to the state machine. */
 export type NetworkInput = { readonly io: number } & (
   | { readonly type: 'response'; readonly reply: HttpReply }
@@ -57,10 +73,10 @@ export type NetworkInput = { readonly io: number } & (
   /** Another chunk of a successful response's body has arrived. */
   | { readonly type: 'progress' }
   /**
-   * An event: JSON frames have arrived on a WebSocket or SSE connection. The list of frames may be empty, which just
+   * An event: frames have arrived on a WebSocket or SSE connection. The list of frames may be empty, which just
    * signals that the connection is alive.
    */
-  | { readonly type: 'frames'; readonly texts: readonly string[] }
+  | { readonly type: 'frames'; readonly texts: readonly Received[] }
   | { readonly type: 'failed'; readonly failure: Failure }
 )
 
@@ -78,7 +94,13 @@ export interface ClientTime {
 interface FetchRequest {
   readonly path: string
   readonly body?: string
+  /** The binary messages to which `body` refers. */
+  readonly payloads?: readonly Uint8Array[]
 }
+
+/** Returns the characters of a request's JSON, plus the bytes of its binary messages. */
+export const measureRequest = ({ body, payloads }: Omit<Required<FetchRequest>, 'path'>): number =>
+  payloads.reduce((sum, { length }) => sum + length, body.length)
 
 /** The token of a client that has none, and of a request that needs none. No credentials are sent for it. */
 export const noToken = ''
@@ -95,7 +117,7 @@ export interface ExchangeListener {
   onOpen?(): void
   onProgress?(): void
   /** Returns true if the frames were ordinary messages, after which the state machine has nothing to evaluate. */
-  onFrames?(texts: readonly string[]): boolean
+  onFrames?(texts: readonly Received[]): boolean
   onFailure(failure: Failure): void
 }
 
@@ -259,29 +281,45 @@ export class Network {
    * Starts an HTTP request to a node. It times out if nothing arrives for `limitMs`, plus extra time for a large body.
    */
   fetch({ server, token }: Attempt, request: FetchRequest, limitMs: number, listener: ExchangeListener): Exchange {
-    const { body } = request
+    const { body, payloads = [] } = request
+    const bytes = encodeBinaryRequest(body ?? '', payloads)
     const path = this.pool.qualify(server, request.path)
     const method = body === undefined ? 'GET' : 'POST'
-    const exchange = this.#add(path, limitMs, listener, body?.length)
+    const exchange = this.#add(path, limitMs, listener, (bytes ?? body)?.length)
     const headers = {
       ...(token !== noToken && { authorization: `Bearer ${token}` }),
-      ...(body !== undefined && { 'content-type': 'application/json' }),
+      ...(body !== undefined && { 'content-type': bytes ? binaryRequestType : 'application/json' }),
     }
     const isStream = listener.onFrames !== undefined
-    const effect: ClientEffect = { type: 'fetch', io: exchange.io, url: server + path, method, headers, body, isStream }
+    const effect: ClientEffect = {
+      type: 'fetch',
+      io: exchange.io,
+      url: server + path,
+      method,
+      headers,
+      body,
+      bytes,
+      isStream,
+    }
     exchange.effect = effect
     this.effects.push(effect)
     return exchange
   }
 
   /** Sends the body of a publish request as a frame on an open WebSocket. It ends and times out like an HTTP request. */
-  publishOn(socket: Exchange, body: string, limitMs: number, listener: ExchangeListener): Exchange {
+  publishOn(socket: Exchange, request: Required<FetchRequest>, limitMs: number, listener: ExchangeListener): Exchange {
     // The request needs a finite deadline, because only the client's timer keeps the process alive for it.
-    const exchange = this.#add(socket.path, Math.min(limitMs, Number.MAX_SAFE_INTEGER), listener, body.length)
+    const exchange = this.#add(
+      socket.path,
+      Math.min(limitMs, Number.MAX_SAFE_INTEGER),
+      listener,
+      measureRequest(request),
+    )
     exchange.socket = socket
     socket.requests ??= new Set()
     socket.requests.add(exchange)
-    this.effects.push({ type: 'send', io: socket.io, text: `{"type":"publish","id":${exchange.io},${body.slice(1)}` })
+    const text = `{"type":"publish","id":${exchange.io},${request.body.slice(1)}`
+    this.effects.push({ type: 'send', io: socket.io, text, bytes: encodeBinaryRequest(text, request.payloads) })
     return exchange
   }
 
@@ -331,7 +369,8 @@ export class Network {
   }
 
   /** Passes a frame to the request that it responds to. Returns false if it is not the response to a request. */
-  #receiveResponse(socket: Exchange, text: string): boolean {
+  #receiveResponse(socket: Exchange, text: Received): boolean {
+    if (typeof text !== 'string') return false
     const match = responseStart.exec(text)
     if (!match) return false
     const io = Number(match[2])

@@ -113,6 +113,8 @@ export type ClientOptions = Readonly<typeof defaults> &
     readonly firstServer?: string | undefined
     /** See `OpenIo.mayPublishFrames`. */
     readonly mayPublishFrames?: (() => boolean) | undefined
+    /** See `OpenIo.hasBinaryFrames`. */
+    readonly hasBinaryFrames?: boolean | undefined
   }
 
 /** For each value of the `transport` option, the transports that the client tries, in order. */

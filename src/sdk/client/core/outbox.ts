@@ -4,10 +4,11 @@
 
 import { getErrorMessage } from '../../../shared/error-message.js'
 import { parseJson } from '../../../shared/parse-json.js'
+import type { Payload } from './binary-frames.js'
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
 import { computeMinAttemptMs, Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, parseErrorReply } from './failure.js'
-import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
+import { type Attempt, type Exchange, mayHaveArrived, measureRequest, type Network } from './network.js'
 import type { PublishSocket } from './publish-socket.js'
 import { publishedChannelLimits, type Tokens } from './tokens.js'
 
@@ -74,14 +75,13 @@ export type Receipt = Published & { readonly version?: number | undefined }
 export class PublishCall {
   constructor(
     readonly channel: string | readonly string[],
-    /** The message as JSON text. */
-    readonly json: string,
+    readonly payload: Payload,
     readonly options: PublishOptions,
     readonly resolve: (receipt: Receipt) => void,
     readonly reject: (error: unknown) => void,
     /**
      * The details of a presence request, if this publish is one: it updates a room member's state or leaves the room.
-     * `field` names the request property (`state` or `leave`) in which `json` is sent. Undefined for ordinary messages.
+     * `field` names the request property (`state` or `leave`) in which `payload` is sent. Undefined for ordinary messages.
      */
     readonly presence?: {
       readonly field: 'state' | 'leave'
@@ -331,7 +331,7 @@ export class Outbox {
     const mayNeedGrants = grants.isOnRequest || (canRenew && tokenCall === 0)
     if (mayNeedGrants) this.#addChannels([item])
     this.#items.set(publish, item)
-    this.#size += text.length + publish.json.length
+    this.#size += text.length + publish.payload.length
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
 
@@ -387,7 +387,7 @@ export class Outbox {
   /** Removes a message from the queue. Returns false if the message has already been resolved or rejected. */
   #remove({ publish, text }: QueuedMessage): boolean {
     if (!this.#items.delete(publish)) return false
-    this.#size -= text.length + publish.json.length
+    this.#size -= text.length + publish.payload.length
     return true
   }
 
@@ -491,7 +491,7 @@ export class Outbox {
     for (const item of batch) {
       if (item.key === undefined) item.number ??= producer.next++
       const start = item.key === undefined ? '{' : `{"key":${JSON.stringify(item.key)},`
-      body += `${separator}${start}${item.text}${item.publish.json}}`
+      body += `${separator}${start}${item.text}${encodePayload(item.publish.payload)}}`
       separator = ','
     }
     body += `]${batch[0]?.requestOptions}`
@@ -525,7 +525,8 @@ export class Outbox {
     const { network, lingerMs } = this
     const { wall, ms: sentMs } = network.now
     const path = `${network.path}/publish`
-    const body = this.#encodeBatch(batch, previous)
+    const payloads = batch.filter(isBinary).map(({ publish }) => publish.payload as Uint8Array)
+    const content = { path, body: this.#encodeBatch(batch, previous), payloads }
 
     const inFlightCount = batch.length + (previous?.open.size ?? 0)
     const mayNextLinger = lingerMs > 0 && inFlightCount >= this.#items.size
@@ -547,12 +548,12 @@ export class Outbox {
       else failed(parseErrorReply(path, reply))
     }
     // A retry goes over HTTP, which can reach another node behind a load balancer, and has the current cookies.
-    const socket = this.#failover.isRetrying ? undefined : this.publishSocket?.select(attempt, body.length)
+    const socket = this.#failover.isRetrying ? undefined : this.publishSocket?.select(attempt, measureRequest(content))
     const { attemptTimeoutMs } = network.options
     const listener = { onResponse: answered, onFailure: failed }
     const exchange = socket
-      ? network.publishOn(socket, body, attemptTimeoutMs, listener)
-      : network.fetch(attempt, { path, body }, attemptTimeoutMs, listener)
+      ? network.publishOn(socket, content, attemptTimeoutMs, listener)
+      : network.fetch(attempt, content, attemptTimeoutMs, listener)
     const { tokenCall } = this.tokens
     const request: PublishRequest = {
       attempt,
@@ -618,7 +619,7 @@ export class Outbox {
 
       // The first message is always taken, however large it is.
       const first = batch[0]
-      size += item.text.length + item.publish.json.length + itemOverhead
+      size += item.text.length + item.publish.payload.length + itemOverhead
       const { channel } = item.publish
       channelCount += Array.isArray(channel) ? channel.length : 1
       if (first) {
@@ -880,23 +881,30 @@ export class Outbox {
 }
 
 /** Serializes the properties that precede a message's payload in a request. See `QueuedMessage.text`. */
-export const encodeProperties = ({ channel, options, presence }: PublishCall): string => {
+export const encodeProperties = ({ channel, payload, options, presence }: PublishCall): string => {
   const { traceparent, ttlMs } = options
   const channelField = Array.isArray(channel) ? '"channels":' : '"channel":'
   const target = `${channelField}${JSON.stringify(channel) ?? null}`
+  const isJson = typeof payload === 'string'
   const hasOptional = traceparent ?? ttlMs ?? presence
-  if (!hasOptional) return `${target},"message":`
-  const { field = 'message', ...member } = presence ?? {}
+  if (!hasOptional && isJson) return `${target},"message":`
+  const { field = isJson ? 'message' : 'bytes', ...member } = presence ?? {}
   return `${target}${encodeFields({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member })},"${field}":`
 }
+
+/** Returns what stands for a payload in the JSON of a request. The bytes of a binary message follow that JSON. */
+export const encodePayload = (payload: Payload): string | number =>
+  typeof payload === 'string' ? payload : payload.length
+
+const isBinary = ({ publish }: QueuedMessage): boolean => typeof publish.payload !== 'string'
 
 /**
  * Returns a message's size in UTF-8 bytes if it exceeds `outboxLimits.batchSize`, and so needs a request of its own.
  * Returns 0 for any other message: those are always sent, so encoding them here would only cost time.
  */
-const measureLargeMessage = ({ json }: PublishCall): number => {
-  if (json.length <= outboxLimits.batchSize) return 0
-  return new TextEncoder().encode(json).length
+const measureLargeMessage = ({ payload }: PublishCall): number => {
+  if (payload.length <= outboxLimits.batchSize) return 0
+  return typeof payload === 'string' ? new TextEncoder().encode(payload).length : payload.length
 }
 
 const createNotJsonError = (what: string): RefusedError =>
@@ -919,7 +927,9 @@ function refuseLossyValue(this: { readonly [name: string]: unknown }, name: stri
 
   const subject = name === '' ? 'is' : `has "${name}", which is`
   const description = /Number|Date/.test(kind) ? judged : `of type ${kind}`
-  const advice = /Array|View|Blob|File/.test(kind) ? ': send bytes as base64 text' : ''
+  const advice = /Array|View|Blob|File/.test(kind)
+    ? ': publish a Uint8Array as a message of its own, or use base64 text'
+    : ''
   throw createNotJsonError(`${subject} ${description}${advice}`)
 }
 

@@ -22,7 +22,7 @@ from ._arguments import (
     refuse_type,
 )
 from ._failover import Call, Servers
-from ._json import Dumps, JsonObject, append_field, decode, default_dumps, encode, omit_none
+from ._json import Dumps, JsonObject, append_field, append_message, decode, default_dumps, encode, omit_none
 from ._publishing import ForbiddenRetries, Producer, PublishCall, PublishItem
 from ._tokens import Tokens
 from ._types import Occupancy, Revoked
@@ -123,7 +123,7 @@ class BaseClient:
         else:
             fields['channels'] = names
         # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
-        item_json = append_field(encode(fields), b'message', encode(message, self._dumps))
+        item_json = append_message(encode(fields), message, self._dumps)
         return PublishItem(item_json, key, len(names))
 
     def _prepare_state(

@@ -54,7 +54,7 @@ class Client(BaseClient):
         The message is delivered once, even if it is published again with the same idempotency `key`. A message
         published to several channels reaches each subscription once. If `ttl` is given, the message expires after that
         many seconds. Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if
-        the message cannot be encoded as a JSON object.
+        the message is not `bytes`, and cannot be encoded as a JSON object.
 
         An `ephemeral` message reaches only the subscribers that are waiting now. It is not stored, may be lost without
         a gap, and takes neither `key` nor `min_replicas`. Its result has an empty `id`.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Callable
 from typing import Any
@@ -29,6 +30,29 @@ def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
     if not data.lstrip().startswith(b'{'):
         raise TypeError(f'expected a dict (a JSON object), not {type(value).__name__}')
     return data
+
+
+def serialize(message: object, dumps: Dumps) -> bytes:
+    """Return a copy of a binary message as plain `bytes`, and any other message as `Encoded` JSON."""
+    if isinstance(message, Encoded):
+        return message
+    if isinstance(message, bytes | bytearray | memoryview):
+        return bytes(message)
+    return Encoded(encode(message, dumps))
+
+
+def append_message(json_object: bytes, message: object, dumps: Dumps) -> bytes:
+    """Add a message to the serialized fields of a publish: as `base64` if it is binary, and otherwise as `message`."""
+    data = serialize(message, dumps)
+    if isinstance(data, Encoded):
+        return append_field(json_object, b'message', data)
+    return append_field(json_object, b'base64', b'"%s"' % base64.b64encode(data))
+
+
+def read_payload(frame: JsonObject) -> JsonObject | bytes:
+    """Return the message of a frame: its bytes if it is binary, and otherwise its JSON object."""
+    message: JsonObject = frame['message']
+    return base64.b64decode(message['base64']) if frame.get('binary') else message
 
 
 def to_utf8(json_text: str) -> bytes:

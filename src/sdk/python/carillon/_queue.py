@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from ._arguments import Names, check_optional_text, list_names
 from ._base import BatchItem
-from ._json import Dumps, Encoded, encode
+from ._json import Dumps, serialize
 from ._publishing import ForbiddenRetries, find_refusals, may_blame_one_message
 from ._types import CarillonError, PartialBatchError, RefusedError
 
@@ -28,15 +28,14 @@ _EXIT_CHECK_SECONDS = 0.1
 # that limit and `_MAX_QUEUED_BYTES` itself. Sending it would delay later messages by a round trip.
 _TOO_LARGE_SECONDS = 10
 
-Queued = tuple[str | list[str], Encoded, str | None]
+Queued = tuple[str | list[str], bytes, str | None]
 
 
 def copy_item(channel: Names, message: object, key: str | None, dumps: Dumps) -> Queued:
     """Return a message as it is queued, so that the application may change its objects afterwards."""
     check_optional_text('key', key)
     channels = channel if isinstance(channel, str) else list_names('channel', channel)
-    serialized = Encoded(encode(message, dumps))
-    return channels, serialized, key
+    return channels, serialize(message, dumps), key
 
 
 class Batch:
@@ -101,7 +100,7 @@ class Batch:
 def _measure_large_message(items: list[BatchItem]) -> int:
     """Return the size in bytes of a batch's message, if it is too large to share a batch. Otherwise return 0."""
     message = items[0][1]
-    size = len(message) if isinstance(message, Encoded) else 0
+    size = len(message) if isinstance(message, bytes) else 0
     return size if size > _MAX_QUEUED_BYTES else 0
 
 

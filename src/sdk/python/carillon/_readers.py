@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from ._arguments import check_optional_function, check_text
-from ._json import JsonObject
+from ._json import JsonObject, read_payload
 from ._types import Change, Gap, History, Message, OccupancyEvent
 
 Event = Message | Gap
@@ -310,7 +310,7 @@ def read_messages(page: JsonObject) -> list[Message]:
 def _read_message(frame: JsonObject, cursor: str) -> Message:
     return Message(
         channel=frame['channel'],
-        message=frame['message'],
+        message=read_payload(frame),
         id=cursor,
         late=False,
         channels=tuple(frame.get('channels', ())),

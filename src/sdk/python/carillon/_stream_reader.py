@@ -105,7 +105,7 @@ class StreamReader:
         if isinstance(event, Gap):
             self._handle_gap(event)
             return []
-        return self._handle_message(event.message)
+        return self._handle_message(event.message) if isinstance(event.message, dict) else []
 
     def _has_begun(self) -> bool:
         """Return whether the stream's first message has arrived."""

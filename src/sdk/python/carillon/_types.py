@@ -24,14 +24,14 @@ class Published:
 class Message:
     """A received message. `id` is also the cursor from which to resume after this message.
 
-    `late` is always false, because messages never arrive out of order.
-    If the subscription includes several of the message's channels, `channels` lists them and `channel` is
+    `message` is a dict, or `bytes` if the message is binary. `late` is always false, because messages never arrive
+    out of order. If the subscription includes several of the message's channels, `channels` lists them and `channel` is
     the first; otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has
     the claim `sender`. An `ephemeral` message has no `message_id`, and its `id` repeats the subscription's cursor.
     """
 
     channel: str
-    message: dict[str, Any]
+    message: Any
     id: str
     late: bool
     channels: tuple[str, ...] = ()

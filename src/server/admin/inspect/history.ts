@@ -1,12 +1,13 @@
 // Implements `/history`, which shows the retained messages of a channel. It reads the channel like a subscriber, but
 // also returns the time and the sender of each message.
 
+import { isBinary } from '../../../core/log/record.js'
 import type { Delivery, Subscribe } from '../../../core/step.js'
-import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { HistoryPage } from '../../../shared/inspection.js'
 import type { PortContext } from '../../http/base-request.js'
 import type { ResultHandler } from '../../http/node-handle.js'
+import { encodePayloadRest, encodePayloadStart } from '../../protocols/subscribing.js'
 
 type HistoryQuery = Pick<Subscribe, 'tenant' | 'channels' | 'from' | 'limit'>
 
@@ -37,15 +38,12 @@ export const readHistory = async (context: PortContext, node: string, query: His
     node,
     time: new Date(nowMs).toISOString(),
     gap: gap !== undefined,
-    messages: messages.map(({ head, id, tail, provenance }) => {
-      // The JSON is stored in two parts, between which the message id belongs.
-      const bytes: ByteString = head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`
-      return {
-        time: new Date(nowMs - (provenance?.ageMs ?? 0)).toISOString(),
-        sender: provenance?.publisher || undefined,
-        text: Buffer.from(bytes, 'latin1').toString(),
-      }
-    }),
+    messages: messages.map((message) => ({
+      time: new Date(nowMs - (message.provenance?.ageMs ?? 0)).toISOString(),
+      sender: message.provenance?.publisher || undefined,
+      text: Buffer.from(encodePayloadStart(message) + encodePayloadRest(message), 'latin1').toString(),
+      binary: isBinary(message) || undefined,
+    })),
     next: more && cursor,
   }
 }

@@ -32,11 +32,20 @@ const formatContent = (text: string, id: string): string =>
     .replace(/^\{\s*,/, '{')
     .replace(/,\s*\}$/, '}')
 
+/** Shows the size of a binary message, and as much of it in hexadecimal as fits into a line. */
+const formatBytes = (message: Uint8Array): string => {
+  const shown = message.subarray(0, maxLetters / 4)
+  const hex = Array.from(shown, (byte) => byte.toString(16).padStart(2, '0')).join(' ')
+  return `binary, ${bytes(message.length)}: ${hex}${shown.length < message.length ? ' …' : ''}`
+}
+
 /** Draws one message or gap of the live list. `withChannel` adds the channel's name, which a pattern needs. */
 const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Gap: messages were missed (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
-  const text = escapeInvisible(truncate(`${names}${formatContent(event.text ?? '', event.id)}`))
+  const { message } = event
+  const content = message instanceof Uint8Array ? formatBytes(message) : formatContent(event.text ?? '', event.id)
+  const text = escapeInvisible(truncate(`${names}${content}`))
   const time = el('time', {}, new Date().toLocaleTimeString('en-GB'))
   return el('li', {}, time, el('bdi', { dir: 'ltr' }, text))
 }

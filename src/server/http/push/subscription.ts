@@ -4,6 +4,7 @@
 // later read again from the channels' stored messages.
 import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
+import { countMessages } from '../../../core/results.js'
 import type { Delivery, Effect, From, Membership } from '../../../core/step.js'
 import { type Output, Rope, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
@@ -440,7 +441,7 @@ export class PushSubscription implements ResultHandler {
     const bytes = this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
     const ping = window?.add(bytes)
     if (ping) this.#write(ping)
-    this.#counts.delivered += delivery.messages.length
+    this.#counts.delivered += countMessages(delivery)
     // These messages must not postpone the heartbeat, without which the client's cursor would grow old.
     this.writtenMs = writtenMs
   }

@@ -1,16 +1,20 @@
 // The WebSocket frames of one delivery, which many subscribers share, each with or without compression.
 import { keepShapes } from '../../../core/log/keep-shape.js'
-import type { DeliveredMessage, Delivery } from '../../../core/step.js'
+import type { DeliveredEphemeral, DeliveredMessage, Delivery } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
+import { frameSeparator } from '../../../shared/frame-separator.js'
 import { encodeFrameHead } from '../../runtime/frame-head.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import type { CompressibleOutput } from '../push/subscription.js'
 import { type CompressionContext, Content, compressionLimits, type Dictionary } from './compressor.js'
 import { encodeStoredBlock } from './deflate.js'
 
+type Delivered = DeliveredMessage | DeliveredEphemeral
+
 /** One WebSocket message: `prefix`, followed by the text of `content` if it is long enough to be compressed. */
 interface Item {
   prefix: ByteString
+  readonly isBinary: boolean
   readonly content?: Content
 }
 
@@ -33,13 +37,14 @@ export const maxEncodings = 8
 export const maxJoinedBytes = 2 ** 14
 
 /** True if a message is long enough to be compressed. */
-const isLong = ({ head, tail }: DeliveredMessage): boolean => head.length + tail.length >= compressionLimits.minBytes
+const isLong = ({ tail }: Delivered): boolean => tail.length >= compressionLimits.minBytes
 
 /** True if a delivery needs a `FrameBatch`. The frames of all other deliveries are the same for every connection. */
-export const isCompressible = ({ messages }: Delivery): boolean => messages.some(isLong)
+export const isCompressible = ({ messages, ephemeral }: Delivery): boolean =>
+  messages.some(isLong) || ephemeral?.some(isLong) === true
 
 /** The contents of each message. It has one for each format of frames, which all subscription numbers share. */
-const contentsByMessage = new WeakMap<DeliveredMessage, Map<string, Content>>()
+const contentsByMessage = new WeakMap<Delivered, Map<string, Content>>()
 
 /**
  * The latest content of each format. In a large broadcast, many subscribers get the same message in deliveries of their
@@ -47,15 +52,16 @@ const contentsByMessage = new WeakMap<DeliveredMessage, Map<string, Content>>()
  */
 const latestContents = new Map<string, Content>()
 
-const internContent = ({ channel, id }: DeliveredMessage, format: string, text: ByteString): Content => {
+const internContent = (message: Delivered, format: string, text: ByteString): Content => {
+  const { channel } = message
   const latest = latestContents.get(format)
   if (latest?.channel === channel && latest.text === text) return latest
-  const content = new Content(channel, text, id === '')
+  const content = new Content(channel, text, 'producer' in message)
   latestContents.set(format, content)
   return content
 }
 
-const getOrCreateContent = (message: DeliveredMessage, format: string, text: ByteString): Content => {
+const getOrCreateContent = (message: Delivered, format: string, text: ByteString): Content => {
   const contents = contentsByMessage.get(message) ?? new Map<string, Content>()
   const content = contents.get(format) ?? internContent(message, format, text)
   contents.set(format, content)
@@ -69,27 +75,24 @@ export class FrameBatch implements CompressibleOutput {
   /** The encodings by the digest of their dictionary. See `#toKey`. */
   readonly #encodings = new Map<string, Encoding>()
 
-  /** With a `separator`, consecutive texts that are never compressed share one WebSocket message. */
-  constructor(
-    private readonly isBinary = false,
-    private readonly separator?: ByteString,
-  ) {}
+  /** `isJoined` lets consecutive frames that are never compressed share one WebSocket message. */
+  constructor(private readonly isJoined = false) {}
 
-  /** Appends a text that is never compressed. */
-  add(text: ByteString): void {
+  /** Appends a frame that is never compressed. Binary frames know their length, and need no separator. */
+  add(frame: ByteString, isBinary = false): void {
     const last = this.#items.at(-1)
-    const hasRoom = last && !last.content && last.prefix.length + text.length < maxJoinedBytes
-    if (this.separator && hasRoom) last.prefix += this.separator + text
-    else this.#items.push({ prefix: text })
+    const hasRoom = last?.isBinary === isBinary && !last.content && last.prefix.length + frame.length < maxJoinedBytes
+    if (this.isJoined && hasRoom) last.prefix += isBinary ? frame : frameSeparator + frame
+    else this.#items.push({ prefix: frame, isBinary })
   }
 
   /**
-   * Appends the WebSocket message that delivers `message`. It consists of `prefix`, which may differ between
-   * subscribers, and `text`, which must be the same in all calls with this message and this name of a `format`.
+   * Appends the frame that delivers `message`. It consists of `prefix`, which may differ between subscribers, and
+   * `text`, which must be the same in all calls with this message and this name of a `format`.
    */
-  addMessage(message: DeliveredMessage, format: string, prefix: ByteString, text: ByteString): void {
-    if (isLong(message)) this.#items.push({ prefix, content: getOrCreateContent(message, format, text) })
-    else this.add(prefix + text)
+  addMessage(message: Delivered, format: string, prefix: ByteString, text: ByteString, isBinary = false): void {
+    if (isLong(message)) this.#items.push({ prefix, isBinary, content: getOrCreateContent(message, format, text) })
+    else this.add(prefix + text, isBinary)
   }
 
   encodeFor(context: CompressionContext | undefined): Output {
@@ -123,13 +126,13 @@ export class FrameBatch implements CompressibleOutput {
     let last: Content | undefined
     let savedBytes = 0
 
-    for (const { prefix, content } of this.#items) {
+    for (const { prefix, isBinary, content } of this.#items) {
       const text = content?.text ?? ''
-      const plainStart = encodeFrameHead(prefix.length + text.length, this.isBinary) + prefix
+      const plainStart = encodeFrameHead(prefix.length + text.length, isBinary) + prefix
       const allowsDelta = content && context?.allowsDelta(content)
       const previous = allowsDelta ? dictionary : undefined
       const blocks = content && context?.compressor.compress(content, previous, prefix.length)
-      const start = blocks ? this.#encodeCompressedStart(prefix, blocks) : ''
+      const start = blocks ? encodeCompressedStart(prefix, blocks, isBinary) : ''
       const saving = blocks ? plainStart.length + text.length - start.length - blocks.length : 0
       if (!blocks || saving <= 0) {
         builder.add(plainStart)
@@ -145,12 +148,12 @@ export class FrameBatch implements CompressibleOutput {
     }
     return { frames: builder.end(), last, savedBytes }
   }
+}
 
-  /** Returns what precedes the shared blocks in a compressed frame: its header, and the prefix in a block of its own. */
-  #encodeCompressedStart(prefix: ByteString, blocks: ByteString): ByteString {
-    const stored = encodeStoredBlock(prefix)
-    return encodeFrameHead(stored.length + blocks.length, this.isBinary, true) + stored
-  }
+/** Returns what precedes the shared blocks in a compressed frame: its header, and the prefix in a block of its own. */
+const encodeCompressedStart = (prefix: ByteString, blocks: ByteString, isBinary: boolean): ByteString => {
+  const stored = encodeStoredBlock(prefix)
+  return encodeFrameHead(stored.length + blocks.length, isBinary, true) + stored
 }
 
 keepShapes(new FrameBatch())

@@ -7,7 +7,6 @@ import type { CompressibleOutput } from '../../http/push/subscription.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
-import { toPublication } from './encoder.js'
 import { runReads } from './reads.js'
 import { readBacklog, recover } from './recovery.js'
 import { Subscription, type SubscriptionOwner } from './subscription.js'
@@ -57,7 +56,7 @@ export class ChannelSubscription extends Subscription {
       if (pushSubscription.isClosed) return
       if (backlog?.messages.length) this.owner.checkBacklog()
 
-      const publications = backlog?.messages.map(toPublication) ?? []
+      const publications = backlog?.messages.map((message) => this.owner.encoder.toPublication(message)) ?? []
       this.counts.delivered += publications.length
       const position = backlog && { epoch: backlog.epoch }
       this.#recovery = { ...position, was_recovering: true, recovered: missed !== undefined, publications }

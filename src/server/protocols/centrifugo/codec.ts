@@ -31,7 +31,7 @@ export interface Codec {
   readonly isBinary: boolean
   /** Yields the commands of one WebSocket message, parsing each on demand. Throws NodeError at a malformed one. */
   decode(data: Buffer, options: HttpOptions): Iterator<Command, void>
-  /** Encodes a reply. A Buffer in the reply must hold JSON. */
+  /** Encodes a reply. A Buffer in the reply must hold JSON, unless the encoding is binary. */
   encode(reply: object): ByteString
 }
 
@@ -93,9 +93,6 @@ const commandFields = new Fields<Command, undefined>(
   },
   lenient,
 )
-
-/** The fields of a published payload that the node reads. A publish command has no field for an idempotency key. */
-export const payloadFields = new Fields({ idempotency_key: text('idempotency_key') }, lenient)
 
 const lineFeed = 0x0a
 

@@ -1,11 +1,14 @@
 // Builds the WebSocket frames of one encoding. A delivery that goes to many subscribers is encoded only once.
 
 import { LRUCache } from 'lru-cache'
-import type { DeliveredMessage, Delivery } from '../../../core/step.js'
+import { bytesIn, isBinary } from '../../../core/log/record.js'
+import type { DeliveredEphemeral, DeliveredMessage, Delivery } from '../../../core/step.js'
+import type { ByteString } from '../../../shared/byte-string.js'
 import { LastResult } from '../../http/response.js'
 import { FrameBatch, isCompressible } from '../../http/websocket/frame-batch.js'
 import { encodeFrame } from '../../http/websocket/frames.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
+import { encodePayloadRest, encodePayloadStart } from '../subscribing.js'
 import type { Codec } from './codec.js'
 import { computeOffset } from './recovery.js'
 
@@ -29,35 +32,10 @@ export const emptyRoom = { count: 0, members: new Map<string, Member>() } satisf
 export const maxCachedListBytes = 2 ** 23
 
 /** Returns a message's JSON, as the native transports deliver it: with the field `message_id`, if it has an id. */
-const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer => {
-  if (id === '') return Buffer.from(`{${tail}`, 'latin1')
-  return Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1')
-}
-
-/** Converts a message to the protocol's `Publication`. An ephemeral one has no offset, so no SDK moves its position. */
-export const toPublication = (message: DeliveredMessage) => {
-  const { id, attributes } = message
-  // `attributes` is a fragment of a JSON object that begins with a comma.
-  const { sender, traceparent, ephemeral } = attributes
-    ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
-    : noAttributes
-  const tags = {
-    ...(ephemeral && { ephemeral: 'true' }),
-    ...(traceparent && { traceparent }),
-  }
-  return {
-    data: toPayload(message),
-    offset: ephemeral ? undefined : computeOffset(id),
-    info: sender === undefined ? undefined : { user: sender },
-    tags: ephemeral || traceparent ? tags : undefined,
-  }
-}
+const toJson = (message: DeliveredMessage | DeliveredEphemeral): ByteString =>
+  ('id' in message ? encodePayloadStart(message) : '{') + encodePayloadRest(message)
 
 const noAttributes = {}
-
-const toPush = (message: DeliveredMessage): object => ({
-  push: { channel: message.channel, pub: toPublication(message) },
-})
 
 const toJsonBytes = (value: unknown): Buffer | undefined =>
   value === undefined ? undefined : Buffer.from(JSON.stringify(value))
@@ -71,11 +49,15 @@ export const toMemberEntry = ({ id, info, state }: { id: string; info: unknown; 
 export class Encoder {
   /** The pushes for the messages of a delivery. */
   readonly publications = new LastResult((delivery: Delivery) => {
-    if (!isCompressible(delivery)) return this.encode(delivery.messages.map(toPush))
+    const messages = [...delivery.messages, ...(delivery.ephemeral ?? [])]
+    const toPush = (message: DeliveredMessage | DeliveredEphemeral): object => ({
+      push: { channel: message.channel, pub: this.toPublication(message) },
+    })
+    if (!isCompressible(delivery)) return this.encode(messages.map(toPush))
     const { codec } = this
     const format = codec.isBinary ? 'centrifuge-protobuf' : 'centrifuge-json'
-    const batch = new FrameBatch(codec.isBinary)
-    for (const message of delivery.messages) batch.addMessage(message, format, '', codec.encode(toPush(message)))
+    const batch = new FrameBatch()
+    for (const message of messages) batch.addMessage(message, format, '', codec.encode(toPush(message)), codec.isBinary)
     return batch
   })
   /**
@@ -86,6 +68,29 @@ export class Encoder {
   readonly #lists = new LRUCache<string, MemberList>({ maxSize: maxCachedListBytes })
 
   constructor(readonly codec: Codec) {}
+
+  /** Converts a message to the protocol's `Publication`. An ephemeral one has no offset, so no SDK moves its position. */
+  toPublication(message: DeliveredMessage | DeliveredEphemeral): object {
+    const { attributes } = message
+    // `attributes` is a fragment of a JSON object that begins with a comma.
+    const { sender, traceparent } = attributes
+      ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
+      : noAttributes
+    const isStored = 'id' in message
+    const isRaw = isBinary(message) && this.codec.isBinary
+    const isBase64 = isBinary(message) && !isRaw
+    const tags = {
+      ...(!isStored && { ephemeral: 'true' }),
+      ...(isBase64 && { binary: 'true' }),
+      ...(traceparent && { traceparent }),
+    }
+    return {
+      data: Buffer.from(isRaw ? bytesIn(message) : toJson(message), 'latin1'),
+      offset: isStored ? computeOffset(message.id) : undefined,
+      info: sender === undefined ? undefined : { user: sender },
+      tags: !isStored || isBase64 || traceparent ? tags : undefined,
+    }
+  }
 
   /** Returns one frame for each reply. */
   encode(replies: readonly object[]): Output {
@@ -98,7 +103,7 @@ export class Encoder {
   parseList(message: DeliveredMessage): MemberList {
     const cached = this.#lists.get(message.tail)
     if (cached) return cached
-    const { count, members } = JSON.parse(toPayload(message).toString())
+    const { count, members } = JSON.parse(Buffer.from(toJson(message), 'latin1').toString())
     const list: MemberList = { count, members: members && new Map(members.map(toMemberEntry)) }
     this.#lists.set(message.tail, list, { size: message.tail.length })
     return list

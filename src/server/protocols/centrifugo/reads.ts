@@ -4,7 +4,7 @@ import type { Delivery, Effect } from '../../../core/step.js'
 import { NodeError } from '../../../shared/errors.js'
 import type { Params } from './codec.js'
 import { refuseUnavailable } from './codes.js'
-import { emptyRoom, type MemberList, toPublication } from './encoder.js'
+import { emptyRoom, type MemberList } from './encoder.js'
 import { type Read, type Reads, readBacklog } from './recovery.js'
 import type { SubscriptionOwner } from './subscription.js'
 
@@ -62,7 +62,10 @@ export const readHistory = async (owner: SubscriptionOwner, channel: string, par
 
   return await owner.inTurn(() => {
     owner.checkBacklog()
-    const publications = backlog.messages.slice(-limit).reverse().map(toPublication)
+    const publications = backlog.messages
+      .slice(-limit)
+      .reverse()
+      .map((message) => owner.encoder.toPublication(message))
     return { publications, epoch: backlog.cursor, offset: 0 }
   })
 }

@@ -15,14 +15,13 @@ import { promisesToResume } from '../../http/push/connection.js'
 import type { EndReason } from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
 import { refuse } from '../../json/fields.js'
-import { JsonReader } from '../../json/reader.js'
 import { version } from '../../runtime/version.js'
 import { ClientSocket, type PublishListener, type SocketContext } from '../client-socket.js'
 import { toMemberUpdate } from '../member-updates.js'
-import { createPublishContext, type PublishContext, readMessage, toNewMessage } from '../publishing.js'
+import { createPublishContext, type PublishContext, toNewMessage } from '../publishing.js'
 import { SubscriptionSet } from '../subscription-set.js'
 import { ChannelSubscription } from './channel-subscription.js'
-import { type Command, type Method, methods, type Params, payloadFields } from './codec.js'
+import { type Command, type Method, methods, type Params } from './codec.js'
 import {
   closeCodeOf,
   closeCodes,
@@ -33,6 +32,7 @@ import {
   unsubscribeCodes,
 } from './codes.js'
 import type { Encoder } from './encoder.js'
+import { parsePayload } from './payload.js'
 import { readHistory, readMembers } from './reads.js'
 import { RejectedPositions } from './rejected-positions.js'
 import { chooseMembership, mayPublish, RoomSubscription } from './room-subscription.js'
@@ -491,11 +491,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #publish(id: number, channel: string, { data = Buffer.alloc(0), type }: Params): void {
     if (type) refuseUnavailable('map subscriptions')
     const toMessage = (source: PublishContext): NewMessage => {
-      const reader = new JsonReader(data, source.options)
-      const message = readMessage(reader, source.options.maxMessageBytes)
-      reader.end()
-      const { idempotency_key: key } = payloadFields.readBody(new JsonReader(data, source.options), undefined)
-      return toNewMessage({ channel: checkChannel(channel, source.options), message, key }, source)
+      const payload = parsePayload(data, source.options)
+      return toNewMessage({ channel: checkChannel(channel, source.options), ...payload }, source)
     }
     const done: PublishListener = (result) => {
       if (typeof result === 'string') this.#write({ id, publish: {} })

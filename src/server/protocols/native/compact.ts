@@ -30,7 +30,7 @@ export const encodeCompactHead = (
   const { id, channel, channels, head } = message
   if (channel !== previous?.channel || id.length !== previous.id.length) return undefined
   // A compact frame has no place for a list of channels, and stands for a payload that begins with a `message_id`.
-  if (channels || head !== '' || id === '') return undefined
+  if (channels || head !== '') return undefined
 
   // An id consists of parts that are separated by dots. Keep the dots, and keep each part only from its first character
   // that differs from the previous id. That works only if both ids have their dots in the same places.

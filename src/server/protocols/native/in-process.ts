@@ -72,11 +72,11 @@ class InProcessRequest extends HttpRequest {
     context: RequestContext,
     connection: Connection,
     private readonly effect: Pick<FetchEffect, 'io' | 'url'> &
-      Partial<Pick<FetchEffect, 'method' | 'headers' | 'body'>>,
+      Partial<Pick<FetchEffect, 'method' | 'headers' | 'body' | 'bytes'>>,
     private readonly emit: Emit,
   ) {
     const { url, method = 'GET', headers = {} } = effect
-    const body = Buffer.from(effect.body ?? '')
+    const body = effect.bytes ? Buffer.from(effect.bytes) : Buffer.from(effect.body ?? '')
     const head = { method, url, headers, isHttp10: false, isLast: false, length: body.length, size: 0 }
     super(context, { connection, hasPolled: false, onRequestFinished() {} }, head)
     this.#body = body
@@ -160,7 +160,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   }
 
   setImmediate(emit, { type: 'opened', io })
-  return { send: (text) => setImmediate(onFrame, text), abort: () => pushConnection.close() }
+  return { send: ({ text }) => setImmediate(onFrame, text), abort: () => pushConnection.close() }
 }
 
 /**

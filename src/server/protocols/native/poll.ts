@@ -13,8 +13,10 @@ import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import {
   authorize,
   clampWaitMs,
+  encodeEphemeral,
   encodeMessageEnd,
   encodeMessageStart,
+  encodePayloadRest,
   readChannels,
   subscribeReaders,
 } from '../subscribing.js'
@@ -41,14 +43,17 @@ const parsePreferredWait = (prefer: string | string[] | undefined): number | und
 }
 
 /** Formats the JSON body of a poll's response. `heads` has the compact start of each message, where one can be used. */
-const formatPage = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (string | undefined)[]): Output => {
+const formatPage = (delivery: Delivery, heads?: readonly (string | undefined)[]): Output => {
+  const { messages, ephemeral = [], cursor, gap, more } = delivery
   const body = new RopeBuilder()
   body.add('{"messages":[')
   for (const [i, message] of messages.entries()) {
     body.add((i > 0 ? ',' : '') + (heads?.[i] ?? `{${encodeMessageStart(message)}`))
-    body.add(message.tail)
+    body.add(encodePayloadRest(message))
     body.add(encodeMessageEnd(message))
   }
+  for (const [i, message] of ephemeral.entries())
+    body.add(`${messages.length + i > 0 ? ',' : ''}{${encodeEphemeral(message)}`)
   body.add(`],"cursor":"${cursor}"`)
   if (gap) body.add(`,"gap":true,"reason":"${gap.reason}"`)
   if (gap?.oldest !== undefined) body.add(`,"oldest":"${gap.oldest}"`)
@@ -72,7 +77,7 @@ class CompactPollOfMany extends PollOfMany {
   }
 
   override add(builder: RopeBuilder, before: ByteString, payload: ByteString, after: ByteString): void {
-    // Of all frames, only messages have a payload.
+    // Of all frames, only ordinary messages have a separate payload.
     const compactHead = payload === '' ? undefined : this.#heads.pop()
     super.add(builder, compactHead ?? before, payload, after)
   }

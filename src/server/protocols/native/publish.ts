@@ -15,33 +15,70 @@ import {
   createPublishContext,
   formatPublishResponse,
   itemReaders,
+  type MessagePayload,
   type PublishContext,
   type PublishDefaults,
   type PublishItem,
   readHeaderKey,
   readMinReplicas,
+  toBinaryPayload,
   toNewMessage,
 } from '../publishing.js'
 import { readTokens } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
+import type { RawPayloads } from './binary-request.js'
 import { toEphemeral } from './ephemeral.js'
+
+/** What the fields of a request are read with. Only a binary request has `payloads`. */
+interface FieldContext extends PublishContext {
+  readonly payloads?: RawPayloads
+}
+
+const readBase64 = (reader: JsonReader, { options }: PublishContext): MessagePayload => {
+  const text = readString(reader, 'base64')
+  let bytes: string
+  try {
+    bytes = atob(text)
+  } catch {
+    return refuse('base64 must be in the standard alphabet of RFC 4648')
+  }
+  return toBinaryPayload(bytes, options)
+}
+
+const readRawPayload = (reader: JsonReader, { options, payloads }: FieldContext): MessagePayload => {
+  const size = readInteger(reader, 'bytes', { min: 0, max: Number.MAX_SAFE_INTEGER })
+  if (!payloads) return refuse('bytes needs a binary request: in JSON, send base64')
+  return toBinaryPayload(payloads.take(size), options)
+}
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
 
+/** These fields come last in each list, because a field is found by comparing it with all earlier names. */
+const binaryReaders = { base64: readBase64, bytes: readRawPayload }
+
 const misplaced = (name: string): string => `${name} applies to the whole request: put it beside messages`
 
-export const nativeItemFields = new Fields(nativeReaders, {
-  refused: { min_replicas: misplaced('min_replicas'), ephemeral: misplaced('ephemeral') },
-})
+export const nativeItemFields = new Fields(
+  { ...nativeReaders, ...binaryReaders },
+  {
+    refused: { min_replicas: misplaced('min_replicas'), ephemeral: misplaced('ephemeral') },
+  },
+)
 
 /** One message of a batch, or the reason why it could not be parsed. */
-type BatchItem = (PublishItem & MemberFields) | NodeError
+type BatchItem = (PublishItem & MemberFields & { base64?: MessagePayload; bytes?: MessagePayload }) | NodeError
 
 /**
  * Converts an item of a publish to a message or a presence update. Throws the item's error if it could not be parsed.
  */
 const toMessage = (item: BatchItem, publishContext: PublishContext, defaults: PublishDefaults): NewMessage => {
   if (item instanceof NodeError) throw item
+  const binary = item.base64 ?? item.bytes
+  if (binary) {
+    const { message, base64, bytes, ...rest } = item
+    if (message || (base64 && bytes)) refuse('give only one of message, base64 and bytes')
+    return toMessage({ ...rest, message: binary }, publishContext, defaults)
+  }
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
   const isMemberUpdate = item.state !== undefined || item.leave !== undefined
   if (isMemberUpdate) return toMemberUpdate(item, publishContext, defaults)
@@ -62,7 +99,7 @@ const toMessageError = ({ code, message, retryAfterSeconds, maxBytes }: NodeErro
  * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
  * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
  */
-const readItems = (reader: JsonReader, publishContext: PublishContext): readonly BatchItem[] => {
+const readItems = (reader: JsonReader, publishContext: FieldContext): readonly BatchItem[] => {
   const { maxMessagesPerRequest } = publishContext.options
   const errors: MessageError[] = []
   let index = 0
@@ -127,7 +164,7 @@ const readAck = (reader: JsonReader): 'all' | 'local' => {
   return ack === 'all' || ack === 'local' ? ack : refuse('ack must be "all" or "local"')
 }
 
-const publishReaders = {
+export const publishReaders = {
   ...nativeReaders,
   messages: readItems,
   producer: readProducer,
@@ -137,9 +174,12 @@ const publishReaders = {
   min_replicas: readMinReplicas,
   tokens: (reader: JsonReader, { options }: PublishContext) => readTokens(reader, options),
   ephemeral: (reader: JsonReader) => readBoolean(reader, 'ephemeral'),
+  ...binaryReaders,
 }
 
 export const publishFields = new Fields(publishReaders)
+
+export type PublishRequest = ReturnType<typeof publishFields.readBody>
 
 export const publishFrameFields: typeof publishFields = new Fields({ ...envelopeReaders, ...publishReaders })
 
@@ -184,9 +224,22 @@ export const publish = (
   headers: IncomingHttpHeaders = request.headers,
   fields = publishFields,
   publisher = new KnownPublisher(request),
+  payloads?: RawPayloads,
+): void => {
+  const item = fields.readBody(body, payloads ? { ...publisher.context, payloads } : publisher.context)
+  // An item that could not be parsed may have left its payload, and its own error says more.
+  if (payloads && !item.messages?.some((each) => each instanceof NodeError)) payloads.checkEnd()
+  publishParsed(request, item, headers, publisher)
+}
+
+/** Like `publish`, for a request whose fields have been read. */
+export const publishParsed = (
+  request: BaseRequest,
+  item: PublishRequest,
+  headers: IncomingHttpHeaders,
+  publisher: KnownPublisher,
 ): void => {
   const publishContext = publisher.context
-  const item = fields.readBody(body, publishContext)
   request.isEphemeral = item.ephemeral === true
   const grant = request.admitGrants('publish', item.tokens)
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
@@ -203,7 +256,7 @@ export const publish = (
 interface ParsedPublish {
   readonly request: BaseRequest
   readonly grant: Identity | undefined
-  readonly item: ReturnType<typeof publishFields.readBody>
+  readonly item: PublishRequest
   readonly publishContext: PublishContext
   readonly defaults: PublishDefaults
   /** The value of the `Idempotency-Key` header. */
@@ -214,7 +267,7 @@ interface ParsedPublish {
  * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
  * Throws NodeError if these fields are inconsistent.
  */
-const createProducer = (item: ParsedPublish['item'], publisher: KnownPublisher): PublishDefaults['producer'] => {
+const createProducer = (item: PublishRequest, publisher: KnownPublisher): PublishDefaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   const hasProducer = producer !== undefined
   const hasSequence = item.sequence !== undefined
@@ -242,7 +295,8 @@ const itemOnlyFields = ['ttl', 'member', 'presence_session', 'state_version'] as
 /** Validates and publishes a batch. If it is refused for its content, the error lists each invalid message. */
 const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
   const { request, item, publishContext, defaults, key } = parsed
-  const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
+  const payload = item.message ?? item.base64 ?? item.bytes
+  const fieldOfOneMessage = item.channel ?? item.channels ?? payload ?? item.state ?? item.leave ?? item.key
   if (fieldOfOneMessage !== undefined) refuse('give either messages, or channel and message')
   for (const name of itemOnlyFields) {
     if (item[name] !== undefined) refuse(`${name} is for one message: set it on each item of messages`)

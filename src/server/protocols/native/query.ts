@@ -14,7 +14,7 @@ export interface UrlSubscribeRequest extends SubscribeRequest {
 }
 
 /** Decodes one value of a query string, in which a space may be written as `+`. */
-const decodeQueryValue = (part: string): string => decodePart(part.replaceAll('+', '%20'))
+export const decodeQueryValue = (part: string): string => decodePart(part.replaceAll('+', '%20'))
 
 /** The parameters of a URL that can open a subscription. A proxy may add `resumes`. */
 export const subscribeParameters = [

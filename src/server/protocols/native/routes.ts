@@ -9,6 +9,7 @@ import { json } from '../../http/response.js'
 import { refuse } from '../../json/fields.js'
 import { poll } from './poll.js'
 import { publish } from './publish.js'
+import { publishBytes } from './publish-bytes.js'
 import { eventsRoute } from './sse.js'
 import { socketRoute } from './websocket.js'
 
@@ -38,7 +39,14 @@ const methods = ['POST']
 
 /** Returns the routes of Carillon's native protocol: publish, long polling, SSE and WebSocket. */
 export const nativeRoutes = (pushRegistry: PushRegistry, directory: Directory): readonly Route[] => [
-  { path: '/{tenant}/bus/publish', methods, permission: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
+  {
+    path: '/{tenant}/bus/publish',
+    methods,
+    permission: 'publish',
+    bodyLimit: 'maxBatchBytes',
+    handle: publish,
+    handleBytes: publishBytes,
+  },
   { path: '/{tenant}/bus/poll', methods, permission: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },
   {
     path: '/{tenant}/bus/ticket',

@@ -15,7 +15,7 @@ import { parseFrom } from '../../http/start-position.js'
 import { Fields, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
-import { authorize, encodeMessageEnd, encodeMessageStart } from '../subscribing.js'
+import { authorize, encodeEphemeral, encodeMessageEnd, encodeMessageStart, encodePayloadRest } from '../subscribing.js'
 import { multiplexParameters, readQuery, subscribeParameters } from './query.js'
 import { Frames, readSubscriptions, Subscriptions } from './subscriptions.js'
 
@@ -47,14 +47,16 @@ const encodeRetryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.rou
  * follow the `gap` event, it has no id, so a client that disconnects right after it resumes from its old position and
  * is told about the gap again.
  */
-const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
+const encodeEvents = ({ messages, ephemeral = [], cursor, gap }: Delivery): Output => {
   const builder = new RopeBuilder()
   if (gap) builder.add(event('gap', messages.length > 0 ? undefined : cursor, { gap: true, ...gap }))
   for (const message of messages) {
     builder.add(`data: {${encodeData(encodeMessageStart(message))}`)
-    builder.add(encodeData(message.tail))
-    builder.add(`${encodeMessageEnd(message)}${encodeEventEnd(message.id || undefined)}`)
+    builder.add(encodeData(encodePayloadRest(message)))
+    builder.add(`${encodeMessageEnd(message)}${encodeEventEnd(message.id)}`)
   }
+  for (const message of ephemeral)
+    builder.add(`data: {${encodeData(encodeEphemeral(message))}${encodeEventEnd(undefined)}`)
   return builder.end()
 }
 

@@ -2,10 +2,11 @@
 // long polling all use this file to parse subscriptions and to encode their frames. An error in one subscription ends
 // only that subscription.
 
+import { isBinary } from '../../../core/log/record.js'
+import { countMessages } from '../../../core/results.js'
 import type { Delivery, From } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
 import { NodeError } from '../../../shared/errors.js'
-import { frameSeparator } from '../../../shared/frame-separator.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
@@ -29,8 +30,16 @@ import {
 import type { JsonReader } from '../../json/reader.js'
 import { toByteString } from '../../json/to-byte-string.js'
 import { type Output, RopeBuilder, wrapOutput } from '../../runtime/rope.js'
-import { encodeMessageEnd, encodeMessageStart, readTokens, subscribeReaders } from '../subscribing.js'
+import {
+  encodeEphemeral,
+  encodeMessageEnd,
+  encodeMessageStart,
+  encodePayloadRest,
+  readTokens,
+  subscribeReaders,
+} from '../subscribing.js'
 import { SubscriptionQuota, SubscriptionSet, tooMany, type UnvalidatedSubscribeRequest } from '../subscription-set.js'
+import { addBinaryFrame, addEphemeralFrame, type PreviousEphemeral } from './binary-frames.js'
 import { type CompactLevel, encodeCompactHead, type Previous, readCompactLevel } from './compact.js'
 
 /**
@@ -91,29 +100,36 @@ export class Frames {
   #delivery: Delivery | undefined
   /** The channel and id of the last message of `#delivery`. Set only if the frames are compact. */
   #last: Previous | undefined
+  /** The last ephemeral message of `#delivery`, without its payload. Set only if it has binary frames. */
+  #lastEphemeral: PreviousEphemeral | undefined
   /**
-   * The encodings of `#delivery`. They differ by the subscription's number and, for compact frames, by the id of the
-   * previous message, to which they refer.
+   * The encodings of `#delivery`. They differ by the subscription's number, and by the previous messages to which
+   * compact and binary frames refer.
    */
   #cached: {
     readonly previousId: string | undefined
+    readonly previousEphemeral: PreviousEphemeral | undefined
     readonly subscription: number | undefined
     readonly body: Output | FrameBatch
   }[] = []
-  /** The encoders for the values of `compact`, which are created on first use. */
-  readonly #variants: { [Level in CompactLevel]?: Frames } = {}
+  /** The encoders for the values of `compact` and `binary`, which are created on first use. */
+  readonly #variants = new Map<string, Frames>()
 
   constructor(
     private readonly framing: Framing,
     private readonly level?: CompactLevel,
+    private readonly allowsBinary = false,
   ) {}
 
-  /** Returns the encoder for the compact frames that the client's query allows, or else this encoder. */
+  /** Returns the encoder for the compact and binary frames that the client's query allows. */
   negotiate({ query }: HttpRequest): Frames {
     const level = readCompactLevel(query)
-    if (!level) return this
-    this.#variants[level] ??= new Frames(this.framing, level)
-    return this.#variants[level]
+    const allowsBinary = query.split('&').includes('binary=1')
+    if (!level && !allowsBinary) return this
+    return this.#variants.getOrInsertComputed(
+      `${level} ${allowsBinary}`,
+      () => new Frames(this.framing, level, allowsBinary),
+    )
   }
 
   /**
@@ -132,14 +148,23 @@ export class Frames {
    */
   createFormat(subscription: number | undefined): Format {
     let previous: Previous | undefined
+    let previousEphemeral: PreviousEphemeral | undefined
     return {
       encodeDelivery: (delivery, at) => {
         // Refer to the subscriber's previous message only if it was on the same channel. Nearly all such subscribers
         // have the same previous message, and all other subscribers share the frames that refer to no message. So a
         // broadcast normally needs only two encodings.
         const isUseful = previous && previous.channel === delivery.messages[0]?.channel
-        const body = this.#encodeDelivery(subscription, delivery, at, isUseful ? previous : undefined)
+        const isEphemeralUseful = previousEphemeral && previousEphemeral.channel === delivery.ephemeral?.[0]?.channel
+        const body = this.#encodeDelivery(
+          subscription,
+          delivery,
+          at,
+          isUseful ? previous : undefined,
+          isEphemeralUseful ? previousEphemeral : undefined,
+        )
         previous = this.#last
+        previousEphemeral = this.#lastEphemeral
         return body
       },
       encodeHeartbeat: (cursor) => {
@@ -153,43 +178,58 @@ export class Frames {
 
   /**
    * Returns the frames of a delivery for one subscription, from the cache if another subscriber has needed the same
-   * ones. `at` is the subscriber's cursor before the delivery, and `previous` the message to which compact frames may
-   * refer.
+   * ones. `at` is the subscriber's cursor before the delivery, and the other arguments are the messages to which
+   * the frames may refer.
    */
   #encodeDelivery(
     subscription: number | undefined,
     delivery: Delivery,
     at: string,
-    previous?: Previous,
+    previous: Previous | undefined,
+    previousEphemeral: PreviousEphemeral | undefined,
   ): Output | FrameBatch {
     if (this.#delivery !== delivery) {
       const last = this.level ? delivery.messages.at(-1) : undefined
       this.#delivery = delivery
       this.#last = last && { channel: last.channel, id: last.id }
+      this.#lastEphemeral = this.allowsBinary ? copyLastEphemeral(delivery) : undefined
       this.#cached = []
     }
 
     const previousId = previous?.id
     for (const each of this.#cached) {
-      if (each.subscription === subscription && each.previousId === previousId) return each.body
+      const hasSamePrevious = each.previousId === previousId && each.previousEphemeral === previousEphemeral
+      if (each.subscription === subscription && hasSamePrevious) return each.body
     }
 
     const builder = new RopeBuilder()
     const batch = this.#createBatch(delivery)
-    addDelivery(batch ?? this.framing, builder, subscription, delivery, at, this.level !== undefined && { previous })
+    const binaryBatch = this.allowsBinary ? batch : undefined
+    const style = { isCompact: this.level !== undefined, binaryBatch, previous, previousEphemeral }
+    addDelivery(batch ?? this.framing, builder, subscription, delivery, at, style)
     const body = batch ?? this.framing.wrap(builder.end())
     // A gap frame has the subscriber's own cursor, so it cannot be shared.
-    if (!delivery.gap && this.#cached.length < maxCached) this.#cached.push({ subscription, previousId, body })
+    if (!delivery.gap && this.#cached.length < maxCached)
+      this.#cached.push({ subscription, previousId, previousEphemeral, body })
     return body
   }
 
-  /** Returns a batch if the frames of a delivery are WebSocket messages that may be compressed or joined. */
+  /** Returns a batch if the frames of a delivery are WebSocket messages that may be compressed, joined or binary. */
   #createBatch(delivery: Delivery): FrameBatch | undefined {
     if (!this.framing.isWebSocket) return undefined
-    const isJoined = this.level === 2 && delivery.messages.length > 1
-    if (isJoined) return new FrameBatch(false, frameSeparator)
-    return isCompressible(delivery) ? new FrameBatch() : undefined
+    const isJoined = this.level === 2 && countMessages(delivery) > 1
+    if (isJoined) return new FrameBatch(true)
+    const hasBinaryFrames = this.allowsBinary && (delivery.ephemeral !== undefined || delivery.messages.some(isBinary))
+    return hasBinaryFrames || isCompressible(delivery) ? new FrameBatch() : undefined
   }
+}
+
+/** Returns what later frames may refer to. It has no payload, which an idle subscription would keep in memory. */
+const copyLastEphemeral = ({ ephemeral }: Delivery): PreviousEphemeral | undefined => {
+  const last = ephemeral?.at(-1)
+  if (!last) return undefined
+  const { channel, channels, producer, attributes } = last
+  return { channel, producer, attributes, ...(channels && { channels }) }
 }
 
 /**
@@ -357,6 +397,15 @@ const addFrame = (framing: Framing | FrameBatch, builder: RopeBuilder, start: By
 
 const encodeJson = (members: object): ByteString => toByteString(JSON.stringify(members))
 
+/** Which short forms the frames of a delivery may have, and the messages to which the first ones may refer. */
+interface FrameStyle {
+  readonly isCompact?: boolean
+  /** The batch that takes the frames, if the client accepts binary ones. */
+  readonly binaryBatch?: FrameBatch | undefined
+  readonly previous?: Previous | undefined
+  readonly previousEphemeral?: PreviousEphemeral | undefined
+}
+
 /**
  * Appends the frames for a batch of messages. If the client has missed earlier messages, a `gap` frame comes first.
  * When messages follow the `gap` frame, it carries the client's unchanged cursor (`at`), so a client that disconnects
@@ -368,9 +417,11 @@ const addDelivery = (
   subscription: number | undefined,
   delivery: Delivery,
   at: string,
-  compact: false | { previous: Previous | undefined } = false,
+  style: FrameStyle = {},
 ): void => {
-  const { gap, messages, cursor } = delivery
+  const { isCompact, binaryBatch } = style
+  let { previous, previousEphemeral } = style
+  const { gap, messages, ephemeral, cursor } = delivery
   if (gap) {
     const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
     addFrame(framing, builder, encodeFrameStart('gap', subscription), encodeJson(members))
@@ -378,14 +429,27 @@ const addDelivery = (
 
   const start = encodeFrameStart('message', subscription)
   for (const message of messages) {
-    const head = compact && encodeCompactHead(subscription, message, compact.previous)
-    // Only `prefix` has the subscription's number, so all subscribers can share the compressed form of the rest.
-    const prefix = head || start
-    const fields = head ? '' : encodeMessageStart(message)
-    const end = encodeMessageEnd(message)
-    if (framing instanceof FrameBatch)
-      framing.addMessage(message, head ? 'compact' : 'plain', prefix, fields + message.tail + end)
-    else framing.add(builder, prefix + fields, message.tail, end)
-    if (compact) compact.previous = message
+    if (binaryBatch && isBinary(message)) {
+      addBinaryFrame(binaryBatch, subscription ?? 0, message)
+    } else {
+      const head = isCompact && encodeCompactHead(subscription, message, previous)
+      // Only `prefix` has the subscription's number, so all subscribers can share the compressed form of the rest.
+      const prefix = head || start
+      const fields = head ? '' : encodeMessageStart(message)
+      const payload = encodePayloadRest(message)
+      const end = encodeMessageEnd(message)
+      if (framing instanceof FrameBatch)
+        framing.addMessage(message, head ? 'compact' : 'plain', prefix, fields + payload + end)
+      else framing.add(builder, prefix + fields, payload, end)
+    }
+    previous = message
+  }
+
+  if (!ephemeral) return
+  for (const message of ephemeral) {
+    if (binaryBatch) addEphemeralFrame(binaryBatch, subscription ?? 0, message, previousEphemeral)
+    else if (framing instanceof FrameBatch) framing.addMessage(message, 'plain', start, encodeEphemeral(message))
+    else framing.add(builder, start + encodeEphemeral(message), '', '')
+    previousEphemeral = message
   }
 }

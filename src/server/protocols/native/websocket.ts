@@ -21,13 +21,15 @@ import { toByteString } from '../../json/to-byte-string.js'
 import { encodeFrameHead } from '../../runtime/frame-head.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
-import { KnownPublisher, publish, publishFrameFields } from './publish.js'
+import { type RawPayloads, splitBinaryRequest } from './binary-request.js'
+import { KnownPublisher, publish, publishFrameFields, publishParsed } from './publish.js'
 import { multiplexParameters, readQuery, subscribeParameters, type UrlSubscribeRequest } from './query.js'
+import { isRepeatFrame, RepeatedPublish } from './repeated-publish.js'
 import { Frames, readSubscribeFrame, readSubscriptionId, Subscriptions } from './subscriptions.js'
 
 export const subprotocol = 'carillon.v1'
 
-/** The close code for a binary frame (RFC 6455, section 7.4.1). */
+/** The close code for a binary frame of no known kind (RFC 6455, section 7.4.1). */
 const unsupportedData = 1003
 
 /** Returns the close code of an error. An error without its own is permanent, so the client is told not to retry. */
@@ -78,7 +80,12 @@ export const requestFields = new Fields(
   { isLenient: true },
 )
 
-type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
+type FrameFields = Partial<ReturnType<typeof requestFields.readBody>> & {
+  /** The payloads of a binary request. */
+  payloads?: RawPayloads
+  /** For a repeat frame, the publish that it repeats, and its number among the repeats. */
+  readonly repeat?: { readonly of: RepeatedPublish; readonly count: number }
+}
 
 export const tokenFields = new Fields({
   ...envelopeReaders,
@@ -134,6 +141,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   readonly isPublisher: boolean
   readonly #frames: typeof frames
   #publisher: KnownPublisher | undefined
+  #repeated: RepeatedPublish | undefined
   /** Why the node has ended the socket, and the close code. The socket stays open until its publishes have responses. */
   #ending: { readonly refusal: ErrorResponse; readonly code: number } | undefined
 
@@ -178,18 +186,37 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
    * was queued.
    */
   onMessage(data: Buffer, isBinary: boolean, isLate: boolean): undefined {
-    if (isBinary) {
-      this.close(unsupportedData, 'frames must be JSON text')
+    this.onPong()
+    if (!isBinary) this.#onRequest(data, {}, isLate)
+    else if (isRepeatFrame(data)) this.#onRepeat(data, isLate)
+    else this.#onBinaryRequest(data, isLate)
+  }
+
+  #onBinaryRequest(data: Buffer, isLate: boolean): void {
+    const [json, payloads] = splitBinaryRequest(data) ?? []
+    if (json && payloads) this.#onRequest(json, { payloads }, isLate)
+    else this.close(unsupportedData, 'frames must be JSON text, binary requests or repeats')
+  }
+
+  #onRepeat(data: Buffer, isLate: boolean): void {
+    const repeated = this.#repeated
+    if (!repeated) {
+      this.close(unsupportedData, 'a repeat frame must follow a short ephemeral publish')
       return
     }
-    this.onPong()
+    repeated.count++
+    const { id, count } = repeated
+    this.#admit({ type: 'publish', id: `${id}+${count}`, repeat: { of: repeated, count } }, data, isLate)
+  }
 
-    const fields: FrameFields = {}
+  /** Reads the common fields of a request's JSON into `fields`, and goes on with the request if they are valid. */
+  #onRequest(data: Buffer, fields: FrameFields, isLate: boolean): void {
     try {
       requestFields.readBody(this.#read(data), undefined, fields)
       const { type = refuse('type is missing') } = fields
       const needed = type.endsWith('subscribe') ? 'subscription' : 'id'
       if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
+      if (fields.payloads && type !== 'publish') refuse('only a publish can be a binary request')
     } catch (error) {
       // Close the socket on a malformed request, because such a client would only send more of them. A publish that is
       // merely too large goes on, and is refused with the message that has caused it.
@@ -200,6 +227,13 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       }
     }
 
+    // Even a refused publish is the one that later frames repeat, because the client does not wait for the refusal.
+    if (fields.ephemeral) this.#repeated = RepeatedPublish.of(fields.id ?? 0, data)
+    this.#admit(fields, data, isLate)
+  }
+
+  /** Handles a valid frame, now or after a check of the client's session, unless it comes too late. */
+  #admit(fields: FrameFields, data: Buffer, isLate: boolean): void {
     // Refuse the publishes that arrive while earlier ones delay the close, or the socket might never close.
     const endReason = this.reader.isOpen ? this.#ending?.refusal : undefined
     const refusal = isLate ? shedding : endReason
@@ -224,7 +258,8 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     try {
       if (type === 'subscribe') this.#addSubscription(data)
       else if (type === 'unsubscribe') this.#removeSubscription(subscription, data)
-      else if (type === 'publish') this.#publish(id, data, fields.ephemeral)
+      else if (fields.repeat) this.#repeat(id, data, fields.repeat)
+      else if (type === 'publish') this.#publish(id, data, fields)
       else void this.#authenticate(id, data)
     } catch (error) {
       if (fields.id === undefined) this.#endWith(this.request.toRefusal(error))
@@ -287,20 +322,35 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
    * Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. Ephemeral
    * messages get only an error.
    */
-  #publish(id: RequestId, data: Buffer, isEphemeral = false): void {
+  #publish(id: RequestId, data: Buffer, { ephemeral: isEphemeral = false, payloads }: FrameFields): void {
     const { node, options } = this.request.context
     const idField = encodeIdField(id)
     if (!isEphemeral) checkReady(node)
-    checkBodySize(data.length - publishTypeBytes - idField.length, options.maxBatchBytes)
+    const bytes = data.length + (payloads?.length ?? 0)
+    checkBodySize(bytes - publishTypeBytes - idField.length, options.maxBatchBytes)
     this.publish(
-      data.length,
-      (request) => publish(request, this.#read(data), noHeaders, publishFrameFields, this.#getPublisher(request)),
+      bytes,
+      (request) =>
+        publish(request, this.#read(data), noHeaders, publishFrameFields, this.#getPublisher(request), payloads),
       (result) => {
         if (typeof result !== 'string') this.#refuse(result, id, isEphemeral)
         else if (!isEphemeral) this.#respond(encodeMergedFrame(`"type":"published"${idField}`, result))
         this.#closeIfDue()
       },
     )
+  }
+
+  /** Publishes the ephemeral message of a repeat frame, and responds only to a refusal. */
+  #repeat(id: RequestId, frame: Buffer, { of, count }: NonNullable<FrameFields['repeat']>): void {
+    const send = (request: BaseRequest): void => {
+      const publisher = this.#getPublisher(request)
+      request.isEphemeral = true
+      publishParsed(request, of.expand(frame, count, publisher.context), noHeaders, publisher)
+    }
+    this.publish(frame.length, send, (result) => {
+      if (typeof result !== 'string') this.#refuse(result, id, true)
+      this.#closeIfDue()
+    })
   }
 
   #getPublisher(request: BaseRequest): KnownPublisher {
@@ -377,6 +427,6 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
       request.dropHead()
     })
   }
-  const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher']
+  const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher', 'binary']
   return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', parameters, handle, formatRefusal }
 }

@@ -15,7 +15,7 @@ import { PollOfOne, type PollTerms } from '../../http/long-poll.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { PollFormat } from '../../http/response.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
-import { clampWaitMs, encodeMessageStart } from '../subscribing.js'
+import { clampWaitMs, encodeMessageStart, encodePayloadRest } from '../subscribing.js'
 
 /** Tryton's clients show the messages of all other channels as popups. */
 const isChat = (channel: string): boolean => channel.startsWith('chat:')
@@ -26,7 +26,7 @@ const formatTrytonBody = ({ messages, gap }: Delivery): Output => {
   if (!message) return '{"channel":null,"message":null}'
   const body = new RopeBuilder()
   body.add(`{${encodeMessageStart(message)}`)
-  body.add(message.tail)
+  body.add(encodePayloadRest(message))
   body.add(gap ? ',"gap":true}' : '}')
   return body.end()
 }

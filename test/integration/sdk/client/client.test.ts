@@ -248,7 +248,7 @@ test('invalid options are explained immediately', async (t) => {
     [{ servers, token: Promise.resolve('a') }, /or a function/],
   ]
   for (const [options, words] of wrong) t.throws(() => connect(options as ConnectOptions), words)
-  await t.rejects(open(t, { servers }).publish('a', Buffer.from('{}')), { code: 'bad_message' })
+  await t.rejects(open(t, { servers }).publish('a', { data: Buffer.from('{}') }), { code: 'bad_message' })
   await t.rejects(open(t, { servers, publishTimeoutMs: 0 }).publish('a', { at: new Date('soon') }), {
     code: 'bad_message',
   })

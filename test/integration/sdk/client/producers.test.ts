@@ -84,7 +84,7 @@ const createCopy = ({ url }: NodeRuntime, isInPage = false) => {
       throw error
     }
     machine.step(
-      { type: 'publish', publish: { channel: 'a', json: `{"n":${n}}`, options: {}, resolve() {}, reject } },
+      { type: 'publish', publish: { channel: 'a', payload: `{"n":${n}}`, options: {}, resolve() {}, reject } },
       now,
     )
     const effects = [...machine.step({ type: 'tick' }, now)]

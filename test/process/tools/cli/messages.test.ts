@@ -24,6 +24,18 @@ test('subscribe prints one line for each message, byte for byte, and reports gap
   }
 })
 
+test('subscribe and history print a binary message as base64', async (t) => {
+  const { url } = await startNode(t)
+  const env = { CARILLON_SERVER: url }
+  await using bus = connect({ servers: [url] })
+  const { id } = await bus.publish('a', new Uint8Array([0, 255]))
+  const message = { message_id: id, base64: 'AP8=' }
+  const subscribed = await run(['subscribe', 'a', '--count', '1', '--from', 'earliest'], '', env)
+  t.strictSame(JSON.parse(subscribed.stdout), { channel: 'a', message, binary: true })
+  t.match(JSON.parse((await run(['history', 'a', '--json'], '', env)).stdout), { message, binary: true })
+  t.match((await run(['history', 'a'], '', env)).stdout, `binary ${JSON.stringify(message)}`)
+})
+
 test('subscribe continues at a node that it has discovered', async (t) => {
   const [first, second, third] = await startNodes(t, 3)
   const cli = new Cli(['subscribe', 'a', '--count', '2', '--server', `${first?.url}`])

@@ -111,7 +111,9 @@ test('a subscription gets a message once, and learns only the channels that it f
   node.send('x', undefined, joinNames(['a1', 'a2', 'b']))
   node.send('of another tenant', undefined, 'a1', { tenant: 'other' })
   const seen = subscribers.map((each) =>
-    node.writesTo(each).flatMap(({ messages }) => messages.map(({ channel, channels }) => `${channels ?? channel}`)),
+    node
+      .writesTo(each)
+      .flatMap(({ ephemeral = [] }) => ephemeral.map(({ channel, channels }) => `${channels ?? channel}`)),
   )
   t.strictSame(seen, [['a1'], ['a1,a2'], ['a1,a2,b'], []])
   t.end()

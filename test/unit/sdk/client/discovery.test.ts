@@ -15,6 +15,7 @@ test('a publisher asks for the list when it has a token, unless a push connectio
   t.strictSame(script.calls, [])
   script.giveToken('good')
   t.strictSame(script.last.effect, {
+    bytes: undefined,
     type: 'fetch',
     io: 2,
     url: `${a}/cluster?server=${encodeURIComponent(a)}`,

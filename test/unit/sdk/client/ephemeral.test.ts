@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
 import { EphemeralFilter, ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
 import { Multiplexer } from '../../../../src/sdk/client/core/multiplexer.js'
+import type { SendEffect } from '../../../../src/sdk/client/core/network.js'
 import { createNetworkIo, maxUnsentBytes } from '../../../../src/sdk/client/io.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
@@ -27,7 +28,9 @@ test('a message goes on the open WebSocket, and a large one over HTTP, with the 
   const { script, published } = connect()
   t.strictSame(script.publish('news', ephemeral).value, unstored)
   t.equal(script.callsTo('publish').length, 0)
-  script.publish('news', ephemeral, { json: JSON.stringify({ text: 'x'.repeat(ephemeralClientLimits.maxFrameSize) }) })
+  script.publish('news', ephemeral, {
+    payload: JSON.stringify({ text: 'x'.repeat(ephemeralClientLimits.maxFrameSize) }),
+  })
   t.match(published(), [{ sequence: 0 }])
   const key = `carillon:${published()[0]?.['producer']}:1`
   t.match(script.lastTo('publish').body, { ephemeral: true, messages: [{ key }] })
@@ -115,13 +118,16 @@ test('a subscription forgets the sender that has been silent longest', (t) => {
 test('a WebSocket with much unsent data drops ephemeral frames, and no others', async (t) => {
   const sent: string[] = []
   const listeners = { onopen: null, onmessage: null, onclose: null, onerror: null }
-  const socket = { ...listeners, bufferedAmount: 0, send: (text: string) => void sent.push(text), close() {} }
+  const socket = { ...listeners, bufferedAmount: 0, send: (text: unknown) => void sent.push(String(text)), close() {} }
   const open = createNetworkIo({ openSocket: () => socket, describeFailure: () => ({ reason: '' }) })
   const io = open({ type: 'connect', io: 1, url: 'ws://a', token: '' }, () => {})
   await Promise.resolve()
-  io.send?.('first', true)
+  const toEffect = (text: string): SendEffect => ({ type: 'send', io: 1, text, isEphemeral: true })
+  const [first, second] = [toEffect('first'), toEffect('second')]
+  io.send?.(first)
   socket.bufferedAmount = maxUnsentBytes + 1
-  io.send?.('second', true)
-  io.send?.('subscribe')
+  io.send?.(second)
+  io.send?.({ type: 'send', io: 1, text: 'subscribe' })
   t.strictSame(sent, ['first', 'subscribe'])
+  t.strictSame([first.isDropped, second.isDropped], [undefined, true])
 })

@@ -102,7 +102,7 @@ const checkChain = (world: World, { start, parts, isGivenUp }: Chain): void => {
 }
 
 const checkPublishes = (world: World, sent: readonly Sent[]): void => {
-  const indexOf = ({ json }: Sent): number => world.log.findIndex(({ n }) => n === JSON.parse(json).n)
+  const indexOf = ({ payload }: Sent): number => world.log.findIndex(({ n }) => n === JSON.parse(String(payload)).n)
   must(new Set(world.log.map(({ n }) => n)).size === world.log.length, 'stored twice', world.log)
   for (const publish of sent) {
     const { atMs, endMs = Number.POSITIVE_INFINITY, options, published, error, channel } = publish

@@ -26,7 +26,7 @@ export const openOffline = (t: Test, options: Partial<ConnectOptions> = {}) => {
       const stored = messages[0]?.member ? { versions: numbers } : { message_ids: numbers.map(String) }
       tell({ type: 'response', io, reply: { status: 200, text: JSON.stringify({ ...stored, answered: [] }) } })
     })
-    return { send: (text) => sent.push(JSON.parse(text)), abort: () => sockets.delete(io) }
+    return { send: ({ text }) => sent.push(JSON.parse(text)), abort: () => sockets.delete(io) }
   }
   const onError = (error: CarillonError) => errors.push(error)
   const bus = new Client(

@@ -14,7 +14,7 @@ const setLimits = (t: Test, limits: Partial<typeof outboxLimits>): void => {
 const publishAll = (script: Script, letters: string, size = 0) => {
   const json = JSON.stringify({ text: 'x'.repeat(size) })
   return script.together(() =>
-    [...letters].map((name) => script.publish(name, name < 'a' ? { key: name } : {}, { json })),
+    [...letters].map((name) => script.publish(name, name < 'a' ? { key: name } : {}, { payload: json })),
   )
 }
 
@@ -441,7 +441,7 @@ test('after a node has refused a large message for its bytes, the client applies
   const sized = (bytes: number, letter = 'x'): string =>
     `{"a":"${letter.repeat((bytes - 8) / Buffer.byteLength(letter))}"}`
   const isSent = (script: Script, json: string): boolean => {
-    const result = script.publish('a', {}, { json })
+    const result = script.publish('a', {}, { payload: json })
     const [call] = script.openCalls
     if (call) call.confirm()
     else t.equal(result.error?.code, 'too_large')
@@ -456,7 +456,7 @@ test('after a node has refused a large message for its bytes, the client applies
 
   const json = sized(400)
   const limit = 300
-  const script = refuse({ json }, limit)
+  const script = refuse({ payload: json }, limit)
   t.notOk(isSent(script, sized(301)))
   t.notOk(isSent(script, sized(302, 'é')), 'the limit counts bytes')
   t.ok(isSent(script, sized(300)))
@@ -464,9 +464,9 @@ test('after a node has refused a large message for its bytes, the client applies
   t.ok(isSent(script, json), 'the limit may have been raised')
 
   const presence = { field: 'state', member: 'ann', presence_session: 's' } as const
-  t.ok(isSent(refuse({ json }), json), 'the text of the error does not count')
-  t.ok(isSent(refuse({ json: sized(300) }, limit), json), 'the message has not caused the refusal')
-  t.ok(isSent(refuse({ json }, 50), sized(100)), 'a small message is always sent')
-  t.ok(isSent(refuse({ json, presence }, limit), json))
+  t.ok(isSent(refuse({ payload: json }), json), 'the text of the error does not count')
+  t.ok(isSent(refuse({ payload: sized(300) }, limit), json), 'the message has not caused the refusal')
+  t.ok(isSent(refuse({ payload: json }, 50), sized(100)), 'a small message is always sent')
+  t.ok(isSent(refuse({ payload: json, presence }, limit), json))
   t.end()
 })

@@ -160,7 +160,7 @@ test('the queue is bounded in size, and has capacity again when messages have en
   const script = new Script()
   const json = JSON.stringify({ text: 'x'.repeat(1000) })
   for (const end of [() => script.last.confirm(), () => script.run(30_000), () => {}]) {
-    const sent = script.together(() => [1, 2, 3].map(() => script.publish('a', {}, { json })))
+    const sent = script.together(() => [1, 2, 3].map(() => script.publish('a', {}, { payload: json })))
     t.strictSame(
       sent.map(({ error }) => error?.code),
       [undefined, undefined, 'queue_full'],
@@ -182,7 +182,7 @@ test('a client that is behind rejects a message without time for an attempt, in 
     const script = new Script()
     script.publish('a', { key: 'k' })
     const sent = script.publish('a', { timeoutMs })
-    for (const json of behind) script.publish('a', {}, { json })
+    for (const json of behind) script.publish('a', {}, { payload: json })
     script.run(4000)
     script.last.confirm()
     t.equal(sent.error?.code, code)
@@ -284,7 +284,7 @@ class Pipeline {
       const json = `{"n":${this.results.push(result) - 1},"text":"${text}"}`
       const end = (code: string): void => void Object.assign(result, { code, endMs: this.ms })
       const ends = { resolve: () => end('stored'), reject: (error: unknown) => end((error as CarillonError).code) }
-      this.#step({ type: 'publish', publish: { channel: 'a', json, options: {}, ...ends } })
+      this.#step({ type: 'publish', publish: { channel: 'a', payload: json, options: {}, ...ends } })
     }
   }
 

@@ -46,7 +46,7 @@ const openers = {
   },
 }
 
-const sized = (size: number): { json: string } => ({ json: JSON.stringify({ text: 'x'.repeat(size) }) })
+const sized = (size: number): { payload: string } => ({ payload: JSON.stringify({ text: 'x'.repeat(size) }) })
 
 test('a client opens a socket only if it keeps publishing, and no publish waits for it', (t) => {
   const script = new Script({}, allowsFrames)

@@ -251,7 +251,7 @@ export class Script {
   }
 
   publish(channel = 'news', options: PublishOptions = {}, more: Partial<PublishCall> = {}): Result & PublishCall {
-    const publish = Object.assign(new Result(), { channel, json: '{}', options }, more)
+    const publish = Object.assign(new Result(), { channel, payload: '{}', options }, more)
     this.step({ type: 'publish', publish })
     return publish
   }

@@ -215,7 +215,7 @@ export class World {
     }
     const publish: Sent = {
       channel,
-      json: JSON.stringify({ n }),
+      payload: JSON.stringify({ n }),
       options,
       atMs: this.ms,
       resolve: (published) => end({ published }),

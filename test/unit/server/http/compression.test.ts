@@ -112,9 +112,18 @@ test('a message refers to the previous one only if each is a whole state, or the
     const messages = ids.map((id) => ({ ...messageOf(channel, 0, state), id }))
     return client.receive(format, deliveryOf(...messages)).map(({ bytes }) => bytes < deltaBytes)
   }
+  const findEphemeralDelta = (channel: string): boolean[] => {
+    const ephemeral = [{ channel, tail: messageOf(channel, 0, state).tail, producer: 'p', sequence: 1, ttlMs: 1 }]
+    return client.receive(format, { messages: [], ephemeral, cursor: '' }).map(({ bytes }) => bytes < deltaBytes)
+  }
+  const findMixedDeltas = (channel: string): boolean[] => [
+    ...findDeltas(channel, ['1.1']),
+    ...findEphemeralDelta(channel),
+    ...findDeltas(channel, ['1.2']),
+  ]
   t.strictSame(findDeltas('user:bo', ['1.1', '1.2']), [false, false], 'also within one delivery')
-  t.strictSame(findDeltas('state:2', ['1.1', '', '1.2']), [false, false, false], 'an ephemeral message is no state')
-  t.strictSame(findDeltas('named:2', ['1.1', '', '1.2']), [false, true, true])
+  t.strictSame(findMixedDeltas('state:2'), [false, false, false], 'an ephemeral message is no state')
+  t.strictSame(findMixedDeltas('named:2'), [false, true, true])
 
   send('state:3')
   send('user:ann', randomText(prng, 4000))

@@ -28,13 +28,12 @@ for (const encoding of encodings) {
     await until('the node has no subscriber', async () => (await server.count('streams')) === 1)
   })
 
-  test(`${encoding}: a payload that is not a JSON object is rejected, and stores nothing`, async (t) => {
+  test(`${encoding}: an invalid or large payload is rejected, and stores nothing`, async (t) => {
     const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 1024 }))
     const sdk = new Sdk(t, server.url, encoding)
-    for (const value of [1, 'text', [], null]) await t.rejects(sdk.publish('a', value), { code: 107 })
-    if (encoding === 'protobuf')
-      for (const text of ['', '{} {}', '{"a":', '{"a":"\xff"}'])
-        await t.rejects(sdk.client.publish('a', Buffer.from(text, 'latin1')), { code: 107 })
+    const deep = JSON.parse(`${'{"a":'.repeat(70)}1${'}'.repeat(70)}`)
+    await t.rejects(sdk.publish('a', deep), { code: 107, message: /nested/ })
+    await t.rejects(sdk.publish('a', 'x'.repeat(1024)), { code: 106, message: /at most 1024 bytes/ })
     await t.rejects(sdk.publish('a', { text: 'x'.repeat(1024) }), { code: 106, message: /at most 1024 bytes/ })
     await t.rejects(sdk.publish('', {}), { code: 107 })
     await t.rejects(sdk.publish('a', { message_id: 'm' }), { code: 107, message: /rename/ })

@@ -38,7 +38,7 @@ test('a WebSocket, SSE and a waiting poll get the message without an id', async 
 
   t.strictSame(await (await send(server, { message: {}, ttl: 1 })).json(), { message_id: '', replicas: 0 })
   const { type, ...frame } = await socket.frames.nth(1)
-  t.strictSame(Object.keys(frame), ['channel', 'message', 'ephemeral', 'producer', 'sequence'])
+  t.strictSame(Object.keys(frame), ['channel', 'message', 'ephemeral', 'producer', 'sequence', 'ttl'])
   t.strictSame([type, frame['message'], frame['ephemeral']], ['message', {}, true])
   const event = await sse.events.nth(1)
   t.strictSame([event.id, JSON.parse(event.data)], [undefined, frame])

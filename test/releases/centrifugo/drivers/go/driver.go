@@ -21,6 +21,8 @@ type Command struct {
 	Compression                            bool
 	Limit                                  int32
 	Data                                   json.RawMessage
+	Base64                                 []byte
+	Protobuf                               bool
 }
 
 type Fields = map[string]any
@@ -48,7 +50,11 @@ func main() {
 
 func newApp(command Command) *App {
 	app := &App{id: command.App, backend: command.Backend}
-	client := centrifuge.NewJsonClient(command.URL, centrifuge.Config{
+	newClient := centrifuge.NewJsonClient
+	if command.Protobuf {
+		newClient = centrifuge.NewProtobufClient
+	}
+	client := newClient(command.URL, centrifuge.Config{
 		GetToken:          func(centrifuge.ConnectionTokenEvent) (string, error) { return app.fetchToken("") },
 		EnableCompression: command.Compression,
 		ReadTimeout:       time.Minute,
@@ -77,7 +83,11 @@ func (app *App) run(command Command) {
 	case "unsubscribe":
 		app.getOrCreateSubscription(command).Unsubscribe()
 	case "publish":
-		_, err := client.Publish(ctx, channel, command.Data)
+		data := []byte(command.Data)
+		if channel == "bytes" {
+			data = command.Base64
+		}
+		_, err := client.Publish(ctx, channel, data)
 		app.reply(channel, err, Fields{})
 	case "history":
 		limit, reverse := centrifuge.WithHistoryLimit(command.Limit), centrifuge.WithHistoryReverse(command.Reverse)
@@ -127,6 +137,10 @@ func (app *App) getOrCreateSubscription(command Command) *centrifuge.Subscriptio
 	})
 	sub.OnUnsubscribed(func(e centrifuge.UnsubscribedEvent) { emit("unsubscribed", Fields{"code": e.Code}) })
 	sub.OnPublication(func(e centrifuge.PublicationEvent) {
+		if command.Channel == "bytes" {
+			emit("publication", Fields{"base64": e.Data})
+			return
+		}
 		emit("publication", Fields{"data": json.RawMessage(e.Data), "offset": e.Offset, "info": describeInfo(e.Info)})
 		var data struct{ IsLast bool }
 		if json.Unmarshal(e.Data, &data) == nil && data.IsLast {

@@ -6,6 +6,7 @@ import com.google.gson.*;
 import io.github.centrifugal.centrifuge.*;
 import java.io.*;
 import java.net.*;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.function.Function;
@@ -69,7 +70,9 @@ class App {
       case "subscribe" -> getOrCreateSubscription(channel, command).subscribe();
       case "unsubscribe" -> client.getSubscription(channel).unsubscribe();
       case "publish" -> {
-        var data = command.get("data").toString().getBytes(UTF_8);
+        var data = channel.equals("bytes")
+            ? Base64.getDecoder().decode(command.get("base64").getAsString())
+            : command.get("data").toString().getBytes(UTF_8);
         client.publish(channel, data, reply(channel, result -> Map.of()));
       }
       case "history" -> {
@@ -115,6 +118,10 @@ class App {
       }
 
       public void onPublication(Subscription subscription, PublicationEvent event) {
+        if (channel.equals("bytes")) {
+          emit("publication", channel, Map.of("base64", Base64.getEncoder().encodeToString(event.getData())));
+          return;
+        }
         var data = parse(event.getData());
         var info = describeInfo(event.getInfo());
         emit("publication", channel, Map.of("data", data, "offset", event.getOffset(), "info", info));
