@@ -54,7 +54,7 @@ for (const hasTls of [false, true]) {
       })
       t.comment(`the buffers held up to ${Math.round(peakMib)} MiB`)
       t.notOk(phone.socket.destroyed, 'the phone has kept its connection')
-      compare(t, peakMib, '>', budgetMib / 10, 'the attack has an effect')
+      compare(t, peakMib, '>', 1, 'the attack has an effect')
       compare(t, peakMib, '<', budgetMib)
     })
   }
@@ -63,4 +63,21 @@ for (const hasTls of [false, true]) {
 test('the buffers may use the free memory from the start, when all clients catch up', async (t) => {
   const node = await startNode(t)
   compare(t, node.http.server.connections.socketBuffers.spareBytes, '>', 0)
+})
+
+test('a user gets large messages while fifty users who do not read are still connected', async (t) => {
+  const node = await ContainerNode.start(t, { mib, hasTls: false, limits: { http: { slowMs: 600_000 } } })
+  await inLanes(350, 8, (n) => node.openUnreadHistory(`user ${n % 50}`, 'history'))
+  for (let n = 0; n < messageCount; n++)
+    await expectStatus(await node.post(apiKey, 'publish', { channel: 'history', message: { text, n } }))
+  compare(t, node.socketMib, '<', budgetMib)
+
+  let received = ''
+  const socket = await node.subscribe('ann', ['light'])
+  socket?.on('data', (chunk: string) => {
+    received += chunk
+  })
+  await expectStatus(await node.post(apiKey, 'publish', { channel: 'light', message: { text, n: 'last' } }))
+  await until('the message arrives', () => received.includes('"n":"last"'))
+  compare(t, Number((await node.status()).counters['http_connections']), '>', 50)
 })

@@ -219,7 +219,8 @@ export class ContainerNode {
         if (text.includes('"error"')) socket.destroy()
         else if (text.startsWith('HTTP/1.1 101')) socket.write(frame(1, request))
         else if (text.includes('"subscribed"')) resolve(socket)
-        else if (text.includes('\x89\x00')) socket.write(frame(10, ''))
+        // The payload of a ping is empty, or a number.
+        for (const [, payload = ''] of text.matchAll(/\x89.(\d*)/gs)) socket.write(frame(10, payload))
       })
     })
   }

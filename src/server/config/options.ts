@@ -237,7 +237,7 @@ const clients = {
   proxyHops: { kind: 'count', reload: true, default: http.proxyHops, min: 0, max: 16,
     advanced: true, help: 'Number of proxies in front of the node. Use it instead of --trust-proxy if their addresses change.' },
   standardSockets: { kind: 'flag', default: http.standardSockets,
-    advanced: true, help: 'Use only public Node.js APIs for connections. This is slower, but helps if a new Node.js release causes problems.' },
+    advanced: true, help: 'Read and write connections with public Node.js APIs only. This is slower, but helps if a new Node.js release causes problems.' },
   maxHeaderBytes: { kind: 'bytes', default: http.maxHeaderBytes, min: kib, max: mib,
     advanced: true, help: 'Maximum size of the request line and headers.' },
   maxUrlBytes: { kind: 'bytes', default: http.maxUrlBytes, min: 256, max: mib,

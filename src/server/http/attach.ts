@@ -178,6 +178,7 @@ const servePort = (port: HttpServer): Serve => {
     // nodes.
     headers.via = '1.1 carillon'
     if (isEncrypted(incoming)) headers['x-forwarded-proto'] ??= 'https'
+    port.connections.socketBuffers.limitUnsent(socket)
     // Only an upgrade has `rest`: the bytes that node:http has already read beyond the request head.
     if (rest) {
       unshiftHead(incoming, rest)

@@ -55,7 +55,7 @@ export interface PortContext {
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
   readonly publishesInFlight: PublishesInFlight
-  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'socketBuffers' | 'unsent' | 'unsentCopyBytes'>
+  readonly connections: Pick<Connections, 'isClosing' | 'socketBuffers'>
   readonly inbound: InboundQuota
   readonly responses: Responses
   readonly writeBatch: WriteBatch

@@ -27,8 +27,8 @@ export const httpDefaults = {
    */
   maxRequestMemoryBytes: 16 * 2 ** 20,
   /**
-   * The maximum total size of unread responses on all connections. Above this limit, the clients with the most unread
-   * bytes are disconnected. What WebSocket compression keeps is a part of this memory.
+   * The budget of `SocketBuffers` for the output that the kernel has not taken yet, on all connections. What WebSocket
+   * compression keeps is a part of this memory.
    */
   maxOutboundTotalBytes: 256 * 2 ** 20,
   /** The budget of `SocketBuffers` for the data in the kernel's buffers, which a node derives from its memory. */

@@ -79,10 +79,10 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
    */
   begin(): void {
     const { request } = this
-    const { connections, workQueue } = request.context
+    const { workQueue } = request.context
     request.waiter = this
     if (request.reader) request.reader.hasPolled = true
-    if (workQueue.isBusy && connections.isBacklogged(request.principal)) request.refuse(backlogged)
+    if (workQueue.isBusy && request.connection.isBacklogged) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
     // Make the connection check whether the client has already closed its sending side. If so, the poll is ended,
     // because the client has probably gone.

@@ -10,7 +10,7 @@ import { binaryRequestType } from '../../shared/binary-frames.js'
 import type { ByteString } from '../../shared/byte-string.js'
 import { createSizeError, type Limit, NodeError } from '../../shared/errors.js'
 import { JsonReader } from '../json/reader.js'
-import { type Output, toWritable } from '../runtime/rope.js'
+import type { Output } from '../runtime/rope.js'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
@@ -231,7 +231,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       if (!fastPathRoute) {
         if (this.head.size > 0) this.context.counters.slowPath++
         checkPayload(this.head, this.context.options[bodyLimit], this.#hasBytes)
-        if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
+        if (this.headers.expect && !this.head.isHttp10) this.connection.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
       this.connection.charges.report('head_accepted')
     } catch (error) {
@@ -576,10 +576,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     // generation, it would otherwise keep the text in memory until the next full garbage collection.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
-    connection.socket.write(toWritable(reply), 'latin1')
-    this.context.connections.socketBuffers.onWrite(reply.length)
+    connection.write(reply)
     if (connection.socket.writableLength === 0) this.#onSent(nowMs)
-    else connection.whenSent(reply.length, () => this.#onSent(performance.now()))
+    else connection.whenSent(() => this.#onSent(performance.now()))
   }
 
   /** Called once the response has been flushed. Goes on to the next request, or closes the connection. */

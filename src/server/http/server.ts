@@ -157,7 +157,6 @@ export class HttpServer {
     this.usesInternals = mayUseInternals && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
 
     const { port } = server.address() as AddressInfo
-    this.connections.socketBuffers.addPort(port)
     this.#otherServers = await listenOnOtherAddresses(server, others, { ...listenOptions, port }, this.#socketOptions)
     return port
   }
@@ -253,7 +252,7 @@ export class HttpServer {
     const create = (connection: Connection): HttpProtocol => new HttpProtocol(this.#protocolContext, connection)
     const connection = this.connections.open(socket, address, create)
     connection.exceededLimit = limit
-    if (tcp && connection.allocation) this.connections.socketBuffers.add(socket, tcp, address, connection.allocation)
+    if (tcp) this.connections.socketBuffers.add(connection.buffers, tcp)
     this.#httpProtocols.push(connection.protocol as HttpProtocol)
     return connection.protocol as HttpProtocol
   }

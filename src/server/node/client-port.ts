@@ -140,11 +140,10 @@ export class ClientPort {
   /** Returns the memory that the client port holds. */
   measureMemory(): PortMemory {
     const { connections, context, pushRegistry } = this.server
-    // `unsent` can exceed its limit, because it counts the shared buffer of a broadcast once for each subscriber.
-    const unsentBytes = Math.min(connections.unsent.used, context.options.maxOutboundTotalBytes)
+    const { queuedBytes } = connections.socketBuffers.usage.total
     return {
       userBytes: connections.memory.userBytes,
-      transitBytes: context.inbound.bytes + unsentBytes + pushRegistry.compressor.bytes,
+      transitBytes: context.inbound.bytes + queuedBytes + pushRegistry.compressor.bytes,
     }
   }
 

@@ -1,6 +1,6 @@
 // All uses of undocumented parts of node:net are in this file. They provide one read buffer for all sockets, write
-// without a stream, and resize the accept queue. If a version of Node.js lacks these internals, the public API is used
-// instead.
+// without a stream, resize the accept queue, and find a socket's file descriptor. If a version of Node.js lacks these
+// internals, the public API is used instead.
 import { writeSync } from 'node:fs'
 import { type Server, Socket, type SocketConstructorOpts, type TcpSocketConnectOpts } from 'node:net'
 import { shared } from '../json/string-end.js'
@@ -41,8 +41,6 @@ export class BufferedSocket extends Socket {
   receiver: Receiver | undefined
   /** The file descriptor, once the socket has written. It is negative on Windows. */
   #descriptor: number | undefined
-  /** The bytes that have bypassed the stream, which `bytesWritten` lacks. */
-  directBytes = 0
 
   /** Without a handle, the socket is yet to connect. */
   constructor(handle?: AcceptedHandle) {
@@ -56,14 +54,13 @@ export class BufferedSocket extends Socket {
     const isBytes = typeof chunk === 'string' ? encoding === 'latin1' : encoding === undefined
     const sent = isBytes && !done && chunk.length <= maxDirectBytes ? this.#writeDirectly(chunk) : 0
     if (sent === 0) return super.write(chunk, encoding as BufferEncoding, done)
-    this.directBytes += sent
     return sent === chunk.length || super.write(chunk.slice(sent), 'latin1')
   }
 
   /** Returns how many bytes the kernel has taken. */
   #writeDirectly(chunk: Uint8Array | string): number {
     if (this.writableLength > 0 || this.writableCorked > 0 || !this.writable || this.connecting) return 0
-    this.#descriptor ??= (this as unknown as { readonly _handle: { readonly fd: number } })._handle.fd
+    this.#descriptor ??= findDescriptor(this)
     if (this.#descriptor < 0) return 0
     try {
       if (typeof chunk === 'string') return writeSync(this.#descriptor, chunk, null, 'latin1')
@@ -83,9 +80,9 @@ export const connectBuffered = (options: TcpSocketConnectOpts): Socket => {
   return socket
 }
 
-/** Returns how many bytes have been written to a socket, including those that are still queued. */
-export const countWritten = (socket: Socket): number =>
-  socket.bytesWritten + (socket instanceof BufferedSocket ? socket.directBytes : 0)
+/** Returns the file descriptor of a socket. It is negative if the socket has closed, and on Windows. */
+export const findDescriptor = (socket: Socket): number =>
+  (socket as unknown as { readonly _handle?: { readonly fd?: number } | null })._handle?.fd ?? -1
 
 /** Passes all input of a socket to the receiver, whether or not the socket uses the shared read buffer. */
 export const readFrom = (socket: Socket, receiver: Receiver): void => {

@@ -9,13 +9,14 @@ import type { Limit } from '../../../shared/errors.js'
 import { Quota, SharedLimit } from '../../../shared/quota.js'
 import { type Output, toWritable } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
-import { LinuxTcpQueues } from '../../runtime/tcp-queues.js'
+import { openTcpBuffers } from '../../runtime/tcp-buffers.js'
 import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type ClientLogContext, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
 import { connectionMemoryFull, createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
+import { TrackedSocket } from './buffer-usage.js'
 import { Charges, unmeasuredMs } from './charges.js'
 import { type Allocation, ConnectionMemory, connectionCosts, trustedUser } from './memory.js'
 import { SocketBuffers } from './socket-buffers.js'
@@ -87,14 +88,13 @@ export class Connection implements Sheddable {
   exceededLimit: Limit | undefined
   /** The connection's memory. Undefined for a client in the same process. */
   allocation: Allocation | undefined
+  /** What waits in the socket's buffers. */
+  readonly buffers: TrackedSocket
   /** The input that has been received, but not yet passed to the handler. */
   #buffered: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
   #isScheduled = false
-  #unsent: { readonly principal: string; readonly bytes: number } | undefined
-  /** This connection's part of `Connections.unsentCopyBytes`. */
-  #copyBytes = 0
   #heapBytes = 0
   /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
   #readByMs: number | undefined
@@ -107,6 +107,7 @@ export class Connection implements Sheddable {
   ) {
     const connectionMs = 'encrypted' in socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection
     const proxyPort = all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined
+    this.buffers = new TrackedSocket(socket, this)
     this.charges = new Charges(this, all, proxyPort, connectionMs)
     this.protocol = createProtocol(this)
   }
@@ -152,12 +153,18 @@ export class Connection implements Sheddable {
   #pauseSocket(): void {
     const { socket } = this
     socket.pause()
+    this.all.socketBuffers.setInputPaused(this.buffers, true)
     if (socket instanceof BufferedSocket) return
     socket.push = (chunk, encoding) => {
       const hasRoom = Readable.prototype.push.call(socket, chunk, encoding)
       this.#countInput()
       return hasRoom
     }
+  }
+
+  #resumeSocket(): void {
+    this.socket.resume()
+    this.all.socketBuffers.setInputPaused(this.buffers, false)
   }
 
   /** Records the memory of the input that waits in the connection, in its handler and in its socket. */
@@ -185,7 +192,7 @@ export class Connection implements Sheddable {
   /** Closes the connection to free its memory, also if it is already closing gracefully. */
   evict(): void {
     this.shed(connectionMemoryFull)
-    this.all.socketBuffers.abort(this.socket)
+    this.all.socketBuffers.abort(this.buffers)
   }
 
   /**
@@ -261,7 +268,7 @@ export class Connection implements Sheddable {
     this.#buffered = undefined
     if (buffered) this.#meter(buffered.length, () => this.#read(buffered, buffered.length, false))
     if (this.ended) return
-    if (this.#bufferedBytes < maxBufferedBytes) this.socket.resume()
+    if (this.#bufferedBytes < maxBufferedBytes) this.#resumeSocket()
     this.#countInput()
     if (!this.#isInputEnded) return
     if (!this.hasInput || this.protocol.isBusy) this.protocol.onInputEnd()
@@ -320,42 +327,39 @@ export class Connection implements Sheddable {
 
   /** Called when the socket has sent all buffered output. Continues with the input that had to wait for that. */
   onDrain(): void {
+    this.all.socketBuffers.measure(this.buffers)
     if (this.#buffered) this.#readBuffered()
     if (!this.ended) this.protocol.onDrain?.()
   }
 
+  /** Writes to the socket, and counts the bytes until the client has read them. */
+  write(output: Output | Buffer, done?: () => void): void {
+    const written = toWritable(output)
+    this.socket.write(written, 'latin1', done)
+    this.all.socketBuffers.onWrite(this.buffers, written)
+  }
+
+  /** True if this connection's user has left more unread than its share allows, on all of its connections together. */
+  get isBacklogged(): boolean {
+    return this.all.socketBuffers.isBacklogged(this.buffers)
+  }
+
   /**
-   * Calls `sent` once the pending response, of size `bytes`, has been flushed to the operating system. If the client
-   * reads too slowly, it is disconnected and `sent` is not called.
+   * Calls `sent` once the pending response has been flushed to the operating system. If the client reads too slowly, it
+   * is disconnected and `sent` is not called.
    */
-  whenSent(bytes: number, sent: () => void): void {
-    const { options } = this.all
-    this.countUnsent(bytes)
-    if (this.all.isBacklogged(this.charges.principal)) {
+  whenSent(sent: () => void): void {
+    const { options, socketBuffers } = this.all
+    if (socketBuffers.isOverflowing(this.buffers)) {
       this.#disconnectSlowClient()
       return
     }
     this.#readByMs = performance.now() + options.writeTimeoutMs + readingMs(this.socket.writableLength, options)
     this.socket.write('', () => {
       this.#readByMs = undefined
-      this.countUnsent(0)
+      if (this.buffers.queuedBytes > 0) socketBuffers.measure(this.buffers)
       if (!this.ended) sent()
     })
-  }
-
-  /**
-   * Records how many bytes of output this connection's client has not read yet. They count against the limit on unread
-   * responses. `newCopyBytes` is the size of the buffer that was built for the latest write, if any.
-   */
-  countUnsent(bytes: number, newCopyBytes = 0): void {
-    const change = bytes > 0 ? newCopyBytes : -this.#copyBytes
-    this.#copyBytes += change
-    this.all.unsentCopyBytes += change
-
-    const { principal } = this.charges
-    if (this.#unsent) this.all.unsent.add(this.#unsent.principal, -this.#unsent.bytes)
-    this.#unsent = bytes > 0 ? { principal, bytes } : undefined
-    this.all.unsent.add(principal, bytes)
   }
 
   /**
@@ -394,7 +398,9 @@ export class Connection implements Sheddable {
   end(last: Output = ''): void {
     if (this.ended) return
     this.abandon()
-    this.all.linger(this.socket, last)
+    this.#resumeSocket()
+    if (last.length > 0) this.write(last)
+    this.all.linger(this.socket)
   }
 
   /**
@@ -405,11 +411,11 @@ export class Connection implements Sheddable {
     if (this.ended) return
     this.abandon()
     const { socket } = this
-    const timer = setTimeout(() => this.all.linger(socket, ''), proxyForwardMs).unref()
+    const timer = setTimeout(() => this.all.linger(socket), proxyForwardMs).unref()
     socket.once('end', () => socket.destroySoon())
     socket.once('close', () => clearTimeout(timer))
-    socket.resume()
-    socket.write(toWritable(last), 'latin1')
+    this.#resumeSocket()
+    this.write(last)
   }
 
   /**
@@ -419,7 +425,7 @@ export class Connection implements Sheddable {
     // Destroy a plain TCP socket that has nothing left to send, which is cheaper than a graceful close and has the same
     // effect. A TLS socket must still send its close_notify alert.
     const isFlushed = this.socket instanceof BufferedSocket && this.socket.writableLength === 0
-    if (isFlushed && !this.all.socketBuffers.isWatched) this.destroy()
+    if (isFlushed && this.all.socketBuffers.tryRelease(this.buffers)) this.destroy()
     else {
       this.end()
       this.socket.destroySoon()
@@ -446,31 +452,17 @@ export class Connection implements Sheddable {
     this.ended = true
     this.#buffered = undefined
     this.protocol.onClose()
-    this.countUnsent(0)
     this.charges.close()
   }
 }
 
-/**
- * The most memory that one client may use, as a fraction of what all other clients leave free. It applies separately to
- * the memory for incoming requests and to the memory for unread responses.
- */
+/** The most memory for incoming requests that one client may use, as a fraction of what all other clients leave free. */
 const maxClientShare = 0.8
-
-/**
- * A client with at most this many bytes of unread responses is never throttled or disconnected for exceeding its share
- * of the memory.
- */
-export const smallUnsentBytes = 2 ** 14
 
 const ignore = (): void => {}
 
 /** All client connections of a port, with the limits that they share. */
 export class Connections {
-  /** The bytes of responses that clients have not read yet, by client. */
-  readonly unsent: SharedLimit
-  /** The memory of the unread deliveries to push connections. A buffer that many subscribers share counts once. */
-  unsentCopyBytes = 0
   /** True once the server has begun to close, and accepts no further connections. */
   isClosing = false
   readonly requestMemory: Quota<Charges>
@@ -502,10 +494,9 @@ export class Connections {
     clientPort?: Connections,
   ) {
     this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
-    this.socketBuffers = clientPort?.socketBuffers ?? new SocketBuffers(options, () => new LinuxTcpQueues())
+    this.socketBuffers = clientPort?.socketBuffers ?? new SocketBuffers(options, openTcpBuffers())
     this.accountPrefix = clientPort ? 'health ' : ''
     this.requestMemory = new Quota(options.maxRequestMemoryBytes, { maxTenantShare: 100 * maxClientShare })
-    this.unsent = new SharedLimit(options.maxOutboundTotalBytes, maxClientShare)
     const all = this.#all
     const closed = (socket: Socket): void => this.#onClose(socket)
     this.#listeners = {
@@ -527,11 +518,6 @@ export class Connections {
 
   get size(): number {
     return this.#all.size
-  }
-
-  /** True if this client has left more bytes unread than its share of the node's limit. */
-  isBacklogged(principal: string): boolean {
-    return this.unsent.usedBy(principal) > smallUnsentBytes && this.unsent.capacityFor(principal) < 0
   }
 
   [Symbol.iterator](): Iterator<Connection> {
@@ -590,17 +576,16 @@ export class Connections {
   }
 
   /**
-   * Sends the last bytes, and then reads and discards the socket's input for a while (a lingering close). Closing a
-   * socket with unread input would cause a TCP reset, and the client could lose the last response.
+   * Ends the socket's output, and then discards its input for a while (a lingering close). Closing a socket with unread
+   * input would cause a TCP reset, and the client could lose the last response.
    */
-  linger(socket: Socket, last: Output): void {
+  linger(socket: Socket): void {
     const timer = setTimeout(() => socket.destroy(), this.options.lingerMs).unref()
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
       this.#lingering.delete(socket)
     })
-    socket.resume()
-    socket.end(toWritable(last), 'latin1')
+    socket.end()
     if (this.#lingering.size < this.options.maxLinger) this.#lingering.add(socket)
     else socket.destroySoon()
   }
@@ -642,7 +627,7 @@ export class Connections {
     const connection = this.#all.get(socket)
     if (!connection) return
     this.#all.delete(socket)
-    this.socketBuffers.remove(socket)
+    this.socketBuffers.remove(connection.buffers)
     if (connection.allocation) this.memory.free(connection.allocation)
     if (!connection.exceededLimit) this.release(connection.address)
     connection.abandon()

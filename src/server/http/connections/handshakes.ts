@@ -7,6 +7,7 @@ import { clientPortOptions, describeEndpoints, type Tls } from '../../runtime/tl
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'
 import { connectionMemoryFull, shedding, throttling } from '../errors.js'
+import { TrackedSocket } from './buffer-usage.js'
 import { anonymousAccount, isFree, unmeasuredMs } from './charges.js'
 import { type Allocation, type ConnectionMemory, connectionCosts } from './memory.js'
 import type { SocketBuffers } from './socket-buffers.js'
@@ -24,7 +25,7 @@ export interface TlsHandshake {
   onAbandoned(): void
 }
 
-type Pending = TlsHandshake & { readonly allocation: Allocation }
+type Pending = TlsHandshake & { readonly allocation: Allocation; readonly buffers: TrackedSocket }
 type Waiting = Pick<Pending, 'socket' | 'address' | 'allocation'> & { readonly queuedMs: number }
 
 /**
@@ -62,7 +63,7 @@ export class Handshakes {
     tls: Tls,
     private readonly context: Pick<PortContext, 'options' | 'counters' | 'workQueue'>,
     private readonly memory: ConnectionMemory,
-    private readonly socketBuffers: Pick<SocketBuffers, 'add' | 'remove'>,
+    private readonly socketBuffers: Pick<SocketBuffers, 'add' | 'remove' | 'setInputPaused'>,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPortOptions(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
@@ -92,8 +93,9 @@ export class Handshakes {
       socket.destroy()
     }
     const allocation = this.memory.allocate({ account, evict }, connectionCosts.plain)
-    const handshake = { ...given, allocation }
-    this.socketBuffers.add(socket, socket, address, allocation)
+    const buffers = new TrackedSocket(socket, { allocation })
+    const handshake = { ...given, allocation, buffers }
+    this.socketBuffers.add(buffers, socket)
 
     // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
     this.#open.get(endpoints)?.onAbandoned()
@@ -106,7 +108,7 @@ export class Handshakes {
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
       this.memory.free(allocation)
-      this.socketBuffers.remove(socket)
+      this.socketBuffers.remove(buffers)
       if (this.#open.get(endpoints) !== handshake) return
       this.#open.delete(endpoints)
       handshake.onAbandoned()
@@ -121,6 +123,7 @@ export class Handshakes {
       }
       clearTimeout(timer)
       this.memory.resize(allocation, connectionCosts.plain, socket.readableLength)
+      this.socketBuffers.setInputPaused(buffers, true)
       this.#enqueue({ socket, address, allocation, queuedMs: performance.now() })
     })
   }
@@ -151,7 +154,7 @@ export class Handshakes {
     splitLargeWrites(socket)
     // From here on, the `Connection` counts the socket's memory.
     this.memory.free(handshake.allocation)
-    this.socketBuffers.remove(handshake.socket)
+    this.socketBuffers.remove(handshake.buffers)
     handshake.onSecure(socket)
   }
 

@@ -1,110 +1,85 @@
-// Keeps the data in the kernel's buffers of a port's sockets within its budget.
+// Bounds what each connection, each user and the whole port may have unread, so that only those who do not read wait.
 //
-// A write succeeds as soon as the kernel has copied it, and the kernel takes megabytes for each socket. That memory counts
-// against the container, although the process does not see it. Node.js cannot limit the size of a TCP socket's buffers, so
-// the node measures them. `../README.md` has the rules.
+// A write succeeds as soon as the kernel has copied it. That memory counts against the container, although the process
+// does not see it. So there are two budgets: one for the kernel, and one for the output that is queued in the process.
+// The *load* of a user or of the port is the larger fraction that it uses of the two. `../README.md` has the rules.
 
 import type { Socket } from 'node:net'
-import { countWritten } from '../../runtime/socket-internals.js'
-import type { TcpQueue, TcpQueues } from '../../runtime/tcp-queues.js'
+import type { TcpBuffers } from '../../runtime/tcp-buffers.js'
 import type { HttpOptions } from '../limits.js'
-import { type Allocation, trustedUser } from './memory.js'
+import { BufferUsage, type Held, lightBytes, type TrackedSocket } from './buffer-usage.js'
+
+export const socketBufferLimits = {
+  /** The kernel takes no further write of a connection while it holds this much that it cannot send yet. */
+  unsentBytes: 2 ** 16,
+  /** A client that has made no progress for this long has stopped reading. */
+  stallMs: 2000,
+  /** When memory is short, a user keeps only as many connections as hold this much together, and one more. */
+  heavyBytes: 2 ** 21,
+}
 
 /**
- * The thresholds, as fractions of the budget.
- * - `watched`: from here on, the sockets are measured one by one, and none is closed with data left in it.
- * - `crowded`: large deliveries wait. Heavy and slow clients lose connections, until only `relieved` is used.
- * - `full`: all deliveries wait.
- * - `overfull`: any client loses connections, until only `full` is used.
- * - `heavy`: what one user may hold while the buffers are crowded. All anonymous clients count as one user.
- * - `growth`: the sockets are measured again as soon as the host's TCP memory has grown by this much.
- * - `sample`: the host's TCP memory is read each time that this much has been written.
+ * Fractions of the budgets.
+ * - `crowded`: the load that users may reach together.
+ * - `ofFree`: a user's *share* is this part of what the port's load leaves of `crowded` (a dynamic threshold, as in
+ *   Choudhury and Hahne, 1998).
+ * - `light`: the reserve for light users, who need no share.
+ * - `responses`: a large response is dropped if it takes the queued output beyond this. The rest is for compression.
+ * - `overfull`: beyond this, any user loses connections.
+ * - `orphans`: what closed sockets may leave in the kernel within `orphanMs`.
+ * - `watched`: below this load, nobody can be over its share, so writes are not measured.
+ * - `growth`: in crowded buffers, so much more load brings the next check forward.
  */
 export const socketBufferShares = {
-  watched: 0.2,
-  relieved: 0.3,
   crowded: 0.4,
-  full: 0.6,
+  ofFree: 0.5,
+  light: 0.3,
+  responses: 0.7,
   overfull: 0.8,
-  heavy: 0.1,
-  growth: 0.2,
-  sample: 0.025,
+  orphans: 0.1,
+  watched: 0.125,
+  growth: 0.05,
 }
 
 /**
- * While the port has connections, the host's TCP memory is read every `sampleMs`. Unless it grows, measuring the sockets
- * takes at most `maxCpuShare` of the time. The periodic check continues a long scan only every `sliceIntervalMs`. A slice
- * in each turn of the event loop would starve the work queue, which skips turns while connections arrive.
+ * - `checkMs`: the interval of the checks, which run only while something depends on them.
+ * - `maxMeasured`: how many sockets one check measures, unless deliveries may be waiting for the result.
+ * - `maxStuck`: how many clients that have stopped reading one check resets. Hundreds together would delay messages.
+ * - `orphanMs`: about how long the kernel tries to send the data of a closed socket.
  */
-export const socketBufferPace = { sampleMs: 50, maxCpuShare: 0.05, sliceIntervalMs: 100 }
+export const socketBufferPace = { checkMs: 50, maxMeasured: 1024, maxStuck: 32, orphanMs: 300_000 }
 
-/** A connection, or its TLS handshake. */
-interface Tracked {
-  /** The socket that the port reads and writes. */
-  readonly socket: Socket
-  /** The same socket, or the one beneath its TLS. */
-  readonly tcp: Socket
-  readonly address: string
-  readonly allocation: Allocation
-  /** What the port had written at some time. A client is slow if it has not acknowledged that within `slowMs`. */
-  mark: { readonly writtenBytes: number; readonly ms: number } | undefined
-}
+/** A write that leaves more than this queued is measured immediately. */
+const maxUnmeasuredQueue = 2 ** 13
 
-/** A connection with data in its buffers. */
-interface Holder {
-  readonly tracked: Tracked
-  readonly bytes: number
-  readonly sendBytes: number
-}
-
-interface RankedHolder extends Holder {
-  /** What the connection's user holds in this connection and in all smaller ones. */
-  readonly withSmaller: number
-}
-
-/** An unfinished read of the kernel's table of sockets. A large table is read in several time slices. */
-interface Scan {
-  readonly slices: Iterator<void, readonly TcpQueue[]>
-  /** The sockets whose close was deferred before the scan began. Only these may be closed if it finds them empty. */
-  readonly closing: readonly Socket[]
-  /** `#grownBytes` at the start. */
-  readonly grownBytes: number
-  /** What the port has written since the start. */
-  writtenBytes: number
-  /** How long this scan has blocked the event loop in total. The pause before the next scan grows with it. */
-  spentMs: number
-  /** The `performance.now()` from which the periodic check may run the next slice. */
-  nextSliceMs: number
+interface RankedSocket {
+  readonly tracked: TrackedSocket
+  /** What the socket's user holds in its smaller sockets. */
+  readonly smallerBytes: number
 }
 
 export class SocketBuffers {
-  /** The memory that the buffers may take beyond `maxSocketBufferBytes`, because nothing else needs it now. */
-  spareBytes = 0
-  /** An upper estimate of the data in the buffers. */
-  bytes = 0
-  readonly #ports = new Set<number>()
-  readonly #tracked = new Map<Socket, Tracked>()
-  /** Sockets whose close is deferred until the client has acknowledged all data, so that they can still be reset. */
-  readonly #closing = new Set<Socket>()
-  /** Replaces `destroy` of all tracked sockets. */
+  readonly usage: BufferUsage
+  #kernelBudget: number
+  /** The sockets that the port has accepted itself. */
+  readonly #accepted = new Map<Socket, TrackedSocket>()
+  /** Sockets whose graceful close is deferred until the client has acknowledged their data. */
+  readonly #closing = new Set<TrackedSocket>()
+  readonly #paused = new Set<TrackedSocket>()
+  /** What closed sockets may still hold in the kernel. It is a leaky bucket, because they cannot be measured. */
+  readonly #orphans = { bytes: 0, ms: 0 }
+  /** Replaces `destroy` of all accepted sockets. */
   readonly #destroy: (this: Socket, error?: Error) => Socket
-  #queues: TcpQueues | undefined
-  #scan: Scan | undefined
-  #hostBytes = 0
-  #measuredBytes = 0
-  /** The sum of all increases of `#hostBytes` since `#measuredBytes` was measured. */
-  #grownBytes = 0
-  #unsampledBytes = 0
-  #nextMeasureMs = 0
-  #onRelieved: (() => void) | undefined
-  /** Since when deliveries have waited, without the buffers having been relieved. */
-  #waitingSinceMs: number | undefined
+  #checkedLoad = 0
+  #onChecked: (() => void) | undefined
   #timer: NodeJS.Timeout | undefined
 
   constructor(
-    private readonly options: Pick<HttpOptions, 'maxSocketBufferBytes' | 'slowMs'>,
-    private readonly openQueues: () => TcpQueues,
+    private readonly options: Pick<HttpOptions, 'maxSocketBufferBytes' | 'maxOutboundTotalBytes' | 'slowMs'>,
+    private readonly tcpBuffers: TcpBuffers,
   ) {
+    this.usage = new BufferUsage(tcpBuffers)
+    this.#kernelBudget = options.maxSocketBufferBytes
     const close = (socket: Socket, error?: Error): void => this.#close(socket, error)
     this.#destroy = function (error) {
       close(this, error)
@@ -112,218 +87,233 @@ export class SocketBuffers {
     }
   }
 
-  /** True if closing a socket could leave data in the kernel for which there is no memory. */
+  /** The memory that the kernel's buffers may take beyond `maxSocketBufferBytes`, because nothing else needs it now. */
+  get spareBytes(): number {
+    return this.#kernelBudget - this.options.maxSocketBufferBytes
+  }
+
+  set spareBytes(bytes: number) {
+    this.#kernelBudget = this.options.maxSocketBufferBytes + bytes
+    this.#scheduleCheck()
+  }
+
+  /** False if every delivery is admitted, whatever its size and user. */
   get isWatched(): boolean {
-    return this.bytes >= this.#limit('watched')
+    return this.#load >= socketBufferShares.watched
   }
 
-  get isCrowded(): boolean {
-    return this.bytes > this.#limit('crowded')
+  /** Bounds what the kernel holds for one connection, so that backpressure reaches the process early. */
+  limitUnsent(socket: Socket): void {
+    this.tcpBuffers.limitUnsent(socket, socketBufferLimits.unsentBytes)
   }
 
-  /** Starts to measure the sockets of this local port. */
-  addPort(port: number): void {
-    this.#queues ??= this.openQueues()
-    this.#ports.add(port)
+  /** Counts the kernel's buffers of a socket that the port has accepted. `tcp` is that socket without its TLS. */
+  add(tracked: TrackedSocket, tcp: Socket): void {
+    tracked.tcp = tcp
+    this.#accepted.set(tracked.socket, tracked)
+    tracked.socket.destroy = this.#destroy
+    this.limitUnsent(tcp)
   }
 
-  /** Tracks a connection until `remove` is called. `tcp` is the socket that the port has accepted. */
-  add(socket: Socket, tcp: Socket, address: string, allocation: Allocation): void {
-    this.#tracked.set(socket, { socket, tcp, address, allocation, mark: undefined })
-    socket.destroy = this.#destroy
-    this.#timer ??= setInterval(() => this.check(performance.now()), socketBufferPace.sampleMs).unref()
+  remove(tracked: TrackedSocket): void {
+    this.#accepted.delete(tracked.socket)
+    this.#closing.delete(tracked)
+    this.#paused.delete(tracked)
+    this.usage.remove(tracked)
   }
 
-  remove(socket: Socket): void {
-    this.#tracked.delete(socket)
-    this.#closing.delete(socket)
+  /** Must be called after each write to a socket. */
+  onWrite(tracked: TrackedSocket, written: string | Buffer): void {
+    if (this.isWatched || tracked.socket.writableLength > maxUnmeasuredQueue) this.measure(tracked, written)
+    else this.usage.estimate(tracked, written.length)
+    this.#scheduleCheck()
   }
 
-  /** True if a delivery may be written now. Otherwise the latest `onRelieved` is called when it may. */
-  admits(isLarge: boolean, onRelieved: () => void): boolean {
-    const isAdmitted = this.bytes <= this.#limit(isLarge ? 'crowded' : 'full')
-    if (!isAdmitted) this.#onRelieved = onRelieved
-    return isAdmitted
+  /** Must be called when the node stops or continues to read a socket. */
+  setInputPaused(tracked: TrackedSocket, isPaused: boolean): void {
+    if (tracked.isInputPaused === isPaused || !tracked.tcp) return
+    tracked.isInputPaused = isPaused
+    if (isPaused) this.#paused.add(tracked)
+    else this.#paused.delete(tracked)
+    this.measure(tracked)
+    this.#scheduleCheck()
   }
 
-  /** Must be called after writing a response or a delivery, because one broadcast can fill the buffers between two checks. */
-  onWrite(bytes: number): void {
-    if (this.#scan) this.#scan.writtenBytes += bytes
-    this.#unsampledBytes += bytes
-    if (this.#unsampledBytes >= this.#limit('sample')) this.#sample(performance.now())
+  /** Updates what a socket holds. A flood could fill the buffers between two periodic checks, so this may run one. */
+  measure(tracked: TrackedSocket, written?: string | Buffer): void {
+    const nowMs = performance.now()
+    this.usage.measure(tracked, nowMs, written)
+    const hasGrown = this.#load >= this.#checkedLoad + socketBufferShares.growth
+    if (hasGrown && this.#isCrowded) this.#relieve(nowMs)
+  }
+
+  /** True if a delivery of this size may be written to the socket now. */
+  admits(tracked: TrackedSocket, bytes: number): boolean {
+    if (this.#hasRoom(tracked, bytes)) return true
+    // The client may have read since the last write.
+    if (tracked.bytes > 0) this.usage.refresh(tracked, performance.now())
+    return this.#hasRoom(tracked, bytes)
+  }
+
+  /** True if the user of this socket is neither light nor within its share. */
+  isBacklogged(tracked: TrackedSocket): boolean {
+    return this.usage.heldByUserOf(tracked).bytes > lightBytes && this.#isOverShare(tracked)
+  }
+
+  /** True if there is no memory for the response that this socket has just queued. */
+  isOverflowing(tracked: TrackedSocket): boolean {
+    const maxBytes = this.options.maxOutboundTotalBytes * socketBufferShares.responses
+    return tracked.queuedBytes > lightBytes && this.usage.total.queuedBytes > maxBytes
+  }
+
+  /** Calls `listener` after the next check, when waiting deliveries may have room. It replaces any earlier listener. */
+  afterNextCheck(listener: () => void): void {
+    this.#onChecked = listener
+    this.#scheduleCheck()
   }
 
   /** The periodic check. */
   check(nowMs: number): void {
-    const isBetweenSlices = this.#scan !== undefined && nowMs < this.#scan.nextSliceMs
-    if (!isBetweenSlices) this.#sample(nowMs)
-    if (!this.isWatched) this.#completeClose(this.#closing)
-    if (!this.isCrowded) {
-      this.#onRelieved?.()
-      this.#onRelieved = undefined
+    this.#relieve(nowMs)
+    for (const tracked of this.#closing) {
+      if (this.tryRelease(tracked, nowMs)) tracked.socket.destroy()
+      else if (tracked.stalledMs >= this.options.slowMs) this.#reset(tracked)
     }
-    this.#waitingSinceMs = this.#onRelieved ? (this.#waitingSinceMs ?? nowMs) : undefined
-    if (this.#tracked.size > 0) return
-    clearInterval(this.#timer)
-    this.#timer = undefined
-    this.#scan = undefined
+
+    const listener = this.#onChecked
+    this.#onChecked = undefined
+    listener?.()
+    this.#scheduleCheck()
+  }
+
+  /**
+   * Stops counting a socket and returns true, if it may be closed as usual. The kernel keeps the data of a closed socket
+   * for minutes, and nothing can free it, so there is a limit to such data.
+   */
+  tryRelease(tracked: TrackedSocket, nowMs = performance.now()): boolean {
+    this.usage.measure(tracked, nowMs)
+    if (tracked.kernelBytes > 0 && !this.#tryAddOrphan(tracked.kernelBytes, nowMs)) return false
+    this.remove(tracked)
+    return true
   }
 
   /** Closes a socket immediately, even if it has ended gracefully. */
-  abort(socket: Socket): void {
-    const tracked = this.#tracked.get(socket)
-    if (tracked && this.isWatched) this.#reset(tracked)
-    else destroyNow(socket)
-  }
-
-  /** Stops measuring. From now on, sockets close as usual. */
-  close(): void {
-    this.#queues?.close()
-    this.#queues = undefined
-    this.bytes = 0
-    this.#completeClose(this.#closing)
-  }
-
-  #limit(name: keyof typeof socketBufferShares): number {
-    return (this.options.maxSocketBufferBytes + this.spareBytes) * socketBufferShares[name]
-  }
-
-  /**
-   * Updates the estimate from the host's TCP memory, which includes that of other ports and programs. Only if that is
-   * high are the sockets measured one by one.
-   */
-  #sample(nowMs: number): void {
-    this.#unsampledBytes = 0
-    const queues = this.#queues
-    if (!queues) return
-
-    const hostBytes = queues.measureHost()
-    this.#grownBytes += Math.max(0, hostBytes - this.#hostBytes)
-    this.#hostBytes = hostBytes
-    this.bytes = Math.min(hostBytes, this.#measuredBytes + this.#grownBytes)
-    const isDue = nowMs >= this.#nextMeasureMs || this.#grownBytes >= this.#limit('growth')
-    if (isDue && hostBytes >= this.#limit('watched')) this.#scan ??= this.#startScan(queues)
-    if (this.#scan) this.#advanceScan(this.#scan, queues, nowMs)
-  }
-
-  #startScan(queues: TcpQueues): Scan {
-    const slices = queues.scan(this.#ports)
-    const closing = [...this.#closing]
-    return { slices, closing, grownBytes: this.#grownBytes, writtenBytes: 0, spentMs: 0, nextSliceMs: 0 }
-  }
-
-  /**
-   * Reads the table of sockets for one time slice, or to its end if `isCrowded`. At its end, sets `bytes` to the measured
-   * size, and closes connections if that is too much.
-   */
-  #advanceScan(scan: Scan, queues: TcpQueues, nowMs: number): void {
-    const startMs = performance.now()
-    let slice = scan.slices.next()
-    // Deliveries must not wait because of an estimate while publishes continue, since their messages could be evicted.
-    while (!slice.done && this.isCrowded) slice = scan.slices.next()
-    if (slice.done) {
-      this.#scan = undefined
-      this.#measure(slice.value, scan.closing, nowMs)
-    }
-    scan.spentMs += performance.now() - startMs
-    scan.nextSliceMs = nowMs + socketBufferPace.sliceIntervalMs
-    if (!slice.done) return
-
-    const pauseMs = scan.spentMs / socketBufferPace.maxCpuShare
-    this.#nextMeasureMs = nowMs + Math.max(socketBufferPace.sampleMs, pauseMs)
-    this.#hostBytes = queues.measureHost()
-    this.#measuredBytes = this.bytes
-    // The scan may have missed what the port wrote meanwhile. The rest of the growth can belong to other programs.
-    this.#grownBytes = Math.min(this.#grownBytes - scan.grownBytes, scan.writtenBytes)
-    this.bytes += this.#grownBytes
-  }
-
-  /** Sets `bytes` from the sockets' queues, and closes connections if that is too much. */
-  #measure(queues: readonly TcpQueue[], closing: readonly Socket[], nowMs: number): void {
-    const holders = this.#findHolders(queues)
-    // Nothing can free the data of orphans, which a crashed node may have left. So it must not stop deliveries.
-    const orphanBytes = sumOf(queues.filter(({ isOrphan }) => isOrphan).map(bytesOf))
-    this.bytes = Math.min(orphanBytes, this.#limit('watched')) + sumOf(holders.map(({ bytes }) => bytes))
-
-    // The kernel counts the end of the stream as one byte.
-    const sending = holders.filter(({ sendBytes }) => sendBytes > 1)
-    const sendingSockets = new Set(sending.map(({ tracked }) => tracked.socket))
-    this.#completeClose(closing.filter((socket) => !sendingSockets.has(socket)))
-    const slow = sending.filter((holder) => this.#isSlow(holder, nowMs))
-    if (!this.isCrowded) return
-
-    const ranked = rankByUser(holders)
-    const heavy = ranked.filter((holder) => this.#isHeavy(holder))
-    this.#evictDownTo('relieved', heavy)
-    this.#evictDownTo('relieved', slow)
-    const isStalled = nowMs - (this.#waitingSinceMs ?? nowMs) >= this.options.slowMs
-    if (isStalled) this.#evictDownTo('relieved', ranked)
-    if (this.bytes > this.#limit('overfull')) this.#evictDownTo('full', holders)
-  }
-
-  /** Returns the connections that have data in their buffers, the largest first. */
-  #findHolders(queues: readonly TcpQueue[]): readonly Holder[] {
-    const remotePorts = new Set(queues.map(({ remotePort }) => remotePort))
-    const byEnds = new Map(queues.map((each) => [`${each.localPort} ${each.remoteAddress} ${each.remotePort}`, each]))
-    const holders: Holder[] = []
-    for (const tracked of this.#tracked.values()) {
-      const { tcp, address } = tracked
-      if (!remotePorts.has(tcp.remotePort ?? 0)) continue
-      const [addressWithoutZone] = address.split('%')
-      const queue = byEnds.get(`${tcp.localPort} ${addressWithoutZone} ${tcp.remotePort}`)
-      if (queue) holders.push({ tracked, bytes: bytesOf(queue), sendBytes: queue.sendBytes })
-    }
-    return holders.sort((a, b) => b.bytes - a.bytes)
-  }
-
-  /** True if the client has not acknowledged what was in its buffer `slowMs` ago. Also updates its `mark`. */
-  #isSlow({ tracked, sendBytes }: Holder, nowMs: number): boolean {
-    const { socket, mark } = tracked
-    const writtenBytes = countWritten(socket) - socket.writableLength
-    const hasPassedMark = !mark || writtenBytes - sendBytes >= mark.writtenBytes
-    if (hasPassedMark) tracked.mark = { writtenBytes, ms: nowMs }
-    return !hasPassedMark && nowMs - mark.ms >= this.options.slowMs
-  }
-
-  /** True if the connection lies beyond its user's share. */
-  #isHeavy({ tracked, withSmaller }: RankedHolder): boolean {
-    return tracked.allocation.user !== trustedUser && withSmaller > this.#limit('heavy')
-  }
-
-  #evictDownTo(level: keyof typeof socketBufferShares, holders: readonly Holder[]): void {
-    for (const { tracked, bytes } of holders) {
-      if (this.bytes <= this.#limit(level)) return
-      if (!this.#tracked.has(tracked.socket)) continue
-      this.bytes -= bytes
-      this.#reset(tracked)
-      // This may run in the middle of a write, so the connection's handler learns of its end later.
-      process.nextTick(() => tracked.allocation.owner.evict())
-    }
-  }
-
-  /**
-   * Handles each call of a socket's `destroy`. The kernel would keep the data of a closed socket, and nothing could free
-   * it. So while the buffers are watched, a graceful close waits until its data is acknowledged, and any other resets.
-   */
-  #close(socket: Socket, error: Error | undefined): void {
-    const tracked = this.#tracked.get(socket)
-    const isGraceful = socket.writableFinished && !error
-    if (!tracked || !this.isWatched) destroyNow(socket, error)
-    else if (isGraceful) this.#closing.add(socket)
+  abort(tracked: TrackedSocket): void {
+    if (this.tryRelease(tracked)) tracked.socket.destroy()
     else this.#reset(tracked)
   }
 
-  /** Completes the graceful close of these sockets. */
-  #completeClose(sockets: Iterable<Socket>): void {
-    for (const socket of sockets) {
-      this.remove(socket)
-      socket.destroy()
+  /** Stops measuring. From now on, the sockets that are open close as usual. */
+  close(): void {
+    const closing = [...this.#closing]
+    for (const tracked of this.#accepted.values()) this.remove(tracked)
+    for (const { socket } of closing) socket.destroy()
+  }
+
+  get #load(): number {
+    return this.#loadOf(this.usage.total)
+  }
+
+  get #isCrowded(): boolean {
+    return this.#load >= socketBufferShares.crowded
+  }
+
+  #loadOf({ kernelBytes, queuedBytes }: Readonly<Held>): number {
+    return Math.max(kernelBytes / this.#kernelBudget, queuedBytes / this.options.maxOutboundTotalBytes)
+  }
+
+  /** True if the user of this socket has used up its share. In crowded buffers, nobody has a share. */
+  #isOverShare(tracked: TrackedSocket): boolean {
+    const { crowded, ofFree } = socketBufferShares
+    return this.#loadOf(this.usage.heldByUserOf(tracked)) >= (crowded - this.#load) * ofFree
+  }
+
+  #hasRoom(tracked: TrackedSocket, bytes: number): boolean {
+    const { usage } = this
+    const isLight = usage.heldByUserOf(tracked).bytes + bytes <= lightBytes
+    const hasReserve = usage.lightTotalBytes < this.#kernelBudget * socketBufferShares.light
+    return (isLight && hasReserve) || !this.#isOverShare(tracked)
+  }
+
+  #scheduleCheck(): void {
+    if (this.#timer) return
+    const isNeeded = this.isWatched || this.#onChecked !== undefined || this.#paused.size + this.#closing.size > 0
+    if (!isNeeded) return
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined
+      this.check(performance.now())
+    }, socketBufferPace.checkMs).unref()
+  }
+
+  /** Measures the sockets again, and resets connections if memory is short. */
+  #relieve(nowMs: number): void {
+    const { usage } = this
+    // No delivery must wait, and no connection be reset, because of an outdated figure.
+    const isUrgent = this.#isCrowded || this.#onChecked !== undefined
+    usage.measureNext(isUrgent ? usage.holders.size : socketBufferPace.maxMeasured, nowMs)
+
+    const isShort = this.#isCrowded || usage.holders.values().some((tracked) => this.#isStuck(tracked))
+    if (isShort) this.#evict()
+    this.#checkedLoad = this.#load
+  }
+
+  /** True if the client has stopped reading, and holds memory that its user or others are short of. */
+  #isStuck(tracked: TrackedSocket): boolean {
+    return tracked.stalledMs >= socketBufferLimits.stallMs && this.#isOverShare(tracked)
+  }
+
+  /** Each reset raises all shares, so the heaviest users go first, and the others may then be within their shares. */
+  #evict(): void {
+    const ranked = rankByUser(this.usage.holders)
+    let stuckCount = 0
+    for (const { tracked, smallerBytes } of ranked) {
+      const isHeavy = smallerBytes > socketBufferLimits.heavyBytes && this.#isOverShare(tracked)
+      const isStuck = stuckCount < socketBufferPace.maxStuck && this.#isStuck(tracked)
+      if (isStuck) stuckCount++
+      if (isHeavy || isStuck) this.#disconnect(tracked)
+    }
+    for (const { tracked } of ranked) {
+      if (this.usage.total.kernelBytes <= this.#kernelBudget * socketBufferShares.overfull) return
+      if (tracked.kernelBytes > 0) this.#disconnect(tracked)
+    }
+  }
+
+  #disconnect(tracked: TrackedSocket): void {
+    this.#reset(tracked)
+    // This may run in the middle of a write, so the connection's handler learns of its end later.
+    process.nextTick(() => tracked.owner.allocation?.owner.evict())
+  }
+
+  #tryAddOrphan(bytes: number, nowMs: number): boolean {
+    const orphans = this.#orphans
+    const maxBytes = this.#kernelBudget * socketBufferShares.orphans
+    const leakedBytes = (maxBytes * (nowMs - orphans.ms)) / socketBufferPace.orphanMs
+    const heldBytes = leakedBytes < orphans.bytes ? orphans.bytes - leakedBytes : 0
+    if (heldBytes + bytes > maxBytes) return false
+    orphans.bytes = heldBytes + bytes
+    orphans.ms = nowMs
+    return true
+  }
+
+  /** Handles each call of a socket's `destroy`. If the socket must not leave its data behind, it waits or is reset. */
+  #close(socket: Socket, error: Error | undefined): void {
+    const tracked = this.#accepted.get(socket)
+    const isGraceful = socket.writableFinished && !error
+    if (!tracked || this.tryRelease(tracked)) {
+      Object.getPrototypeOf(socket).destroy.call(socket, error)
+    } else if (isGraceful) {
+      this.#closing.add(tracked)
+      this.#scheduleCheck()
+    } else {
+      this.#reset(tracked)
     }
   }
 
   /** Closes a connection with a TCP reset, which frees its buffers. */
-  #reset({ socket, tcp }: Tracked): void {
-    this.remove(socket)
+  #reset(tracked: TrackedSocket): void {
+    const { socket, tcp } = tracked
+    this.remove(tracked)
+    if (!tcp) return
     // libuv cannot reset a socket in the moment in which it shuts down its sending side, and would leak it.
     const isShuttingDown = socket.writableEnded && !socket.writableFinished && socket.writableLength === 0
     const reset = (): void => {
@@ -335,22 +325,15 @@ export class SocketBuffers {
   }
 }
 
-/** Orders `holders`, which are sorted by size, so that each is the largest connection of the heaviest remaining user. */
-const rankByUser = (holders: readonly Holder[]): readonly RankedHolder[] => {
-  const bytesByUser = new Map<string | undefined, number>()
-  const ranked: RankedHolder[] = []
-  for (const holder of holders.toReversed()) {
-    const { user } = holder.tracked.allocation
-    const withSmaller = (bytesByUser.get(user) ?? 0) + holder.bytes
-    bytesByUser.set(user, withSmaller)
-    ranked.push({ ...holder, withSmaller })
+/** Orders sockets so that each is the largest one of the heaviest remaining user. */
+const rankByUser = (sockets: Iterable<TrackedSocket>): readonly RankedSocket[] => {
+  const bytesByUser = new Map<TrackedSocket['user'], number>()
+  const ranked: RankedSocket[] = []
+  for (const tracked of [...sockets].sort((a, b) => a.bytes - b.bytes)) {
+    const smallerBytes = bytesByUser.get(tracked.user) ?? 0
+    bytesByUser.set(tracked.user, smallerBytes + tracked.bytes)
+    ranked.push({ tracked, smallerBytes })
   }
-  return ranked.sort((a, b) => b.withSmaller - a.withSmaller)
+  const weightOf = ({ tracked, smallerBytes }: RankedSocket): number => smallerBytes + tracked.bytes
+  return ranked.sort((a, b) => weightOf(b) - weightOf(a))
 }
-
-/** Calls the `destroy` that `SocketBuffers.add` has replaced. */
-const destroyNow = (socket: Socket, error?: Error): void => Object.getPrototypeOf(socket).destroy.call(socket, error)
-
-const bytesOf = ({ sendBytes, receiveBytes }: TcpQueue): number => sendBytes + receiveBytes
-
-const sumOf = (values: readonly number[]): number => values.reduce((sum, value) => sum + value, 0)

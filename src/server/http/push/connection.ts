@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 import type { TrackedName } from '../../../core/occupancy/tracker.js'
 import type { From } from '../../../core/step.js'
 import type { ByteString } from '../../../shared/byte-string.js'
-import { type Output, toWritable } from '../../runtime/rope.js'
+import type { Output } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
 import { readsTooSlowly } from '../client-events.js'
@@ -197,17 +197,14 @@ export class PushConnection {
 
   /** Writes anything other than messages and heartbeats, such as a ping or the response to a publish. */
   write(body: Output): void {
-    const { socket } = this
     if (this.isClosed) return
     this.#writtenMs = this.#registry.nowMs
-    if (body.length > 0) socket.write(toWritable(body), 'latin1')
-    if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
+    if (body.length > 0) this.request.connection.write(body)
   }
 
   /** Called when the socket has sent all buffered data, so that the subscriptions can continue. */
   onDrain(): void {
     this.unsentSinceMs = allSent
-    this.request.connection.countUnsent(0)
     this.primary?.onDrain()
     for (const subscription of this.addedSubscriptions) subscription.onDrain()
   }

@@ -8,7 +8,7 @@ import { Quota } from '../../../shared/quota.js'
 import { sliceFairly } from '../../runtime/fair-slices.js'
 import type { Identity } from '../access/authenticator.js'
 import type { PortContext } from '../base-request.js'
-import { readingMs, smallUnsentBytes } from '../connections/connection.js'
+import { readingMs } from '../connections/connection.js'
 import type { SocketBuffers } from '../connections/socket-buffers.js'
 import { createErrorResponse, toErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
@@ -54,6 +54,9 @@ const jitterShare = 0.2
  */
 export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95, share: 0.15 }
 
+const sizeOf = ({ messages }: Delivery): number =>
+  messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
+
 export class PushRegistry {
   readonly node: NodeHandle
   readonly options: HttpOptions
@@ -77,11 +80,8 @@ export class PushRegistry {
   readonly #quota: Quota<PushConnection>
   /** The subscriptions that are already scheduled to fetch their next batch of stored messages (`resume`). */
   readonly #resuming = new Set<PushSubscription>()
-  /**
-   * The subscriptions that must wait before they fetch more stored messages, because their user or IP address has too
-   * much unread data on its connections, or because the memory for unread deliveries is full.
-   */
-  readonly #postponed = new Set<PushSubscription>()
+  /** The subscriptions that wait for room in the socket buffers, each with the size of its next delivery. */
+  readonly #postponed = new Map<PushSubscription, number>()
   /**
    * The connections and subscriptions for which the periodic check has queued a task, each with the principal that is
    * charged for that task. See `#isQueued`.
@@ -218,48 +218,45 @@ export class PushRegistry {
     }
   }
 
-  /**
-   * True if this client's principal has left too many bytes unread, summed over all of that principal's connections.
-   */
-  isBacklogged(client: { readonly request: HttpRequest }): boolean {
-    const { connections } = this.context
-    return connections.unsent.used > 0 && connections.isBacklogged(client.request.principal)
+  /** True if the subscription's user may have this delivery unread, in addition to what it has not read yet. */
+  hasRoom(subscription: PushSubscription, delivery: Delivery): boolean {
+    const { socketBuffers } = this
+    return !socketBuffers.isWatched || socketBuffers.admits(subscription.buffers, sizeOf(delivery))
   }
 
-  /**
-   * Makes a large delivery wait until the next periodic check, and returns true, if the memory for unread deliveries is
-   * full. Subscribers with different subscription numbers get different frames, so one broadcast could otherwise take a
-   * buffer for each of them. Small deliveries wait only while the kernel's buffers are full, which closing the
-   * connections of slow readers soon ends.
-   */
-  postponeIfFull(subscription: PushSubscription, { messages }: Delivery): boolean {
-    const usedBytes = this.context.connections.unsentCopyBytes + this.compressor.bytes
-    const isFull = usedBytes >= this.options.maxOutboundTotalBytes
-    if (!isFull && !this.socketBuffers.isCrowded) return false
+  /** Returns true if there is no room for the delivery. The subscription is then resumed when there is. */
+  postponeIfFull(subscription: PushSubscription, delivery: Delivery): boolean {
+    if (this.hasRoom(subscription, delivery)) return false
+    this.#postpone(subscription, sizeOf(delivery))
+    return true
+  }
 
-    const bytes = messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
-    const isLarge = bytes > smallUnsentBytes
-    const mustWait = (isFull && isLarge) || !this.socketBuffers.admits(isLarge, this.#resumePostponed)
-    if (mustWait) this.#postponed.add(subscription)
-    return mustWait
+  #postpone(subscription: PushSubscription, bytes: number): void {
+    if (subscription.isClosed) return
+    this.#postponed.set(subscription, bytes)
+    this.socketBuffers.afterNextCheck(this.#resumePostponed)
   }
 
   readonly #resumePostponed = (): void => {
-    for (const subscription of this.#postponed) this.resumeSoon(subscription)
-    this.#postponed.clear()
+    for (const [subscription, bytes] of this.#postponed) {
+      if (!this.socketBuffers.admits(subscription.buffers, bytes)) continue
+      this.#postponed.delete(subscription)
+      this.resumeSoon(subscription, bytes)
+    }
+    if (this.#postponed.size > 0) this.socketBuffers.afterNextCheck(this.#resumePostponed)
   }
 
   /**
    * Schedules the subscription to fetch one batch of the stored messages that it has not sent yet. Other work runs
-   * between two batches.
+   * between two batches. If others have meanwhile taken the room for `expectedBytes`, the batch is not built in vain.
    */
-  resumeSoon(subscription: PushSubscription): void {
+  resumeSoon(subscription: PushSubscription, expectedBytes = 0): void {
     if (this.#resuming.has(subscription)) return
     this.#resuming.add(subscription)
     this.context.workQueue.defer(() => {
       this.#resuming.delete(subscription)
-      if (!this.isBacklogged(subscription)) subscription.resume()
-      else if (!subscription.isClosed) this.#postponed.add(subscription)
+      if (this.socketBuffers.admits(subscription.buffers, expectedBytes)) subscription.resume()
+      else this.#postpone(subscription, expectedBytes)
     }, subscription.request.principal)
   }
 
@@ -297,8 +294,6 @@ export class PushRegistry {
     const unqueued = all.filter((checked) => !this.#isQueued(checked))
     const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked))
     for (const { items, principal } of slices) this.#defer(items, () => this.#runChecks(items), principal)
-
-    this.#resumePostponed()
   }
 
   /** Sets how early pings are sent, given how late this periodic check is. */

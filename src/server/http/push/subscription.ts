@@ -9,6 +9,7 @@ import type { Delivery, Effect, From, Membership } from '../../../core/step.js'
 import { type Output, Rope, toWritable } from '../../runtime/rope.js'
 import type { Identity } from '../access/authenticator.js'
 import type { Authorized } from '../base-request.js'
+import type { TrackedSocket } from '../connections/buffer-usage.js'
 import type { SocketBuffers } from '../connections/socket-buffers.js'
 import { createErrorResponse, type ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
@@ -21,7 +22,7 @@ import type { EphemeralWindow } from '../websocket/ephemeral-window.js'
 /** The value of `unsentSinceMs` while the socket has sent everything. It is later than every time. */
 export const allSent = Number.POSITIVE_INFINITY
 
-/** Ephemeral messages are dropped while a socket holds more unsent bytes than this. */
+/** Ephemeral messages are dropped while a socket has queued more bytes than this, which the kernel has not taken. */
 export const maxUnsentBeforeEphemeral = 8192
 
 /** Why the node ends a push connection or a subscription: an error, or a client that reads too slowly. */
@@ -72,8 +73,8 @@ export interface SubscriptionScheduler {
   readonly node: NodeHandle
   readonly options: HttpOptions
   readonly nowMs: number
-  readonly socketBuffers: Pick<SocketBuffers, 'onWrite' | 'isCrowded'>
-  isBacklogged(subscription: PushSubscription): boolean
+  readonly socketBuffers: Pick<SocketBuffers, 'onWrite'>
+  hasRoom(subscription: PushSubscription, delivery: Delivery): boolean
   postponeIfFull(subscription: PushSubscription, delivery: Delivery): boolean
   resumeSoon(subscription: PushSubscription): void
 }
@@ -111,6 +112,7 @@ export class PushSubscription implements ResultHandler {
   // them, side by side. Reaching them through other objects would cost a CPU cache miss per object when there are
   // thousands of subscriptions.
   readonly socket: Socket
+  readonly buffers: TrackedSocket
   readonly #format: Format
   readonly #scheduler: SubscriptionScheduler
   readonly #counts: TransportCounts
@@ -162,6 +164,7 @@ export class PushSubscription implements ResultHandler {
 
   constructor(scheduler: SubscriptionScheduler, connection: OwningConnection, transport: SubscriptionTransport) {
     this.socket = connection.request.connection.socket
+    this.buffers = connection.request.connection.buffers
     this.#format = transport.format
     this.#scheduler = scheduler
     this.#counts = connection.counts
@@ -269,9 +272,6 @@ export class PushSubscription implements ResultHandler {
       case 'push':
         if (this.socket.writableNeedDrain) {
           this.#skip(effect.delivery)
-        } else if (this.#scheduler.isBacklogged(this)) {
-          this.#skip(effect.delivery)
-          this.#scheduler.resumeSoon(this)
         } else if (this.#scheduler.postponeIfFull(this, effect.delivery)) {
           this.#flow = 'blocked'
         } else if (this.#flow !== 'blocked') {
@@ -426,18 +426,12 @@ export class PushSubscription implements ResultHandler {
     this.#cursor = delivery.cursor
   }
 
-  /**
-   * Writes ephemeral messages, unless the client is known to be behind. An SSE client cannot say how far it has read,
-   * so an ordinary message may wait there behind as many of them as the network's buffers hold.
-   */
+  /** Writes ephemeral messages, unless the client is behind. Only a WebSocket also shows what a proxy has buffered. */
   #deliverEphemeral(delivery: Delivery): void {
     const { socket, writtenMs } = this
-    const { options, socketBuffers } = this.#scheduler
-    const { unsentCopyBytes } = this.request.context.connections
-    const hasMemory = unsentCopyBytes < options.maxOutboundTotalBytes && !socketBuffers.isCrowded
-    const keepsUp = socket.writableLength <= maxUnsentBeforeEphemeral && !this.#scheduler.isBacklogged(this)
+    const keepsUp = this.isCurrent && socket.writableLength <= maxUnsentBeforeEphemeral
     const window = this.#connection.transport.getOrCreateEphemeralWindow?.()
-    if (!this.isCurrent || !keepsUp || !hasMemory || window?.isFull) return
+    if (!keepsUp || window?.isFull || !this.#scheduler.hasRoom(this, delivery)) return
     const bytes = this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
     const ping = window?.add(bytes)
     if (ping) this.#write(ping)
@@ -452,17 +446,17 @@ export class PushSubscription implements ResultHandler {
     for (const { head, tail } of messages) this.skippedBytes += head.length + tail.length
   }
 
-  /** Writes like `PushConnection.write`, but normally without reading any field of the connection. Returns the size. */
+  /** Writes like `Connection.write`, but normally without reading any field of the connection. Returns the size. */
   #write(output: Output | CompressibleOutput): number {
     const { socket } = this
     if (this.isClosed) return 0
     const isEncoded = typeof output === 'string' || output instanceof Rope
     const body = isEncoded ? output : output.encodeFor(this.#connection.compression)
     this.writtenMs = this.#scheduler.nowMs
-    const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
-    if (body.length > 0) socket.write(toWritable(body), 'latin1')
-    if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength, copyBytes)
-    this.#scheduler.socketBuffers.onWrite(body.length)
+    if (body.length === 0) return 0
+    const written = toWritable(body)
+    socket.write(written, 'latin1')
+    this.#scheduler.socketBuffers.onWrite(this.buffers, written)
     return body.length
   }
 }

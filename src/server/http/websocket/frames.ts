@@ -116,7 +116,7 @@ class WebSocketLink extends Duplex {
     const { connection } = this.request
     if (this.ws && !connection.ended) {
       connection.pause()
-      connection.socket.write(chunk, () => connection.resume())
+      connection.write(chunk, () => connection.resume())
     }
     done()
   }

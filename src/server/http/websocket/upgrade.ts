@@ -87,7 +87,7 @@ export const upgrade = (request: HttpRequest, subprotocols: readonly string[], b
   // Cork the socket, so that the upgrade response and the first frame are sent in one packet.
   connection.socket.cork()
   try {
-    connection.socket.write(formatUpgrade(request, subprotocols, negotiateCompression(request)), 'latin1')
+    connection.write(formatUpgrade(request, subprotocols, negotiateCompression(request)))
     begin()
     connection.proceed()
   } finally {

@@ -195,7 +195,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   checkBacklog(): void {
-    if (this.pushRegistry.isBacklogged(this.pushConnection))
+    if (this.pushConnection.request.connection.isBacklogged)
       throw new NodeError('overloaded', 'the client has too many unread responses', { limit: 'outbound_total_bytes' })
   }
 

@@ -361,7 +361,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   /** Sends the response to a request, also after the subscriptions have ended. */
   #respond(frame: ByteString): void {
     if (!this.#ending) this.pushConnection.write(frame)
-    else if (this.reader.isOpen) this.pushConnection.socket.write(frame, 'latin1')
+    else if (this.reader.isOpen) this.pushConnection.request.connection.write(frame)
   }
 
   /** Sends an error frame. The response to a request has the status that it would have over HTTP. */

@@ -89,18 +89,6 @@ test('a dictionary counts as memory of the port until its connection closes or i
   compare(t, http.measureMemory().transitBytes, '<', text.length)
 })
 
-test('a large delivery waits while dictionaries fill the rest of the memory for unread deliveries', async (t) => {
-  const server = await start(t)
-  const { connections, pushRegistry } = server.node.http.server
-  await measure(server, compressing)
-  const [subscription] = [...pushRegistry.connections].flatMap(({ subscriptions }) => subscriptions)
-  const delivery = { messages: [{ channel: 'a', id: '', head: '', tail: text.repeat(100) }], cursor: '' }
-  connections.unsentCopyBytes = pushRegistry.options.maxOutboundTotalBytes - pushRegistry.compressor.bytes - 1
-  t.equal(subscription && pushRegistry.postponeIfFull(subscription, delivery), false)
-  connections.unsentCopyBytes++
-  t.equal(subscription && pushRegistry.postponeIfFull(subscription, delivery), true)
-})
-
 for (const encoding of encodings)
   test(`${encoding}: Centrifugo's SDK sends and receives compressed messages`, async (t) => {
     const server = await start(t)

@@ -34,23 +34,22 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
   t.teardown(() => {
     isOver = true
   })
-  connections.unsent.add('another client', context.options.maxOutboundTotalBytes / 2)
   t.equal((await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}')).status, 200)
-  connections.unsent.add('127.0.0.1', context.options.maxOutboundTotalBytes / 2)
+  connections.socketBuffers.isBacklogged = () => true
   t.match(await server.post('/main/bus/poll', poll), { status: 503, body: /outbound_total_bytes/ })
   t.equal(server.node.polls.length, 1)
 })
 
-test('a push connection waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
+test('a push connection waits while the socket buffers have no room, and then gets every message', async (t) => {
   const server = new NodeClient(t, await startNode(t))
-  const { connections, context } = server.node.http.server
+  const { total } = server.node.http.server.connections.socketBuffers.usage
   const socket = server.socket('?channel=a')
   await socket.frames.nth(0)
-  connections.unsent.add('127.0.0.1', context.options.maxOutboundTotalBytes)
-  for (const n of [1, 2]) await server.publish('a', { n })
+  total.queuedBytes += 2 ** 30
+  for (const n of [1, 2]) await server.publish('a', { n, tail: tail.slice(0, 100_000) })
   socket.ws.ping()
   await once(socket.ws, 'pong')
   t.equal(socket.frames.items.length, 1, 'nothing was written before the pong')
-  connections.unsent.add('127.0.0.1', -context.options.maxOutboundTotalBytes)
+  total.queuedBytes -= 2 ** 30
   t.match((await socket.frames.first(3)).slice(1), [{ message: { n: 1 } }, { message: { n: 2 } }])
 })

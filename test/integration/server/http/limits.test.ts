@@ -185,10 +185,10 @@ test('limits the total size of unread responses', async (t) => {
   for (const connection of connections) {
     connection.socket.pause()
     connection.send('POST', '/main/bus/poll', poll)
+    await waiting(server, 1)
+    server.node.answer(large(16 * 2 ** 20))
   }
-  await waiting(server, 3)
-  server.node.answer(large(16 * 2 ** 20))
-  t.equal(server.server.counters().http_cut, 1)
+  await until('a connection is cut', () => server.server.counters().http_cut === 1)
   t.ok(await serves(await server.open()))
 })
 

@@ -10,7 +10,6 @@ import {
   acceptBufferedSockets,
   BufferedSocket,
   connectBuffered,
-  countWritten,
   maxDirectBytes,
   readFrom,
 } from '../../../../src/server/runtime/socket-internals.js'
@@ -56,7 +55,6 @@ test('short writes bypass the stream until the kernel is full, and all arrive in
     else writer.write(bytes.toString('latin1'), 'latin1')
   }
   while (writer.writableLength === 0) send()
-  t.equal(writer.directBytes + writer.bytesWritten, sent.length * (maxDirectBytes - 7))
   t.ok(writer.bytesWritten < maxDirectBytes, 'only the last write needs the stream')
 
   // Once the reader has made room, a further write must still wait behind the queued ones.
@@ -66,7 +64,6 @@ test('short writes bypass the stream until the kernel is full, and all arrive in
     await setImmediate()
   }
   const all = Buffer.concat(sent)
-  t.equal(countWritten(writer), all.length)
   writer.end()
   t.ok((await received).equals(all))
 })
@@ -82,6 +79,6 @@ test('all other writes go through the stream', async (t) => {
   const late = once(writer, 'error')
   writer.write('e', 'latin1')
   t.match(await late, [{ code: 'ERR_STREAM_WRITE_AFTER_END' }])
-  t.equal(writer.directBytes, 0)
+  t.equal(writer.bytesWritten, maxDirectBytes + 5)
   t.equal(await text(reader), `äb${'c'.repeat(maxDirectBytes + 1)}d`)
 })

@@ -16,7 +16,7 @@ const flagsOf = ({ options, commands }: Command): readonly string[] => [
 /** Names that are not options of Carillon, by the program that has them. */
 const others = {
   carillon: '--help CARILLON_SERVER CARILLON_TENANT CARILLON_CONFIG CARILLON_TOKEN',
-  node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
+  node: '--jitless --allow-ffi --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
   v8: '--heap-growing-percent',
   'node scripts': '--input-type --eval',
   npm: '--global --ignore-scripts --omit --no-install',

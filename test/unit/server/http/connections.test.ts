@@ -68,7 +68,7 @@ test('a response must be read in a time that grows with its size, and the next r
   t.equal(slow.state, 'open')
   t.equal(stuck.state, 'closed')
   t.strictSame([...counters.disconnects], [['slow_subscriber', 1]])
-  t.equal(server.connections.unsent.used, 0)
+  t.equal(server.connections.socketBuffers.usage.total.queuedBytes, 0)
 })
 
 test('unread responses beyond the total limit cut their client off, unless they are small', async (t) => {

@@ -59,7 +59,7 @@ test('a tenant and a user leave inbound bytes to others, but the largest request
 test('push connections whose tokens expire together end in several turns', async (t) => {
   const parts = {
     options: httpDefaults,
-    connections: { unsentBytes: 0 },
+    connections: {},
     workQueue: new WorkQueue({ ...httpDefaults, turnMs: 0 }, () => 0),
   }
   const pushRegistry = new PushRegistry({ ...parts, node: { ready: true, serves: true } } as never)

@@ -25,7 +25,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
     { cert: '', key: '' },
     { options, counters, workQueue },
     new ConnectionMemory(options),
-    { add() {}, remove() {} },
+    { add() {}, remove() {}, setInputPaused() {} },
   )
   let remotePort = 0
   const connect = (address: string): Socket => {

@@ -60,8 +60,8 @@ for (const [costMs, count] of [
   })
 
 test('a client with too many unread responses may poll only while the node has time', async (t) => {
-  const { server, connect } = openPort(t, { maxOutboundTotalBytes: 100 })
-  server.connections.unsent.add('10.0.0.1', 2 ** 20)
+  const { server, connect } = openPort(t)
+  server.connections.socketBuffers.isBacklogged = () => true
   const [first, second] = [connect(), connect()]
   t.strictSame((await first.send(poll())).statuses, [])
   await second.send(get('/livez'))

@@ -19,8 +19,15 @@ const open = (t: Test, from: From) => {
     cork() {},
     uncork() {},
   }
-  const socketBuffers = { isCrowded: false, onWrite() {}, admits: () => true }
-  const connections = { unsent: { used: 0 }, unsentCopyBytes: 0, isBacklogged: () => true, socketBuffers }
+  const socketBuffers = {
+    isWatched: true,
+    hasRoom: true,
+    check() {},
+    onWrite() {},
+    admits: (): boolean => socketBuffers.hasRoom,
+    afterNextCheck: (check: () => void): object => Object.assign(socketBuffers, { check }),
+  }
+  const connections = { socketBuffers }
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { node, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
   const pushRegistry = new PushRegistry(context as never)
@@ -28,7 +35,7 @@ const open = (t: Test, from: From) => {
     context,
     tenant: 'main',
     identity: {},
-    connection: { socket, countUnsent() {} },
+    connection: { socket, write: socket.write },
     reportGap() {},
     occupy() {},
   }
@@ -63,7 +70,7 @@ const open = (t: Test, from: From) => {
     socket.writableNeedDrain = false
     connection.onDrain()
   }
-  return { connection, subscription, transport, pushRegistry, node, socket, connections, written, give, asked, drain }
+  return { connection, subscription, transport, pushRegistry, node, socket, socketBuffers, written, give, asked, drain }
 }
 
 test('a client is told once where it starts, and once that it has caught up', (t) => {
@@ -116,13 +123,19 @@ test('a gap without messages is written even to a full socket', (t) => {
 })
 
 test('a client with too much unread on other connections is served again once it has read that', (t) => {
-  const { pushRegistry, connections, written, give, asked } = open(t, 'now')
+  const { socketBuffers, written, give, asked } = open(t, 'now')
   give('subscribed', '1')
-  connections.unsent.used = 1
+  socketBuffers.hasRoom = false
+  give('ephemeral', '1')
   give('push', '2')
+  socketBuffers.check()
   t.strictSame(asked(), ['now'])
-  connections.unsent.used = 0
-  pushRegistry.check(pushRegistry.nowMs)
+  socketBuffers.hasRoom = true
+  socketBuffers.check()
+  socketBuffers.hasRoom = false
+  t.strictSame(asked(), ['now'], 'another subscription has taken the room')
+  socketBuffers.hasRoom = true
+  socketBuffers.check()
   t.strictSame(asked(), ['now', '1'])
   t.strictSame(written, ['started 1'])
   t.end()

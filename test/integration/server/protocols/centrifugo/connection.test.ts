@@ -178,8 +178,7 @@ test('a user with too much unread output gets no further recovery or member list
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'presence:a' } })
   await server.publish('a', {})
-  const { connections, pushRegistry } = server.node.http.server
-  connections.unsent.add([...pushRegistry.connections][0]?.request.principal ?? '', 2 ** 30)
+  server.node.http.server.connections.socketBuffers.isBacklogged = () => true
   const refused = { error: { code: 111, temporary: true } }
   t.match(await client.call({ subscribe: { channel: 'a', recover: true } }), refused)
   t.match(await client.call({ presence: { channel: 'presence:a' } }), refused)

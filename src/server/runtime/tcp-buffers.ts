@@ -1,0 +1,87 @@
+// Limits and measures the kernel's buffers of one TCP socket. node:net has no methods for that, so this calls the C
+// library. On other systems than Linux, the buffers have no limit and always seem empty.
+import type { Socket } from 'node:net'
+import { refuseOption } from '../../shared/errors.js'
+import { findDescriptor } from './socket-internals.js'
+
+export interface TcpUsage {
+  /** The memory of the socket's send and receive buffers, including the kernel's overhead. */
+  readonly bytes: number
+  /** How much the other side has acknowledged since the connection began. Not measured if `bytes` is 0. */
+  readonly ackedBytes: number
+  /** The data that has not been sent even once, because the network or the other side is too slow. */
+  readonly unsentBytes: number
+}
+
+export interface TcpBuffers {
+  /** Makes the kernel refuse writes while it holds this much unsent data. Data in flight does not count. */
+  limitUnsent(socket: Socket, bytes: number): void
+  measure(socket: Socket): TcpUsage
+}
+
+export const noUsage: TcpUsage = { bytes: 0, ackedBytes: 0, unsentBytes: 0 }
+
+/** The levels and names of socket options, from socket(7) and tcp(7). */
+const SOL_SOCKET = 1
+const SO_MEMINFO = 55
+const IPPROTO_TCP = 6
+const TCP_INFO = 11
+const TCP_NOTSENT_LOWAT = 25
+
+/** The byte offsets of `SK_MEMINFO_RMEM_ALLOC` and `SK_MEMINFO_WMEM_QUEUED`, and the size up to the last of them. */
+const memoryInfo = { receiveAt: 0, sendAt: 20, size: 24 }
+/** The same for `tcpi_bytes_acked` and `tcpi_notsent_bytes` in `struct tcp_info`. */
+const tcpInfo = { ackedAt: 120, unsentAt: 144, size: 148 }
+
+/** Loads node:ffi without its warning, which would break the format of the log and gives an operator nothing to do. */
+const loadFfi = (): typeof import('node:ffi') => {
+  const { emitWarning } = process
+  process.emitWarning = () => {}
+  const ffi = process.getBuiltinModule('node:ffi')
+  process.emitWarning = emitWarning
+  return ffi ?? refuseOption('a node needs the module node:ffi: start it with Node.js 26.15 or later')
+}
+
+const openSocketFunctions = () =>
+  loadFfi().dlopen(null, {
+    getsockopt: { arguments: ['i32', 'i32', 'i32', 'buffer', 'buffer'], return: 'i32' },
+    setsockopt: { arguments: ['i32', 'i32', 'i32', 'buffer', 'u32'], return: 'i32' },
+  })
+
+class LinuxTcpBuffers implements TcpBuffers {
+  readonly #library = openSocketFunctions()
+  /** The value of an option, and its size. All calls share them. */
+  readonly #value = new ArrayBuffer(152)
+  readonly #words = new Uint32Array(this.#value)
+  readonly #longs = new BigUint64Array(this.#value)
+  readonly #size = new Uint32Array(new ArrayBuffer(4))
+
+  limitUnsent(socket: Socket, bytes: number): void {
+    this.#words[0] = bytes
+    this.#library.functions.setsockopt(findDescriptor(socket), IPPROTO_TCP, TCP_NOTSENT_LOWAT, this.#words, 4)
+  }
+
+  measure(socket: Socket): TcpUsage {
+    const descriptor = findDescriptor(socket)
+    this.#readOption(descriptor, SOL_SOCKET, SO_MEMINFO, memoryInfo.size)
+    const bytes = this.#wordAt(memoryInfo.receiveAt) + this.#wordAt(memoryInfo.sendAt)
+    if (bytes === 0) return noUsage
+
+    this.#readOption(descriptor, IPPROTO_TCP, TCP_INFO, tcpInfo.size)
+    return { bytes, ackedBytes: Number(this.#longs[tcpInfo.ackedAt / 8]), unsentBytes: this.#wordAt(tcpInfo.unsentAt) }
+  }
+
+  /** Reads an option into `#value`. That stays zero if the socket has closed. */
+  #readOption(descriptor: number, level: number, name: number, size: number): void {
+    this.#words.fill(0)
+    this.#size[0] = size
+    this.#library.functions.getsockopt(descriptor, level, name, this.#words, this.#size)
+  }
+
+  #wordAt(offset: number): number {
+    return this.#words[offset / 4] ?? 0
+  }
+}
+
+export const openTcpBuffers = (): TcpBuffers =>
+  process.platform === 'linux' ? new LinuxTcpBuffers() : { limitUnsent() {}, measure: () => noUsage }

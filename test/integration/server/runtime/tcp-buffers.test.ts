@@ -1,0 +1,43 @@
+// Limits and measures the kernel's buffers of a real socket.
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { type Test, test } from 'tap'
+import { noUsage, openTcpBuffers } from '../../../../src/server/runtime/tcp-buffers.js'
+import { compare } from '../../../support/compare.js'
+import { host } from '../../../support/free-port.js'
+import { until } from '../../../support/until.js'
+
+/** Returns both ends of a connection. Neither reads. */
+const openPair = async (t: Test): Promise<{ accepted: Socket; client: Socket }> => {
+  const server = createServer({ pauseOnConnect: true })
+  await once(server.listen(0, host), 'listening')
+  const client = connect((server.address() as AddressInfo).port, host).pause()
+  const [accepted] = (await once(server, 'connection')) as [Socket]
+  server.close()
+  for (const socket of [accepted, client]) t.teardown(() => socket.on('error', () => {}).destroy())
+  return { accepted, client }
+}
+
+test('the kernel holds little for a client that does not read, and shows its progress', async (t) => {
+  if (process.platform !== 'linux') return
+  const warnings = t.capture(process, 'emitWarning')
+  const buffers = openTcpBuffers()
+  t.equal(warnings().length, 0)
+  const { accepted, client } = await openPair(t)
+  const limitBytes = 2 ** 16
+  const sentBytes = 2 ** 23
+  buffers.limitUnsent(accepted, limitBytes)
+  accepted.write(Buffer.alloc(sentBytes))
+
+  await until('the limit is reached', () => buffers.measure(accepted).unsentBytes >= limitBytes / 2)
+  const { bytes, unsentBytes } = buffers.measure(accepted)
+  compare(t, bytes, '>=', unsentBytes)
+  compare(t, unsentBytes, '<=', 2 * limitBytes)
+
+  client.resume()
+  await until('all is read', () => accepted.writableLength === 0 && buffers.measure(accepted).bytes === 0)
+  client.write('unread')
+  await until('input waits', () => buffers.measure(accepted).bytes > 0)
+  t.match(buffers.measure(accepted), { ackedBytes: sentBytes, unsentBytes: 0 })
+  t.equal(buffers.measure(accepted.destroy()), noUsage)
+})

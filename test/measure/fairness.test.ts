@@ -1,0 +1,93 @@
+// How long a light user's messages take beside heavy users, each time next to a control without them.
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { test } from 'tap'
+import { openTcpBuffers } from '../../src/server/runtime/tcp-buffers.js'
+import { missing } from '../../src/shared/missing.js'
+import { apiKey, ContainerNode, inLanes } from '../support/container-node.js'
+import { expectStatus } from '../support/request.js'
+
+const percentile = (values: readonly number[], share: number): number =>
+  values.toSorted((a, b) => a - b)[Math.floor(share * values.length)] ?? missing()
+
+const describeTimes = (times: readonly number[]): string =>
+  `p50 ${percentile(times, 0.5).toFixed(1)} ms, p99 ${percentile(times, 0.99).toFixed(1)} ms`
+
+const publish = (node: ContainerNode, channel: string, message: object) =>
+  expectStatus(node.post(apiKey, 'publish', { channel, message }))
+
+/** Resolves when a socket has received this text. */
+const whenReceived = (socket: Socket, text: string): Promise<void> =>
+  new Promise((resolve) => {
+    let tail = ''
+    const onData = (chunk: string): void => {
+      tail = tail.slice(-text.length) + chunk
+      if (!tail.includes(text)) return
+      socket.off('data', onData)
+      resolve()
+    }
+    socket.on('data', onData)
+  })
+
+/** Returns the time from each of 500 publishes to its delivery. */
+const timeDeliveries = async (node: ContainerNode, socket: Socket, bytes: number): Promise<number[]> => {
+  const times: number[] = []
+  for (let n = 0; n < 500; n++) {
+    const startMs = performance.now()
+    await Promise.all([whenReceived(socket, 'END'), publish(node, 'light', { text: `${'x'.repeat(bytes)}END` })])
+    times.push(performance.now() - startMs)
+    await sleep(1)
+  }
+  return times
+}
+
+test('users with seven SSE connections each do not read 4.5 MB', async (t) => {
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: false })
+  const light = (await node.subscribe('ann', ['light'])) ?? missing()
+  await timeDeliveries(node, light, 17_000)
+  for (const users of [0, 5, 20, 200]) {
+    const channel = `noisy:${users}`
+    const sockets: Socket[] = []
+    await inLanes(7 * users, 16, async (n) => sockets.push(await node.openUnreadHistory(`${n % users}`, channel)))
+    for (let n = 0; n < 90; n++) await publish(node, channel, { text: 'x'.repeat(50_000) })
+    const heldMib = node.socketMib.toFixed(1)
+    const large = await timeDeliveries(node, light, 17_000)
+    const small = await timeDeliveries(node, light, 20)
+    t.comment(
+      `${users} users, ${heldMib} MiB in the kernel: 17 kB ${describeTimes(large)}; small ${describeTimes(small)}`,
+    )
+    for (const socket of sockets) socket.destroy()
+  }
+  t.notOk(light.destroyed)
+})
+
+test('a client reads 200 kB/s, and is sent 1 MB/s of ephemeral messages for 5 s', async (t) => {
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: false })
+  const readers = {
+    SSE: await node.openUnreadHistory('ann', 'cursors'),
+    WebSocket: (await node.subscribe('bob', ['cursors'])) ?? missing(),
+  }
+  for (const socket of Object.values(readers)) {
+    socket.pause()
+    const timer = setInterval(() => socket.read(Math.min(4000, socket.readableLength) || 1), 20)
+    t.teardown(() => clearInterval(timer))
+  }
+
+  const message = { text: 'x'.repeat(10_000) }
+  const startMs = performance.now()
+  for (let n = 1; n <= 500; n++) {
+    await expectStatus(node.post(apiKey, 'publish', { channel: 'cursors', message, ephemeral: true }))
+    await sleep(Math.max(0, startMs + 10 * n - performance.now()))
+  }
+
+  t.comment(`the node's kernel holds ${Math.round(node.socketMib * 1024)} KiB for both`)
+  t.comment(`the SSE client's own kernel holds ${Math.round(openTcpBuffers().measure(readers.SSE).bytes / 1024)} KiB`)
+  const sentMs = performance.now()
+  const arrivals = Object.entries(readers).map(async ([transport, socket]) => {
+    await Promise.race([whenReceived(socket, 'ordinary'), once(socket, 'close')])
+    t.comment(`${transport}: an ordinary message takes ${Math.round(performance.now() - sentMs)} ms`)
+    t.notOk(socket.destroyed)
+  })
+  await Promise.all([...arrivals, publish(node, 'cursors', { text: 'ordinary' })])
+})
