@@ -9,6 +9,7 @@ import { internalError, joinRefusals, overloaded, type Refusal } from '../shared
 import { missing } from '../shared/missing.js'
 import { Headroom, shareLimits } from '../shared/quota.js'
 import { isMarkerName, isPresenceName, kindOf, occupancyTenant } from './channels/names.js'
+import { isBan } from './channels/revocations.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
 import { keepShapes } from './log/keep-shape.js'
@@ -361,8 +362,9 @@ export class Admission {
     // memory.
     if (kindOf(tenant) === 'revocations' || isMarkerName(channel)) {
       const added = splitAll(messages).filter((each) => !channels.find(tenant, each.channel)?.hasValue)
-      const owner = isMarkerName(channel) ? channels.purges : channels.usage.revocations
-      const refusal = owner.checkCapacity(added)
+      const refusal = isMarkerName(channel)
+        ? channels.purges.checkCapacity(added)
+        : channels.usage.revocations.checkCapacity(added, splitAll(messages).some(isBan))
       if (refusal) return refusal
       // Create the channels now, because a record becomes a last value only if its channel exists. A refused request
       // must create none, because these channels count towards no other quota.

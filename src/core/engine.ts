@@ -435,7 +435,7 @@ export class Engine {
       retainedBytes: eviction.total.bytes + eviction.stagedBytes,
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes + pageBytes),
-      clientBytes: memory.used + dedupBytes + this.#ephemeral.bytes,
+      clientBytes: memory.used + dedupBytes + this.revocations.heapBytes + this.#ephemeral.bytes,
       heavySubscriberBytes,
       heavyPublisherBytes: heavyPublisher.measure(),
     }
@@ -479,7 +479,7 @@ export class Engine {
       retained_bytes: 0,
       record_table_bytes: 0,
       last_values_usage: 0,
-      revocations_usage: this.revocations.quota.usageBelow(0),
+      revocations_usage: this.revocations.usage,
       purges_usage: this.#usage.markers.usageBelow(0),
     } satisfies GaugeValues
 

@@ -27,15 +27,19 @@ test('removals on three nodes of 1 GiB', async (t) => {
     const [{ adminPort }] = cluster.nodes as [TestProcess]
     const { gauges } = JSON.parse((await askAnew(adminPort, '/cluster', undefined, `${key}2`)).text)
     t.comment(`${stage}: median ${times[150]?.toFixed(1)} ms, 99th percentile ${times[296]?.toFixed(1)} ms`)
-    t.comment(JSON.stringify(gauges))
+    t.comment(
+      `memory for ${gauges.capacity_memory} users, and ${Math.round(gauges.max_retained_bytes / 2 ** 20)} MiB of messages`,
+    )
   }
 
   await report('empty')
   for (let i = 0; i < 1000; i++) await bus.publish(`news:${i}`, { i })
+  const startMs = performance.now()
   for (let i = 0; i < 100; i++) {
     const users = Array.from({ length: 1000 }, () => randomUUID())
     t.strictSame((await bus.revoke(users, { channels: `doc:${randomUUID()}` })).missing, [])
   }
+  t.comment(`100 calls with 1,000 users each took ${Math.round(performance.now() - startMs)} ms`)
   await report('with 100,000 removals')
   t.equal((await bus.history('news:0')).messages.length, 1, 'messages are still retained')
 })

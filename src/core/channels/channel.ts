@@ -35,6 +35,10 @@ const noFloors = new Map<OriginLog, LocalFloor>()
 
 const noPatterns: readonly Pattern[] = []
 
+/** The lists of all channels that have never had a subscriber. `addSubscriber` replaces an empty list. */
+const noSubscribers: WaitingSubscription[] = []
+const noIndexes: number[] = []
+
 /** Identifies a channel in `Floors.quiet`, which must not keep the names of purged channels. */
 export const hashChannel = (tenant: string, name: string): number => hashText(`${tenant}\0${name}`)
 
@@ -43,9 +47,9 @@ export class Channel implements ChannelRef {
   readonly ring: RingBuffer
   floors = noFloors
   /** The waiting subscribers, in no particular order, so that adding or removing one takes constant time. */
-  subscribers: WaitingSubscription[] = []
+  subscribers = noSubscribers
   /** For each entry of `subscribers`, the index of this channel in that subscriber's own list of channels. */
-  #indexes: number[] = []
+  #indexes = noIndexes
   /**
    * The number of the last wake-up round in which this channel changed. Each round wakes the subscribers of the changed
    * channels.

@@ -6,6 +6,7 @@ import type { Refusal } from '../../shared/errors.js'
 import { SharedLimit } from '../../shared/quota.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
+import { binarySearch } from './binary-search.js'
 import { Glob } from './glob.js'
 import { isPatternName, isPresenceName, patternName, plainName, presencePrefix, revocationTenant } from './names.js'
 
@@ -30,11 +31,13 @@ export const revocationLimits = {
   perByte: 1 / 2560,
   /** A revocation counts once for each started group of this many characters in its tenant, user and channel. */
   charactersPerCount: 256,
+  /** The fraction of a caller's quota that only bans may use, so that routine revocations cannot prevent one. */
+  banReserve: 0.05,
   /**
-   * The most removals of one user with which a requested pattern is compared. Beyond that, each of them is assumed to
-   * match, so that the pattern needs a token that is newer than all of them.
+   * The most removals of one user beneath a requested pattern whose times are compared with a token. Beyond that, the
+   * pattern needs a token that is newer than all removals of the user.
    */
-  maxCompared: 1000,
+  maxCompared: 10_000,
 }
 
 /**
@@ -171,16 +174,8 @@ export const computeLifetimeMs = (message: StoredMessage): number | undefined =>
 const weightOf = ({ channel }: Pick<NewMessage, 'channel'>): number =>
   Math.ceil(channel.length / revocationLimits.charactersPerCount)
 
-/** True if a requested pattern can match a channel that a removal with this target covers. */
-const mayMatch = (pattern: string, glob: Glob, target: string): boolean => {
-  const isPattern = isPatternName(target)
-  const hasStar = glob.prefix !== pattern
-  return ['', presencePrefix].some((room) => {
-    if (!isPattern && glob.matches(room + target)) return true
-    const prefix = room + (isPattern ? plainName(target).slice(0, -1) : `${target}:`)
-    return glob.prefix.startsWith(prefix) || (hasStar && prefix.startsWith(glob.prefix))
-  })
-}
+/** True for the message that stores a ban. */
+export const isBan = ({ channel }: Pick<NewMessage, 'channel'>): boolean => channel.startsWith('ban\0')
 
 const none: readonly StoredRevocation[] = []
 
@@ -192,8 +187,8 @@ const latestOf = (revocations: readonly StoredRevocation[]): StoredRevocation | 
 class UserRevocations {
   /** The bans, and the revocations for all channels. */
   whole = none
-  /** The removals by target. A list has one for each tenant, and briefly also the record that is being replaced. */
-  removals: Map<string, readonly StoredRevocation[]> | undefined
+  /** The removals, sorted by target. A target has one for each tenant, and briefly also the one that is being replaced. */
+  #removals: StoredRevocation[] = []
   /** The length of the text before the `*`, for each pattern that the user has been removed from. */
   prefixLengths: Set<number> | undefined
   /** The removal with the latest time that this user has had. No other covers a token that this one does not. */
@@ -202,41 +197,63 @@ class UserRevocations {
   version = 0
 
   get isEmpty(): boolean {
-    return this.whole.length === 0 && !this.removals?.size
+    return this.whole.length === 0 && this.#removals.length === 0
   }
 
   *[Symbol.iterator](): Generator<StoredRevocation> {
     yield* this.whole
-    for (const removals of this.removals?.values() ?? []) yield* removals
+    // The caller may be interrupted by steps that change the list.
+    yield* this.#removals.slice()
   }
 
   get(target: string | undefined): readonly StoredRevocation[] {
-    return target === undefined ? this.whole : (this.removals?.get(target) ?? none)
+    if (target === undefined) return this.whole
+    return this.#removals.slice(this.#findStart(target), this.#findEnd(target))
   }
 
-  set(target: string | undefined, revocations: readonly StoredRevocation[]): void {
-    if (target === undefined) this.whole = revocations
-    else if (revocations.length === 0) this.removals?.delete(target)
-    else {
-      this.removals ??= new Map()
-      this.removals.set(target, revocations)
+  /** Returns the index of the first removal whose target does not sort before `text`. */
+  #findStart(text: string): number {
+    return binarySearch(this.#removals.length, (index) => this.#targetAt(index) < text)
+  }
+
+  /** Returns the index after the last removal with this target. */
+  #findEnd(target: string): number {
+    return binarySearch(this.#removals.length, (index) => this.#targetAt(index) <= target)
+  }
+
+  #targetAt(index: number): string {
+    return this.#removals[index]?.target ?? ''
+  }
+
+  remove(target: string | undefined, rowId: number): void {
+    if (target === undefined) {
+      // `filter` reserves space for more items, which a copy does not.
+      this.whole = this.whole.filter((each) => each.rowId !== rowId).slice()
+      return
     }
+    const offset = this.get(target).findIndex((each) => each.rowId === rowId)
+    if (offset >= 0) this.#removals.splice(this.#findStart(target) + offset, 1)
   }
 
   add(revocation: StoredRevocation): void {
     const { target, atMs, version } = revocation
-    this.set(target, this.get(target).concat(revocation))
     this.version = Math.max(this.version, version)
-    if (target === undefined) return
+    if (target === undefined) {
+      this.whole = this.whole.concat(revocation)
+      return
+    }
 
+    // Most users have one removal, and V8 would reserve 17 slots in an empty array.
+    if (this.#removals.length === 0) this.#removals = [revocation]
+    else this.#removals.splice(this.#findEnd(target), 0, revocation)
     if (atMs >= (this.latestRemoval?.atMs ?? 0)) this.latestRemoval = revocation
     if (!isPatternName(target)) return
     this.prefixLengths ??= new Set()
     this.prefixLengths.add(plainName(target).length - 1)
   }
 
-  /** Returns the removals whose target stands for this channel. The work depends only on the channel's length. */
-  listForChannel(channel: string): StoredRevocation[] {
+  /** Returns the removals whose target stands for this channel. */
+  #listForChannel(channel: string): StoredRevocation[] {
     const found = [...this.get(channel)]
     for (let end = channel.indexOf(':'); end >= 0; end = channel.indexOf(':', end + 1))
       found.push(...this.get(channel.slice(0, end)))
@@ -246,12 +263,33 @@ class UserRevocations {
     return found
   }
 
-  /** Returns the removals whose target stands for any channel that this pattern can match. */
-  listForPattern(pattern: string): StoredRevocation[] {
-    const glob = new Glob(pattern)
-    return [...(this.removals ?? [])].flatMap(([target, removals]) =>
-      mayMatch(pattern, glob, target) ? removals : none,
-    )
+  /**
+   * Returns the removals whose target begins with `prefix`, or undefined if there are more than `maxCompared`. A pattern
+   * with this text before its first `*` can match a channel of each.
+   */
+  #listBeneath(prefix: string): StoredRevocation[] | undefined {
+    const ranges = [prefix, patternName(prefix)].map((text) => {
+      const isBeforeEnd = (index: number): boolean => this.#targetAt(index).slice(0, text.length) <= text
+      return { start: this.#findStart(text), end: binarySearch(this.#removals.length, isBeforeEnd) }
+    })
+    if (ranges.some(({ start, end }) => end - start > revocationLimits.maxCompared)) return undefined
+    return ranges.flatMap(({ start, end }) => this.#removals.slice(start, end))
+  }
+
+  /**
+   * Returns the removals whose target stands for this channel or room, or for any that this `patternName` can match.
+   * Returns undefined if there are too many.
+   */
+  listFor(channel: string): StoredRevocation[] | undefined {
+    const name = plainName(channel)
+    const prefix = isPatternName(channel) ? new Glob(name).prefix : name
+    const texts = isPresenceName(prefix) ? [prefix, prefix.slice(presencePrefix.length)] : [prefix]
+    const above = texts.flatMap((text) => this.#listForChannel(text))
+    if (prefix === name) return above
+
+    // A pattern such as `pre*` can match the room of every channel.
+    const beneath = (presencePrefix.startsWith(prefix) ? [''] : texts).map((text) => this.#listBeneath(text))
+    return beneath.includes(undefined) ? undefined : above.concat(...(beneath as StoredRevocation[][]))
   }
 }
 
@@ -278,6 +316,8 @@ export class Revocations {
   version = 0
   /** The number of stored revocations and bans. */
   count = 0
+  /** The memory of their channels and records. It is no part of `Usage.memory`, so that it displaces no users. */
+  heapBytes = 0
   /**
    * Counts the revocations of each caller, and those of admins by tenant. So one backend cannot prevent the revocations
    * of others, even if its permission covers many tenants.
@@ -289,11 +329,16 @@ export class Revocations {
     this.quota = new SharedLimit(max, maxTenantShare / 100)
   }
 
+  /** How full the quota is, from 0 to 1. At 1, the heaviest caller can add nothing but bans. */
+  get usage(): number {
+    return this.quota.usageBelow(revocationLimits.banReserve)
+  }
+
   /**
    * Returns a refusal unless there is capacity for these new revocations, which belong to one tenant. Revocations have
-   * their own limit, which other traffic cannot use up.
+   * their own limit, which other traffic cannot use up. `hasBan` is true if their request bans a user.
    */
-  checkCapacity(added: readonly NewMessage[]): Refusal | undefined {
+  checkCapacity(added: readonly NewMessage[], hasBan: boolean): Refusal | undefined {
     const first = added[0]
     if (!first) return undefined
     // The revocations of an admin have no publisher, and count towards the quota of their tenant.
@@ -301,7 +346,7 @@ export class Revocations {
     const owner = first.publisher || tenant
     if (owner === undefined) return undefined
     const weight = added.reduce((sum, each) => sum + weightOf(each), 0)
-    return weight > this.quota.capacityFor(owner) ? full : undefined
+    return this.quota.hasReserveAfter(owner, weight, hasBan ? 0 : revocationLimits.banReserve) ? undefined : full
   }
 
   /** Indexes the revocation that `entry` stores. The record that it replaces is removed afterwards. */
@@ -335,9 +380,7 @@ export class Revocations {
 
     const ofUser = this.byUser.get(user)
     if (!ofUser) return
-    const others = ofUser.get(target).filter(({ rowId }) => rowId !== entry.rowId)
-    // `filter` reserves space for more items, which a copy does not.
-    ofUser.set(target, others.slice())
+    ofUser.remove(target, entry.rowId)
     if (ofUser.isEmpty) this.byUser.delete(user)
   }
 
@@ -410,14 +453,8 @@ export class Revocations {
     const latest = { ...ofUser.latestRemoval, version: ofUser.version }
     if (!covers(latest, credential)) return undefined
 
-    let candidates: StoredRevocation[]
-    if (isPatternName(channel)) {
-      if ((ofUser.removals?.size ?? 0) > revocationLimits.maxCompared) return latest
-      candidates = ofUser.listForPattern(plainName(channel))
-    } else {
-      candidates = ofUser.listForChannel(channel)
-      if (isPresenceName(channel)) candidates.push(...ofUser.listForChannel(channel.slice(presencePrefix.length)))
-    }
+    const candidates = ofUser.listFor(channel)
+    if (!candidates) return latest
     const isActive = (each: Revocation): boolean => each.untilMs > wallMs && [tenant, allTenants].includes(each.tenant)
     return latestOf(candidates.filter((each) => isActive(each) && covers(each, credential)))
   }

@@ -28,7 +28,7 @@ export const accessMutants: Readonly<Record<string, AccessMutant>> = {
   /** One name removes its room. */
   rooms: {
     file: 'core/channels/revocations.ts',
-    edits: [['if (isPresenceName(channel)) candidates.push', 'if (false) candidates.push']],
+    edits: [['isPresenceName(prefix) ?', 'false ?']],
     seed: 2,
   },
   /** A pattern removes the channels that it matches. */

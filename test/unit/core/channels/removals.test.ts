@@ -64,13 +64,40 @@ test('a requested pattern is covered exactly if it can match a removed channel',
   t.pass()
 })
 
-test('beyond a limit, a pattern is not compared with each removal, and needs a token that is newer than all', (t) => {
+test('thousands of removals leave a pattern alone, unless too many of them lie beneath it', (t) => {
   const node = new SingleNode()
-  for (let i = 0; i < revocationLimits.maxCompared; i++) remove(node, `doc:${i}`)
-  t.equal(isCovered(node, patternName('news:*')), false)
-  const { atMs } = remove(node, 'one more')
-  t.strictSame([isCovered(node, patternName('news:*')), isCovered(node, 'news:1')], [true, false])
-  t.equal(isCovered(node, patternName('news:*'), { issuedMs: atMs + 1001 }), false)
+  const { revocations } = node.engine
+  const create = (i: number) =>
+    revocations.create({ tenant: 'main', user: 'ann', target: `doc:${i}` }, node.now.wall, limits)
+  node.publish(Array.from({ length: revocationLimits.maxCompared }, (_, i) => toMessage(create(i))))
+  const token = { issuedMs: node.now.wall + 2000 }
+  const { atMs } = remove(node, 'team:1', 'main', node.now.wall + 5000)
+  const listCovered = () => ['news:*', 'doc:*', 'team:*'].filter((name) => isCovered(node, patternName(name), token))
+  t.strictSame(listCovered(), ['team:*'])
+  remove(node, 'doc:one more')
+  t.strictSame(listCovered(), ['doc:*', 'team:*'])
+  t.equal(isCovered(node, patternName('doc:*'), { issuedMs: atMs + 1001 }), false)
+  t.end()
+})
+
+test('removals take no memory from users, but count towards that of the node', (t) => {
+  const node = new SingleNode({ maxMemory: 2 ** 22 })
+  const capacity = node.gauge('capacity_memory')
+  for (let i = 0; i < 1000; i++) remove(node, `doc:${i}`)
+  t.strictSame([node.engine.revocations.count, node.gauge('capacity_memory')], [1000, capacity])
+  t.ok(node.engine.measureMemory().clientBytes > 1_000_000)
+  t.end()
+})
+
+test('a caller whose removals have filled its quota can still ban', (t) => {
+  const node = new SingleNode({ maxMemory: 100 / revocationLimits.perByte, maxTenantShare: 100 })
+  for (let i = 0; i < 100; i++) remove(node, `doc:${i}`)
+  t.strictSame([node.engine.revocations.count, node.gauge('revocations_usage')], [95, 1])
+  const ban = (user: string) => {
+    const tokens = node.engine.revocations.create({ tenant: 'main', user }, node.now.wall, limits)
+    return node.publish([tokens, { ...tokens, kind: 'ban' } as const].map(toMessage))?.ok
+  }
+  t.strictSame(['eve', 'mallory', 'one too many'].map(ban), [true, true, false])
   t.end()
 })
 
