@@ -16,7 +16,7 @@ export interface ClusterReport {
   readonly known: readonly KnownNode[]
   /** The observers that have told the sender that they stop. Other processes may still list them in `known`. */
   readonly left?: readonly NodeId[]
-  /** Present if the sender is a member that holds a lease. */
+  /** Present if the sender is a member that holds a lease, or is connected to NATS. */
   readonly excluded?: readonly ExcludedMember[] | undefined
 }
 

@@ -70,7 +70,7 @@ export interface AbsentObserver extends Pick<Status, 'id' | 'name'> {
 
 export interface ExcludedMember {
   readonly id: NodeId
-  /** For how much longer the member may serve users. See `core/mesh/quorum-lease.ts`. */
+  /** For how much longer the member may serve users. See `core/mesh/quorum-lease.ts`, and `listSilent` on JetStream. */
   readonly servingMs: number
 }
 

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import { type Test, test } from 'tap'
 import { adminSettings } from '../../src/server/auth/api-key-lines.js'
-import { redaction } from '../../src/server/node/logger.js'
+import { redact } from '../../src/server/node/logger.js'
 import { talk } from '../integration/server/node/raw-requests.js'
 import { mint, rsa } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
@@ -15,7 +15,7 @@ import { until } from '../support/until.js'
 
 test('a value logged under the name of a secret is removed', (t) => {
   const lines: string[] = []
-  const log = pino({ redact: [...redaction] }, { write: (line: string) => void lines.push(line) })
+  const log = pino({}, { write: (line: string) => void lines.push(redact(line)) })
   const names = [
     'secret',
     'secrets',

@@ -16,9 +16,11 @@ import { shownMs } from '../options.js'
 import type { EphemeralMessage } from '../peer-messages.js'
 import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
+import type { ExcludedMember } from '../status.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import type { Publish, Subscribe, Subscriber } from '../step.js'
 import { PageQueue } from './page-queue.js'
+import { outageMs } from './reader.js'
 import { JetStreamTenant } from './tenant.js'
 import type { SharedState } from './tenant-context.js'
 
@@ -555,6 +557,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       state: this.#state,
       view: { id: 'jetstream', members: inView },
       members,
+      ...(!this.#outage && { excluded_members: this.#nodes.listSilent(now.ms, this.#connectedMs) }),
       log: {
         kind: 'jetstream',
         state: this.outageRefusal ? 'away' : 'connected',
@@ -717,6 +720,21 @@ class KnownNodes {
       else inOwnTenants += waiting
     }
     return inOwnTenants > inSharedTenants
+  }
+
+  /**
+   * Returns the nodes that have fallen silent, and for how much longer each may serve users. A node that cannot read a
+   * JetStream stream refuses its subscribers after `outageMs`, and it was connected at most until its next announcement
+   * was due. Silence counts only from `connectedMs`, since when this node has been listening.
+   */
+  listSilent(nowMs: number, connectedMs: number): ExcludedMember[] {
+    const { heartbeatMs, maxObserverLagMs } = this.log.context.options
+    const maxServingMs = heartbeatsPerAnnouncement * heartbeatMs + Math.max(outageMs, maxObserverLagMs)
+    const silent = [...this.#others].filter(([, other]) => !this.#isAlive(other, nowMs))
+    return silent.map(([id, { lastSeenMs }]) => {
+      const silentMs = nowMs - Math.max(lastSeenMs, connectedMs)
+      return { id, servingMs: Math.max(0, Math.ceil(maxServingMs - silentMs)) }
+    })
   }
 
   /** Returns the status of this node and of every other known node, sorted by name. */

@@ -28,6 +28,9 @@ export const confirmationLimits = {
   maxCheckIntervalMs: 20,
 }
 
+/** The longest wait for the lease of an excluded member. It covers the default `--suspect-timeout`. */
+const maxLeaseWaitMs = 5000
+
 /**
  * What a process replies once the change is in effect there. It replies with undefined if the change has not arrived.
  */
@@ -79,6 +82,17 @@ export const waitUntil = async (isDone: () => boolean): Promise<boolean> => {
     intervalMs = Math.min(2 * intervalMs, maxCheckIntervalMs)
   }
   return isDone()
+}
+
+/**
+ * Waits until the excluded members among the missing processes cannot be serving users any more, and returns the replies
+ * without them. It does not wait for longer than `maxLeaseWaitMs`.
+ */
+export const outwaitLeases = async <Value>(replies: Replies<Value>): Promise<Replies<Value>> => {
+  const ending = [...replies.servingMs].filter(([, ms]) => ms <= maxLeaseWaitMs)
+  const waitMs = Math.max(0, ...ending.map(([, ms]) => ms))
+  if (waitMs > 0) await sleep(waitMs)
+  return { ...replies, missing: replies.missing.filter((name) => !ending.some(([other]) => other === name)) }
 }
 
 /** Responds with the nodes that have a change. If any node has to save it, also says which nodes have done so. */

@@ -13,6 +13,7 @@ import { FairQueue } from '../runtime/fair-queue.js'
 import {
   ConfirmationQueue,
   createUnconfirmedError,
+  outwaitLeases,
   publishChange,
   respondWithCoverage,
   waitUntil,
@@ -116,8 +117,10 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
     const purges = node.purgesOf?.(tenant)
     const times = channels.map((name) => [name, purges?.timeOf(tenant, name) ?? 0] as const)
     const replies = await confirmations.run(principal, () => startSurvey({ tenant, times }))
-    if (replies) respondWithCoverage(request, replies)
-    else request.refuse(createUnconfirmedError('purge'))
+    if (!replies) return request.refuse(createUnconfirmedError('purge'))
+    // A dead member of a mesh stays missing, because its state file may hold purged values.
+    const isOnJetStream = node.status().log?.kind === 'jetstream'
+    respondWithCoverage(request, isOnJetStream ? await outwaitLeases(replies) : replies)
   }
 
   const handle = (request: HttpRequest, body: JsonReader): void => {

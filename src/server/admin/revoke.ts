@@ -2,7 +2,6 @@
 // `core/channels/revocations.ts` decides what a revocation covers, and `server/auth/` enforces that.
 
 import { hash } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { isPatternName, patternName, plainName } from '../../core/channels/names.js'
 import {
   allTenants,
@@ -27,18 +26,16 @@ import type { JsonReader } from '../json/reader.js'
 import {
   ConfirmationQueue,
   createUnconfirmedError,
+  outwaitLeases,
   publishChange,
   respondWithCoverage,
   waitUntil,
 } from './confirmation.js'
 import type { Filter } from './inspect/clients.js'
-import type { Replies, Surveys } from './inspect/surveys.js'
+import type { Surveys } from './inspect/surveys.js'
 
 /** The most revocations in one request: its users, multiplied by its channels and patterns. */
 export const maxRevocationsPerRequest = 1000
-
-/** The longest wait for the lease of an excluded member. It covers the default `--suspect-timeout`. */
-const maxLeaseWaitMs = 5000
 
 const fields = new Fields({
   user: readUser,
@@ -163,27 +160,16 @@ const toKeyedMessage = (revocation: Revocation, call: string | undefined): NewMe
   return { ...message, dedupKey: { user: '', key: keyOf(call, revocation), digest: 0 } }
 }
 
-/** Logs one event for each user and kind of these revocations. */
+/** Logs one event for each kind and tenant of these revocations, with all of its users. */
 const log = ({ context, identity }: HttpRequest, revocations: readonly Revocation[]): void => {
-  const targets = new Set(revocations.flatMap(({ target }) => target ?? []))
-  const [firstTarget] = targets
-  const channels = targets.size > 0 ? [...targets].map(plainName) : undefined
-  for (const { kind, user, tenant, target, untilMs } of revocations) {
-    if (target !== firstTarget) continue
+  for (const group of Map.groupBy(revocations, ({ kind, tenant }) => `${kind} ${tenant}`).values()) {
+    const { kind, tenant, untilMs } = group[0] ?? missing()
+    const users = [...new Set(group.map(({ user }) => user))]
+    const targets = new Set(group.flatMap(({ target }) => target ?? []))
+    const channels = targets.size > 0 ? [...targets].map(plainName) : undefined
     const event = untilMs > 0 ? 'user_revoked' : 'ban_lifted'
-    context.node.report({ event, detail: { kind, user, tenant, channels, by: identity.user } })
+    context.node.report({ event, detail: { kind, users, tenant, channels, by: identity.user } })
   }
-}
-
-/**
- * Waits until the excluded members among the missing processes cannot be serving users any more, and returns the replies
- * without them. It does not wait for longer than `maxLeaseWaitMs`.
- */
-const outwaitLeases = async <Value>(replies: Replies<Value>): Promise<Replies<Value>> => {
-  const ending = [...replies.servingMs].filter(([, ms]) => ms <= maxLeaseWaitMs)
-  const waitMs = Math.max(0, ...ending.map(([, ms]) => ms))
-  if (waitMs > 0) await sleep(waitMs)
-  return { ...replies, missing: replies.missing.filter((name) => !ending.some(([other]) => other === name)) }
 }
 
 /** Returns the route `POST /{tenant}/bus/revoke`, and registers the survey that confirms a revocation. */

@@ -7,10 +7,7 @@ import type { Options } from '../config/options.js'
 /** Fields that contain node ids. The log shows node names instead. */
 const nodeFields = new Set(['node', 'members', 'silent'])
 
-/**
- * Fields whose values are never logged. They are redacted down to four levels deep, because errors nest a request's
- * headers that deep.
- */
+/** Fields whose values are never logged, at any depth. */
 const secretFields = [
   'secret',
   'token',
@@ -24,9 +21,14 @@ const secretFields = [
   'apiKey',
 ]
 
-export const redaction: readonly string[] = ['', '*.', '*.*.', '*.*.*.'].flatMap((depth) =>
-  secretFields.map((name) => depth + name),
-)
+const secretKey = new RegExp(`"(${secretFields.join('|')})":`)
+
+/** Replaces the values of secret fields in a JSON line. Few lines have one, so the others only pay for a search. */
+export const redact = (line: string): string => {
+  if (!secretKey.test(line)) return line
+  const entry: unknown = JSON.parse(line, (name, value) => (secretFields.includes(name) ? '[Redacted]' : value))
+  return `${JSON.stringify(entry)}\n`
+}
 
 const levelNames = new Map([
   [20, 'debug'],
@@ -128,11 +130,12 @@ const forwardLine = (line: string, logger: ProgramLogger): void => {
 export const createLogger = ({ logLevel, logFormat }: LoggerOptions, programLogger?: ProgramLogger): Logger => {
   const output = new LogOutput()
   const usesText = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
-  const write = (line: string): void => {
+  const write = (unredacted: string): void => {
+    const line = redact(unredacted)
     if (programLogger) queueMicrotask(() => forwardLine(withoutTokens(line), programLogger))
     else output.write(withoutTokens(usesText ? asText(line) : line))
   }
-  return pino({ level: logLevel, base: null, redact: [...redaction] }, { write })
+  return pino({ level: logLevel, base: null }, { write })
 }
 
 /** Logs an event. Replaces node ids by the names that `nameOf` returns. @internal */

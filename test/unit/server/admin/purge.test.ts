@@ -15,6 +15,7 @@ test("a caller's further purges wait until its earlier ones are removed, and do 
     step: ({ publisher }: { publisher: { settle(effect: object): void } }) =>
       publisher.settle({ type: 'published', outcome: { ok: true, duplicates: [false] } }),
     report: ({ detail }: { detail: { by: string } }) => begun.push(detail.by),
+    status: () => ({}),
     purgesOf: () => ({ isRemoving: () => isRemoving, timeOf: () => 1 }),
   }
   const surveys = { define: () => async () => ({ answered: [], missing: [], values: [] }) }
