@@ -301,7 +301,7 @@ test("Centrifugo's SDK uses the same route, one channel at a time", async (t) =>
   })
 
   await unshare('ann', id)
-  t.match(await typing.events.find(({ type }) => type === 'unsubscribed'), { code: 2000 })
+  t.match(await typing.events.find(({ type }) => type === 'unsubscribed'), { reason: 'unauthorized' })
   await addMember('ann', id)
   typing.subscription.subscribe()
   await until('it is subscribed again', () => typing.subscription.state === 'subscribed')

@@ -177,7 +177,8 @@ export class Tokens {
    */
   refuse(token: string, { banned: isBanned, retryAfterMs }: Pick<Failure, 'banned' | 'retryAfterMs'> = {}): void {
     if (!this.canRenew || token !== this.#token) return
-    this.#postponeCall(retryAfterMs)
+    // An old token does not show when it was revoked, and a new one that is covered too would cost another connection.
+    this.#postponeCall(retryAfterMs, this.network.now.ms)
     this.#discarded = isBanned ? undefined : token
     this.#dropToken()
   }
@@ -203,8 +204,8 @@ export class Tokens {
    * A revocation also covers the tokens of the following second, because clocks differ. A node's `retry_after` then says
    * how much later than the refused token a new one must be issued.
    */
-  #postponeCall(retryAfterMs = 0): void {
-    this.retryMs = Math.max(this.retryMs, this.#receivedMs + retryAfterMs)
+  #postponeCall(retryAfterMs = 0, fromMs = this.#receivedMs): void {
+    this.retryMs = Math.max(this.retryMs, fromMs + retryAfterMs)
   }
 
   /** Makes the following calls of the token function name this channel. Returns the number of the calls before those. */

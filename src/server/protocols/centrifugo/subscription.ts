@@ -16,7 +16,7 @@ import type { HttpRequest } from '../../http/request.js'
 import type { FrameReader } from '../../http/websocket/frames.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Params } from './codec.js'
-import { toReplyError, unsubscribeCodes } from './codes.js'
+import { toReplyError, toTokenRefusal, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
 import type { RejectedPositions } from './rejected-positions.js'
 
@@ -73,7 +73,8 @@ export abstract class Subscription implements SubscriptionTransport, Format {
    * Ends the subscription because of an error. If the subscribe command has no reply yet, the error is its reply.
    * Otherwise a temporary error makes the client reconnect, and any other is an `unsubscribe` push.
    */
-  end(refusal: ErrorResponse): void {
+  end(cause: ErrorResponse): void {
+    const refusal = this.pushSubscription.grant ? toTokenRefusal(cause) : cause
     // Close the whole connection if the node is stopping or not ready, so that the client can reach another node. If
     // only the subscription ended, an SDK would subscribe again on the same connection.
     if (refusal.code === 'draining' || refusal.code === 'not_ready') this.owner.pushConnection.end(refusal)

@@ -520,3 +520,20 @@ for (const ending of ['fails', 'is refused'])
     await client.call({ unsubscribe: { channel: 'p' } })
     t.match(await client.call({ subscribe: { ...unrecoverable, token } }), { error: { code: 112 } })
   })
+
+test('a removal ends a subscription so that its SDK asks for a new token, if it has one of its own', async (t) => {
+  const server = await start(t)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const subscribe = { channel: 'chat', token: await tokenOf(chat) }
+  await client.call({ subscribe })
+  await client.call({ subscribe: { channel: 'a' } })
+  const headers = { authorization: `Bearer ${await tokenOf({ revoke: true })}`, 'content-type': 'application/json' }
+  const body = JSON.stringify({ user: 'ann', channels: ['chat', 'a'] })
+  t.equal((await fetch(`${server.url}/main/bus/revoke`, { method: 'POST', headers, body })).status, 200)
+
+  const findEnd = (channel: string) =>
+    client.replies.find(({ push }) => JSON.stringify(push ?? '').includes(`"${channel}"`))
+  t.match(await findEnd('chat'), { push: { unsubscribe: { code: 2500 } } })
+  t.match(await findEnd('a'), { push: { unsubscribe: { code: 2000 } } })
+  t.match(await client.call({ subscribe }), { error: { code: 109 } })
+})
