@@ -1,9 +1,9 @@
 // Admission control: decides whether a publish is refused, queued or appended to the log.
 //
 // The mesh and JetStream each own a `Admission` object, and pass it their log as a `PublishLog`. `Admission` checks
-// limits, responds to duplicates with the id of the original message, keeps the requests of a producer in order, and
-// tracks accepted publishes until they have a result. Every publisher gets exactly one outcome, at the latest after
-// `publishTimeoutMs`.
+// limits, responds to duplicates with the id of the original message, keeps the requests of a producer in order, lets a
+// user with much unconfirmed work wait, and tracks accepted publishes until they have a result. Every publisher gets
+// exactly one outcome, at the latest after `publishTimeoutMs`.
 
 import { internalError, joinRefusals, overloaded, type Refusal } from '../shared/errors.js'
 import { missing } from '../shared/missing.js'
@@ -16,6 +16,7 @@ import { keepShapes } from './log/keep-shape.js'
 import type { Block } from './log/record.js'
 import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
+import { PublishWindows, type WindowCharge } from './publish-window.js'
 import type { Results } from './results.js'
 import type { Channels } from './retention/channels.js'
 import { type Duplicate, findConflicts } from './retention/dedup-keys.js'
@@ -33,6 +34,8 @@ export class PendingPublish {
   readonly fresh: number[]
   /** The sequence number of this publish's first record in the node's log. Its other records follow consecutively. */
   firstSeq = 0
+  /** What the publish takes of its user's window. Undefined if it has no user. */
+  charge: WindowCharge | undefined
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
   #hasFailed = false
@@ -125,7 +128,7 @@ export class PendingPublish {
 
 interface PendingContext {
   readonly results: Results
-  readonly timeoutMs: number
+  readonly options: Pick<CoreOptions, 'publishTimeoutMs' | 'minPublishWindow'>
   /** Returns the outcome for a publish that the log has not confirmed within the time limit. */
   readonly timedOut: (publish: PendingPublish) => Outcome
 }
@@ -134,6 +137,7 @@ interface PendingContext {
 export class PendingPublishes {
   first: PendingPublish | undefined
   size = 0
+  readonly windows: PublishWindows
   #last: PendingPublish | undefined
   /**
    * The publishes that are out of arrival order in the list of pending publishes. They had to wait for their producer's
@@ -142,11 +146,13 @@ export class PendingPublishes {
   readonly #outOfOrder = new Set<PendingPublish>()
   #latestMs = Number.NEGATIVE_INFINITY
 
-  constructor(private readonly context: PendingContext) {}
+  constructor(private readonly context: PendingContext) {
+    this.windows = new PublishWindows(context.options.minPublishWindow)
+  }
 
   /** When the oldest pending publish reaches its time limit. */
   get nextMs(): number {
-    return (this.#oldest?.sinceMs ?? Number.POSITIVE_INFINITY) + this.context.timeoutMs
+    return (this.#oldest?.sinceMs ?? Number.POSITIVE_INFINITY) + this.context.options.publishTimeoutMs
   }
 
   /** The pending publish that arrived first. It is the first in the list, unless an overtaken publish is older. */
@@ -168,6 +174,7 @@ export class PendingPublishes {
     else this.first = publish
     this.#last = publish
     this.size++
+    if (publish.charge) this.windows.add(publish.charge)
   }
 
   /** Removes a publish from the list, and sends its outcome to the publisher. */
@@ -181,6 +188,7 @@ export class PendingPublishes {
     publish.previous = undefined
     this.#outOfOrder.delete(publish)
     this.size--
+    if (publish.charge) this.windows.remove(publish.charge, this.context.results.nowMs)
     this.context.results.settlePublish(publish.publisher, outcome, publish.sinceMs)
   }
 
@@ -238,6 +246,11 @@ const waitedTooLong: Refusal = {
 
 const queueFull = overloaded('publish_queue', 'too many publishes are waiting for this node to accept them')
 
+const windowFull = overloaded(
+  'publish_queue',
+  'this publisher has sent more than the cluster could store in time; nothing was published: keep fewer requests in flight',
+)
+
 const outOfOrder = overloaded(
   'publish_queue',
   'the previous request of this producer is not stored: retry that request first, or raise acked_below',
@@ -250,8 +263,8 @@ const outOfOrder = overloaded(
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
 
 /**
- * Handles a publish in one of three ways: refuses it, queues it until the log accepts writes again, or appends it to
- * the log.
+ * Handles a publish in one of three ways: refuses it, queues it until the log or its user's window has room, or appends
+ * it to the log.
  */
 export class Admission {
   readonly queue: RequestQueue
@@ -264,30 +277,89 @@ export class Admission {
    * new commit can unblock those requests, so they are not checked again until the count changes.
    */
   #checkedAt = 0
+  /** The publishes that wait for room in their user's window, by user. No queue is empty. */
+  readonly #waiting = new Map<string, RequestQueue>()
+  /** The size of the publishes in `queue` and `#waiting`. */
+  readonly #queued: { bytes: number }
   readonly #queueHeadroom: Headroom
   readonly #earlyHeadroom = new Headroom(earlyLimits.count)
 
   constructor(private readonly context: AdmissionContext) {
-    this.queue = new RequestQueue(context.options.publishTimeoutMs, context.total)
+    this.#queued = context.total ?? { bytes: 0 }
+    this.queue = new RequestQueue(context.options.publishTimeoutMs, this.#queued)
     this.#queueHeadroom = new Headroom(context.options.maxQueue)
   }
 
   /** The number of publishes that are queued or await confirmation. */
   get size(): number {
-    return this.queue.publishes + this.#early.size + this.context.log.pending.size
+    let size = this.queue.publishes + this.#early.size + this.context.log.pending.size
+    for (const waiting of this.#waiting.values()) size += waiting.size
+    return size
+  }
+
+  /** The size of the publishes that wait for the log or for a window, including those of queues that share `total`. */
+  get queuedBytes(): number {
+    return this.#queued.bytes
   }
 
   get nextMs(): number {
     const { log, results } = this.context
     if (this.#early.size > 0 && results.counters.committed !== this.#checkedAt) return 0
-    return Math.min(this.queue.nextMs, this.#early.nextMs, log.pending.nextMs)
+    let nextMs = Math.min(this.queue.nextMs, this.#early.nextMs, log.pending.nextMs)
+    if (this.#waiting.size === 0) return nextMs
+    for (const [user, waiting] of this.#waiting) {
+      if (log.pending.windows.hasRoomForWaiting(user, results.nowMs)) return 0
+      nextMs = Math.min(nextMs, waiting.nextMs)
+    }
+    return nextMs
+  }
+
+  /** Admits a publish, unless it must first wait for its user's window. `sinceMs` is when the publish first arrived. */
+  publish(publish: Publish, sinceMs = this.context.results.nowMs): void {
+    const { log, results } = this.context
+    const user = windowUserOf(publish)
+    const mustWait =
+      user !== undefined && (this.#waiting.has(user) || !log.pending.windows.hasRoom(user, results.nowMs))
+    if (mustWait) this.#waitForWindow(publish, sinceMs, user)
+    else this.#admit(publish, sinceMs, user)
+  }
+
+  /** Queues a publish behind the others of its user. All checks that take time for each message are left for later. */
+  #waitForWindow(publish: Publish, sinceMs: number, user: string): void {
+    const { results, options } = this.context
+    const refusal = this.context.refusal() ?? this.#checkBytes(publish)
+    if (refusal) {
+      results.refuse(publish, refusal)
+      return
+    }
+    const waiting = this.#waiting.getOrInsertComputed(
+      user,
+      () => new RequestQueue(options.publishTimeoutMs, this.#queued),
+    )
+    waiting.enqueuePublish(publish, sinceMs)
+  }
+
+  /** Fails the publishes that have waited too long for a window, and admits those that fit. Returns true if any does. */
+  #resumeWaiting(nowMs: number): boolean {
+    const { log, results } = this.context
+    let hasResumed = false
+    for (const [user, waiting] of this.#waiting) {
+      for (const { request } of waiting.dequeueExpired(nowMs)) results.refuse(request, windowFull)
+      while (waiting.size > 0 && log.pending.windows.hasRoomForWaiting(user, results.nowMs)) {
+        const { request, sinceMs } = waiting.dequeueOldest()
+        this.#admit(request as Publish, sinceMs, user, true)
+        hasResumed = true
+      }
+      if (waiting.size === 0) this.#waiting.delete(user)
+    }
+    return hasResumed
   }
 
   /**
    * Checks a publish for duplicates and against the limits. Then refuses it, appends it to the log, or lets it wait for
-   * its producer's previous request or for the log to open. `sinceMs` is when the publish first arrived.
+   * its producer's previous request or for the log to open. `hasWaited` is true if it has waited for the window of `user`.
    */
-  publish(publish: Publish, sinceMs = this.context.results.nowMs): void {
+  #admit(publish: Publish, sinceMs: number, user: string | undefined, hasWaited = false): void {
     const { results } = this.context
     const { dedupKeys } = this.context.channels()
     let repeats: readonly (Duplicate | undefined)[] = []
@@ -300,14 +372,15 @@ export class Admission {
       if (messages) repeats = messages.map((message) => dedupKeys.find(message, results.nowMs))
       const conflict = messages && joinRefusals(findConflicts(messages, repeats))
       const stale = results.isStale(publish.publisher, sinceMs) ? outdated : undefined
-      refusal = this.context.refusal() ?? stale ?? conflict ?? this.#findRefusal(publish)
+      refusal = this.context.refusal() ?? stale ?? conflict ?? this.#findRefusal(publish, hasWaited)
     } catch (error) {
       results.reportInternalError(error)
     }
 
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)
-    else if (this.context.isOpen()) this.#append(publish, sinceMs, repeats)
+    else if (this.context.isOpen())
+      this.#append(publish, new PendingPublish(publish, sinceMs, repeats), user, hasWaited)
     else if (this.#queueHeadroom.tryAcquire(publish.principal, 1, this.queue.size))
       this.queue.enqueuePublish(publish, sinceMs)
     else results.refuse(publish, queueFull)
@@ -340,16 +413,26 @@ export class Admission {
     else results.refuse(publish, outOfOrder)
   }
 
-  /** Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is capacity. */
-  #findRefusal({ messages, minReplicas, principal }: Publish): Refusal | undefined {
+  #checkBytes({ messages, principal }: Publish): Refusal | undefined {
+    const { usage } = this.context.channels()
+    const used = this.context.unconfirmedBytes() + usage.eviction.excess
+    if (usage.unconfirmed.tryAcquire(principal, sizeOfAll(messages), used)) return undefined
+    return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication, or for free memory')
+  }
+
+  /**
+   * Returns the refusal for a publish that would exceed a limit of this node, or undefined if there is capacity. The
+   * bytes of a publish that has waited for its window were admitted on arrival.
+   */
+  #findRefusal(publish: Publish, hasWaited: boolean): Refusal | undefined {
+    const { messages, minReplicas } = publish
     const { results } = this.context
     const channels = this.context.channels()
     const replicas = this.context.replicas()
     if (replicas < minReplicas)
       return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
-    const used = this.context.unconfirmedBytes() + channels.usage.eviction.excess
-    if (!channels.usage.unconfirmed.tryAcquire(principal, sizeOfAll(messages), used))
-      return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication, or for free memory')
+    const tooManyBytes = hasWaited ? undefined : this.#checkBytes(publish)
+    if (tooManyBytes) return tooManyBytes
 
     // Skip the channel limits for the internal messages of presence rooms (leases and member lists). The limits were
     // already checked when each user joined the room. Also, one batch of these messages covers many users, and a
@@ -377,14 +460,15 @@ export class Admission {
 
   /**
    * Appends the messages of a publish that are not duplicates to the log. If all are duplicates, it usually responds
-   * immediately. `repeats` has the original of each duplicate.
+   * immediately.
    */
-  #append(publish: Publish, sinceMs: number, repeats: readonly (Duplicate | undefined)[]): void {
+  #append(publish: Publish, pending: PendingPublish, user: string | undefined, hasWaited: boolean): void {
     const { results, log } = this.context
-    const pending = new PendingPublish(publish, sinceMs, repeats)
+    const { duplicates, sinceMs } = pending
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
-    const hasRepeats = repeats.some(Boolean)
-    const fresh = hasRepeats ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
+    const hasRepeats = pending.fresh.length < duplicates.length
+    const fresh = hasRepeats ? splitAll(publish.messages).filter((_, i) => !duplicates[i]) : publish.messages
+    if (user !== undefined) pending.charge = log.pending.windows.createCharge(user, fresh, hasWaited, results.nowMs)
     if (fresh.length > 0 || log.settlesDuplicates) log.append(pending, fresh, publish.messages)
     else results.settlePublish(publish.publisher, pending.outcome(this.context.replicas()), sinceMs)
   }
@@ -398,7 +482,7 @@ export class Admission {
 
   /**
    * Fails the publishes that have waited too long, and resumes those that were waiting for their producer's previous
-   * request, if that request is now stored. Returns true if any publish was resumed.
+   * request or for a window, if they may continue now. Returns true if any publish was resumed.
    */
   expire(nowMs: number): boolean {
     const { log, results } = this.context
@@ -408,8 +492,8 @@ export class Admission {
 
     this.#checkedAt = results.counters.committed
     const due = this.#early.dequeue((each) => each.type === 'publish' && !this.#isEarly(each))
-    for (const { request, sinceMs } of due) this.publish(request as Publish, sinceMs)
-    return due.length > 0
+    for (const { request, sinceMs } of due) this.#admit(request as Publish, sinceMs, windowUserOf(request as Publish))
+    return this.#resumeWaiting(nowMs) || due.length > 0
   }
 }
 
@@ -419,6 +503,10 @@ export class Admission {
  */
 const userOf = ({ principal, messages: [first] }: Publish): string | undefined =>
   principal ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
+
+/** Returns the user whose window a publish takes. Presence and occupancy have their own budget, and must not be late. */
+const windowUserOf = (publish: Publish): string | undefined =>
+  kindOf(publish.messages[0]?.tenant ?? '') === 'leases' ? undefined : userOf(publish) || undefined
 
 interface QueuedRequest {
   readonly request: Subscribe | Publish
@@ -495,6 +583,12 @@ class RequestQueue {
     const due = [...this.#requests].filter(([, { request }]) => isDue(request))
     for (const [key] of due) this.remove(key)
     return due.map(([, queued]) => queued)
+  }
+
+  dequeueOldest(): QueuedRequest {
+    const [key, queued] = this.#requests.entries().next().value ?? missing()
+    this.remove(key)
+    return queued
   }
 
   drain(): readonly QueuedRequest[] {

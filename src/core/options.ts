@@ -90,6 +90,8 @@ export const coreDefaults = {
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
    */
   maxUnacknowledgedBytes: 64 * 2 ** 20,
+  /** The unconfirmed work that one user may always have: two full batches. See `core/publish-window.ts`. */
+  minPublishWindow: 2000,
   /**
    * The maximum number of publishes that may be queued while the node is joining the cluster, or while the cluster's
    * membership is changing.

@@ -3,9 +3,11 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
+import { signToken } from '../../src/sdk/token/index.js'
 import { openTcpBuffers } from '../../src/server/runtime/tcp-buffers.js'
 import { missing } from '../../src/shared/missing.js'
-import { apiKey, ContainerNode, inLanes } from '../support/container-node.js'
+import { apiKey, ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
+import { ProcessCluster, type TestProcess } from '../support/node-processes.js'
 import { expectStatus } from '../support/request.js'
 
 const percentile = (values: readonly number[], share: number): number =>
@@ -90,4 +92,44 @@ test('a client reads 200 kB/s, and is sent 1 MB/s of ephemeral messages for 5 s'
     t.notOk(socket.destroyed)
   })
   await Promise.all([...arrivals, publish(node, 'cursors', { text: 'ordinary' })])
+})
+
+test('one user keeps batches of 1,000 in flight at three nodes', async (t) => {
+  const secret = 's'.repeat(32)
+  const env = { ...containerEnv(1024), CARILLON_JWT_SECRET: secret }
+  const cluster = await ProcessCluster.launch(3, ['--auth', 'jwt', '--quorum', '2'], [], env)
+  t.teardown(() => cluster.stop())
+  const [{ url }] = cluster.nodes as [TestProcess]
+  const createPublisher = async (sub: string, count: number) => {
+    const headers = {
+      'content-type': 'application/json',
+      authorization: `Bearer ${await signToken({ sub, publish: '*' }, secret)}`,
+    }
+    const messages = Array.from({ length: count }, (_, n) => ({ channel: `${sub}:${n}`, message: { n } }))
+    const body = JSON.stringify({ messages })
+    return async (): Promise<number> => {
+      const startMs = performance.now()
+      const response = await expectStatus(fetch(`${url}/main/bus/publish`, { method: 'POST', headers, body }))
+      await response.arrayBuffer()
+      return performance.now() - startMs
+    }
+  }
+  const [heavy, light] = await Promise.all([createPublisher('heavy', 1000), createPublisher('light', 1)])
+
+  const runMs = 3000
+  const repeat = async (publish: () => Promise<number>, pauseMs = 0): Promise<number[]> => {
+    const times: number[] = []
+    for (const untilMs = performance.now() + runMs; performance.now() < untilMs;) {
+      times.push(await publish())
+      if (pauseMs > 0) await sleep(pauseMs)
+    }
+    return times
+  }
+  await Promise.all([repeat(heavy), repeat(light)])
+  for (const inFlight of [0, 1, 32]) {
+    const lanes = Array.from({ length: inFlight }, () => repeat(heavy))
+    const [small = [], ...batches] = await Promise.all([repeat(light, 5), ...lanes])
+    const rate = inFlight > 0 ? `; ${batches.flat().length} batches, ${describeTimes(batches.flat())}` : ''
+    t.comment(`${inFlight} in flight: a small publish takes ${describeTimes(small)}${rate}`)
+  }
 })

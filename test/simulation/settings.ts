@@ -57,6 +57,8 @@ export interface Load {
   readonly hasCrowding?: true
   /** Publishers number their messages, as the libraries do. */
   readonly hasProducers?: true
+  /** Each publisher is one of two users. */
+  readonly hasUsers?: true
   /** Further clients join and leave a presence room. See `Presence`. */
   readonly hasPresence?: true
   /** Further clients write and read last values. See `LastValue`. */
@@ -461,6 +463,21 @@ export const profiles: { readonly [name: string]: Profile } = {
     hosts: (prng) => prng.pick([2, 3, 3, 3, 4]),
     observers: (prng) => prng.pick([0, 0, 1]),
     load: (prng) => ({ ...lightLoad(prng), publishers: 3, batches: true, hasProducers: true }),
+  },
+  /** Publishers share two users, whose windows hold only a few messages. */
+  windows: {
+    ...withObservers,
+    hosts: (prng) => prng.pick([1, 3, 3, 4]),
+    observers: () => 0,
+    core: (prng) => ({ minPublishWindow: prng.integer(1, 4) }),
+    load: (prng) => ({
+      subscribers: 2,
+      publishers: 6,
+      publishEveryMs: logUniform(prng, 20, 100),
+      batches: true,
+      hasUsers: true,
+      ...(prng.chance(0.5) && { hasProducers: true }),
+    }),
   },
   features: withFeatures,
   ephemeral: withEphemeral,

@@ -32,6 +32,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['replacements', 15],
   ['resizes', 15],
   ['producers', 25],
+  ['windows', 10],
   ['crowded', 10],
   ['staging', 20],
   ['staginglasting', 4],

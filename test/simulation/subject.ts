@@ -5,6 +5,7 @@ import { killInBatch } from '../scenarios/batches.js'
 import * as channels from '../scenarios/channels.js'
 import { retryAfterExpiry, retrySettledNumber, retrySkippedNumber, useKeyAgain } from '../scenarios/dedup-keys.js'
 import * as histories from '../scenarios/histories.js'
+import * as jetStreamDeadNodes from '../scenarios/jetstream-dead-nodes.js'
 import * as jetStreamLoads from '../scenarios/jetstream-loads.js'
 import * as jetStreamPurges from '../scenarios/jetstream-purges.js'
 import * as lastValue from '../scenarios/last-values.js'
@@ -15,6 +16,7 @@ import * as observers from '../scenarios/observers.js'
 import * as orphans from '../scenarios/orphans.js'
 import * as postponedCommits from '../scenarios/postponed-commits.js'
 import * as presence from '../scenarios/presence.js'
+import * as publishWindow from '../scenarios/publish-window.js'
 import * as purges from '../scenarios/purges.js'
 import * as quorum from '../scenarios/quorum.js'
 import * as quorumModel from '../scenarios/quorum-model.js'
@@ -48,7 +50,9 @@ export const scenarios = {
   ...purges,
   ...jetStreamPurges,
   ...jetStreamLoads,
+  ...jetStreamDeadNodes,
   ...memory,
+  ...publishWindow,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

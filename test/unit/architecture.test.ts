@@ -56,7 +56,7 @@ const layers = [
   ['src/core/replicated-log.ts'],
   ['src/core/occupancy/'],
   ['src/core/admission.ts', 'src/core/delivery/', 'src/core/presence/'],
-  ['src/core/retention/'],
+  ['src/core/publish-window.ts', 'src/core/retention/'],
   ['src/core/memory/'],
   ['src/core/channels/'],
   ['src/core/'],

@@ -529,7 +529,7 @@ class StoreRequests implements PublishLog {
   constructor(readonly tenant: JetStreamTenant) {
     const { results, options } = tenant.context
     const timedOut = (publish: PendingPublish) => this.#abandon(publish)
-    this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
+    this.pending = new PendingPublishes({ results, options, timedOut })
   }
 
   /** When the next retry of a failed store request is due. */

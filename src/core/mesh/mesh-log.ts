@@ -117,7 +117,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       // missing from the set of records that the new members agree on.
       isOpen: () => !this.viewChange.frozen,
       replicas: () => this.viewChange.view.members.length,
-      unconfirmedBytes: () => this.own.uncommittedBytes + this.admission.queue.bytes,
+      unconfirmedBytes: () => this.own.uncommittedBytes + this.admission.queuedBytes,
     })
     this.replication = new Replication(this)
     this.catchUp = new CatchUp(this)
@@ -471,7 +471,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const hasSentHeartbeat = this.gossip.tick()
     if (hasSentHeartbeat) this.replication.replicator.scheduleAck()
     if (ms >= this.#nextCheckMs) this.#checkCluster(ms)
-    // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
+    // Commit if `expire` has appended a publish that was waiting for its producer or its window. In a single-node
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
     const hasResumed = this.admission.expire(ms)
     if (hasResumed) this.replication.commit()
@@ -662,7 +662,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         subscribers: this.store.subscribers.waiting,
         publishing: admission.size,
         unacknowledged_bytes: this.own.uncommittedBytes,
-        queued_bytes: admission.queue.bytes,
+        queued_bytes: admission.queuedBytes,
         staged_bytes: this.staging.bytes,
         observers: this.followers.known.length,
       },

@@ -42,7 +42,7 @@ export class OwnLog implements PublishLog {
 
   constructor(private readonly mesh: MemberContext) {
     const { results, options } = mesh
-    this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
+    this.pending = new PendingPublishes({ results, options, timedOut: () => timedOut })
   }
 
   /**

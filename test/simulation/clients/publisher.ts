@@ -196,7 +196,8 @@ export class Publisher {
         })
         if (attempts.length > 1) model.batches.push(attempts)
         const messages = asRead(attempts.map(({ message }) => message))
-        return { type: 'publish', publisher, messages, minReplicas: job.minReplicas }
+        const user = settings.load.hasUsers && { principal: `user ${this.index % 2}` }
+        return { type: 'publish', publisher, messages, minReplicas: job.minReplicas, ...user }
       },
       onEmitted: (incarnation, settled) => {
         if (settled.type === 'published') this.#checkOutcome(job, attempts, incarnation, settled.outcome)

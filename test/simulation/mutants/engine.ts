@@ -27,6 +27,24 @@ export const engineMutants: Mutants = {
     edits: [['else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)', '']],
     caughtBy: ['producers', 1, 'publisher order'],
   },
+  /** A user whose window is full waits outside the log. */
+  publishWindow: {
+    file: 'core/admission.ts',
+    edits: [['if (mustWait) this.#waitForWindow', 'if (false) this.#waitForWindow']],
+    caughtBy: 'lightUserOvertakes',
+  },
+  /** A publish does not overtake those of its user that wait for the window. */
+  windowOrder: {
+    file: 'core/admission.ts',
+    edits: [['this.#waiting.has(user) ||', '']],
+    caughtBy: 'waitingPublishesKeepOrder',
+  },
+  /** The window grows on a network with a long round trip. */
+  windowGrows: {
+    file: 'core/publish-window.ts',
+    edits: [['isFast ? this.#size + work', 'isFast ? this.#size']],
+    caughtBy: 'windowFillsSlowLinks',
+  },
   /** A refused purge creates no channels. */
   refusedPurgeIsFree: {
     file: 'core/admission.ts',

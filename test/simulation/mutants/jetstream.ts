@@ -9,6 +9,18 @@ export const jetStreamMutants: Mutants = {
     edits: [['Math.min(windowMs, reader.stream?.maxAgeMs ?? 0)', 'windowMs']],
     caughtBy: 'eraseCoversUnloadedValues',
   },
+  /** A silent node counts for as long as it may serve from memory. */
+  silentNodeServes: {
+    file: 'core/jetstream/jetstream-log.ts',
+    edits: [['Math.max(outageMs, maxObserverLagMs)', 'maxObserverLagMs']],
+    caughtBy: 'silentNodeIsOutwaited',
+  },
+  /** Silence counts only while this node is connected to NATS. */
+  silenceSinceConnected: {
+    file: 'core/jetstream/jetstream-log.ts',
+    edits: [['Math.max(lastSeenMs, connectedMs)', 'lastSeenMs']],
+    caughtBy: 'ownOutageIsNoSilence',
+  },
   /** NATS deletes purged messages only after the deduplication window. */
   eraseAfterRetries: {
     file: 'core/jetstream/eraser.ts',

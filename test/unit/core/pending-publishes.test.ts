@@ -5,10 +5,12 @@ import type { Outcome } from '../../../src/core/step.js'
 import { ScriptedNetwork, type ScriptedNode } from '../../support/scripted-network.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
+const options = { publishTimeoutMs: 1000, minPublishWindow: 1 }
+
 test('a publish that has waited for its predecessor times out before the younger ones in front of it', (t) => {
   const ended: unknown[] = []
   const results = { settlePublish: (publisher: object) => ended.push(publisher) } as unknown as Results
-  const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
+  const pending = new PendingPublishes({ results, options, timedOut: () => ({}) as Outcome })
   for (const sinceMs of [500, 100, 200, 600]) {
     const publish = { type: 'publish', publisher: { sinceMs }, messages: [], minReplicas: 1 } as const
     pending.add(new PendingPublish(publish, sinceMs, []))
@@ -22,7 +24,7 @@ test('a publish that has waited for its predecessor times out before the younger
 
 test('of several publishes that have waited for their predecessors, the oldest times out first', (t) => {
   const results = { settlePublish: () => {} } as unknown as Results
-  const pending = new PendingPublishes({ results, timeoutMs: 1000, timedOut: () => ({}) as Outcome })
+  const pending = new PendingPublishes({ results, options, timedOut: () => ({}) as Outcome })
   const publish = { type: 'publish', publisher: {}, messages: [], minReplicas: 1 } as const
   for (const sinceMs of [500, 600, 300, 100, 550]) pending.add(new PendingPublish(publish, sinceMs, []))
   const deadlines: number[] = []
