@@ -596,7 +596,7 @@ components:
         messages: { type: array, items: { $ref: '#/components/schemas/OutgoingMessage' }, minItems: 1, maxItems: 1000 }
         ack: { type: string, enum: [all, local], description: 'Both values mean `all`: the publish waits for all members.' }
         min_replicas: { $ref: '#/components/schemas/Replicas', default: 1 }
-        ephemeral: { type: boolean, default: false, description: 'Delivers the messages only to the subscribers that are connected now, and stores nothing. On a WebSocket, only a refusal gets a response.' }
+        ephemeral: { type: boolean, default: false, description: 'Stores nothing. Nodes remember only the newest message of each sender and channel, until `ttl` ends or for five seconds. On a WebSocket, only a refusal gets a response.' }
         producer: { type: string, pattern: '^[A-Za-z0-9_-]{16,64}$', description: A random id of the publisher. Requires `sequence`. }
         sequence: { type: integer, minimum: 0, description: The sequence number of the first message without an idempotency key. Further such messages are numbered consecutively. }
         acked_below: { type: integer, minimum: 0, description: 'The producer will not retry any sequence number below this value. Default: `sequence`.' }

@@ -21,6 +21,7 @@ import {
 import type { Purges } from './channels/purges.js'
 import type { Revocations } from './channels/revocations.js'
 import { EphemeralMessages } from './ephemeral/ephemeral-messages.js'
+import { NewestValues } from './ephemeral/newest-values.js'
 import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/hybrid-logical-clock.js'
@@ -39,7 +40,7 @@ import type { Channels, PresenceListener } from './retention/channels.js'
 import { auditDedupRecords, auditPrincipals } from './retention/invariants.js'
 import type { SavedState } from './retention/saved-state.js'
 import type { CoreMemory, Status } from './status.js'
-import type { Effect, Input, Membership, Publish, Subscribe } from './step.js'
+import type { Effect, Input, Membership, Publish, PublishEphemeral, Subscribe } from './step.js'
 
 /**
  * A shared empty list, which `step` returns if it has no effects. Sharing it saves an allocation, so it must never be
@@ -71,6 +72,7 @@ export class Engine {
   readonly #usage: Usage
   readonly #leases: Leases
   readonly #rooms: Rooms
+  readonly #values: NewestValues
   readonly #ephemeral: EphemeralMessages
   readonly #ownPublishes = new OwnPublishes()
   #effects: Effect[] = nothing
@@ -98,7 +100,8 @@ export class Engine {
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     const onEphemeral: LogContext['onEphemeral'] = (messages, from) => this.#ephemeral.receive(messages, from)
-    const context = { self: this.id, options, random, now, onEphemeral, ...shared }
+    this.#values = new NewestValues(options, this.#results)
+    const context = { self: this.id, options, random, now, onEphemeral, values: this.#values, ...shared }
     this.#log = new Log(context)
     this.#ephemeral = new EphemeralMessages(this.#log, context)
     if (this.#log.isStarting) this.#rooms.startComplete(now.ms)
@@ -194,8 +197,13 @@ export class Engine {
     const log = this.#log
     switch (input.type) {
       case 'publish':
-        if (input.isEphemeral) this.#publishEphemeral(input)
-        else this.#publish(input)
+        this.#publish(input)
+        break
+      case 'publishEphemeral':
+        this.#publishEphemeral(input)
+        break
+      case 'eraseValues':
+        for (const name of input.channels) this.#values.erase(input.tenant, name)
         break
       case 'subscribe':
         this.#subscribe(input)
@@ -251,7 +259,7 @@ export class Engine {
   }
 
   /** Responds to a publish of ephemeral messages immediately, because no other node confirms them. */
-  #publishEphemeral(publish: Publish): void {
+  #publishEphemeral(publish: PublishEphemeral): void {
     const refusal = this.#ephemeral.publish(publish)
     if (refusal) {
       this.#results.refuse(publish, refusal)

@@ -451,21 +451,28 @@ export interface Relay {
   readonly message: Direct
 }
 
-/** A message that is delivered only to the subscribers that are connected now. See `core/ephemeral/README.md`. */
-export interface EphemeralMessage {
+/** A message that bypasses the log, as a client has published it. See `core/ephemeral/README.md`. */
+export interface NewEphemeral {
   readonly tenant: string
   /** The name of the channel, or several names that `joinNames` has joined into one string. */
   readonly channel: string
-  /** The message's JSON after the opening brace. */
+  /** The message's JSON after the opening brace, or its marked bytes. See `MessageBody`. */
   readonly tail: ByteString
   /** See `NewMessage.attributes`. */
   readonly attributes: ByteString
-  /** The user who is charged for the message's memory and deliveries. Empty for a trusted client. */
-  readonly principal: string
   /** Identifies the sender, whose messages have ascending sequence numbers. Subscribers see both. */
   readonly producer: string
   readonly sequence: number
   readonly ttlMs: number
+}
+
+/** An ephemeral message that a node has accepted. */
+export interface EphemeralMessage extends NewEphemeral {
+  /** The user who is charged for the message's memory and deliveries. Empty for a trusted client. */
+  readonly principal: string
+  /** The short id of the node that has accepted the message, and its number among that node's ephemeral messages. */
+  readonly origin: string
+  readonly serial: number
   /** How long the message has waited at the node that accepted it. */
   readonly ageMs: number
 }

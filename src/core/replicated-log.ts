@@ -2,6 +2,7 @@
 // three implementations: for a member of the mesh, for an observer, and for JetStream.
 
 import type { Refusal } from '../shared/errors.js'
+import type { RememberedValues } from './delivery/delivery-builder.js'
 import type { MessageStore } from './delivery/message-store.js'
 import type { Now } from './log/hybrid-logical-clock.js'
 import type { NodeId } from './log/node-id.js'
@@ -103,6 +104,7 @@ export interface LogContext {
   readonly results: Results
   readonly usage: Usage
   readonly onPresence: PresenceListener
+  readonly values: RememberedValues
   /** Handles the ephemeral messages that have arrived from another node. */
   readonly onEphemeral: (messages: readonly EphemeralMessage[], from: NodeId) => void
   /** Processes a subscription that the log has postponed, as if it had just arrived. */
@@ -112,7 +114,9 @@ export interface LogContext {
 /** The inputs that the log handles, apart from clients' requests. */
 export type LogInput = Exclude<
   Input,
-  { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' | 'load' | 'read' }
+  {
+    readonly type: 'publish' | 'publishEphemeral' | 'eraseValues' | 'subscribe' | 'cancel' | 'retain' | 'load' | 'read'
+  }
 >
 
 /**

@@ -16,6 +16,7 @@ import type {
   GapReason,
   Outcome,
   Publish,
+  PublishEphemeral,
   Publisher,
   Subscribe,
   Subscriber,
@@ -148,7 +149,7 @@ export class Results {
   }
 
   /** Refuses a poll or a publish. For a publish, the outcome says that nothing was stored. */
-  refuse(request: Subscribe | Publish, { code, reason, limit, errors }: Refusal): void {
+  refuse(request: Subscribe | Publish | PublishEphemeral, { code, reason, limit, errors }: Refusal): void {
     if (request.type === 'subscribe') {
       this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
     } else {

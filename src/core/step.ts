@@ -6,7 +6,7 @@ import type { Report } from '../shared/report.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { Block, MessageBody } from './log/record.js'
-import type { NodeInfo, PeerMessage } from './peer-messages.js'
+import type { NewEphemeral, NodeInfo, PeerMessage } from './peer-messages.js'
 
 /**
  * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
@@ -23,23 +23,29 @@ export interface Publish {
    */
   readonly messages: readonly Block[]
   readonly minReplicas: number
-  /**
-   * True if the messages bypass the log. The `dedupKey` of each then names its sender in URL-safe characters, and the
-   * outcome has empty ids.
-   */
-  readonly isEphemeral?: boolean | undefined
   /** Who is charged for the memory of any channels that these messages create. Undefined for trusted clients. */
   readonly principal?: string | undefined
+}
+
+/** Publishes messages that bypass the log. The outcome has empty ids. */
+export interface PublishEphemeral extends Pick<Publish, 'publisher' | 'principal'> {
+  readonly type: 'publishEphemeral'
+  readonly messages: readonly NewEphemeral[]
 }
 
 /** A poll or push subscription that waits for messages. The core stores its subscription in `subscription`. */
 export interface Subscriber {
   subscription?: object | undefined
   /**
-   * When the subscriber first began to wait at this node, in integer milliseconds. The core sets it, and delivers no
-   * ephemeral message from before that time.
+   * Which of the remembered ephemeral messages the subscriber has: the empty string for none. Undefined if it wants only
+   * new ones. The core advances it for a poll that waits, and the caller with each page that it sends.
    */
-  sinceMs?: number | undefined
+  valuesCursor?: string | undefined
+  /**
+   * How many ephemeral messages had arrived at this node when the subscriber began to wait, or last read the remembered
+   * ones. The core sets it, and delivers none of those messages as new.
+   */
+  seenArrivals?: number | undefined
   /**
    * True if the subscriber reads stored messages, which must include every message that has been acknowledged so far.
    * The core may then defer its first request, and resets this flag. See `ReadBarrier`.
@@ -66,7 +72,11 @@ export type { Outcome } from '../shared/errors.js'
  * (`earliest`), at the last N messages of each channel, or at the messages of the last `recentMs` milliseconds.
  */
 export type From =
-  { readonly cursor: string } | 'now' | 'earliest' | { readonly last: number } | { readonly recentMs: number }
+  | { readonly cursor: string; readonly valuesCursor?: string }
+  | 'now'
+  | 'earliest'
+  | { readonly last: number }
+  | { readonly recentMs: number }
 
 /**
  * Makes the subscriber a member of a presence room, identified by its presence channel, for as long as it stays
@@ -148,7 +158,10 @@ export interface Dialled {
 
 export type Input =
   | Publish
+  | PublishEphemeral
   | Subscribe
+  /** Erases the remembered ephemeral messages of these channels and patterns, for a purge that the log will not see. */
+  | ({ readonly type: 'eraseValues' } & Pick<Subscribe, 'tenant' | 'channels'>)
   /**
    * The subscriber has disconnected. `isMoved` is true if this node closed the connection to balance load. The client
    * is then expected to reconnect, and stays a member of its presence rooms.
@@ -249,6 +262,8 @@ export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
   /** The ephemeral messages, which follow `messages`. */
   readonly ephemeral?: readonly DeliveredEphemeral[]
+  /** The `Subscriber.valuesCursor` after a page with remembered ephemeral messages. */
+  readonly valuesCursor?: string
   readonly cursor: string
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
   /** True if further messages are already available after this delivery's cursor. */

@@ -14,7 +14,7 @@ import type { Status } from '../../src/core/status.js'
 import type { Delivery, Effect, From, Input, Outcome, Publish, Subscribe, Subscriber } from '../../src/core/step.js'
 import type { Report } from '../../src/shared/report.js'
 import { copy } from '../simulation/world/copy.js'
-import { textsOf } from './single-node.js'
+import { textsOf, toEphemeralInput } from './single-node.js'
 
 const delayMs = 1
 
@@ -105,6 +105,12 @@ export class ScriptedNode {
     const list = Array.isArray(messages) ? messages : [messages]
     this.net.step(this, { type: 'publish', publisher, messages: list, minReplicas: 1, ...more })
     return publisher
+  }
+
+  publishEphemeral(messages: Parameters<typeof toEphemeralInput>[0]): object {
+    const input = toEphemeralInput(messages)
+    this.net.step(this, input)
+    return input.publisher
   }
 
   /** Returns the key under which `deliveries`, `pushes` or `refusals` will have the result. */

@@ -1,4 +1,5 @@
 import { Engine } from '../../src/core/engine.js'
+import { ephemeralLimits } from '../../src/core/ephemeral/limits.js'
 import type { Now } from '../../src/core/log/hybrid-logical-clock.js'
 import { createNodeId, type NodeId } from '../../src/core/log/node-id.js'
 import type { NewMessage, Owned } from '../../src/core/log/record.js'
@@ -6,7 +7,7 @@ import type { Entry, OriginLog } from '../../src/core/log/record-store.js'
 import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import type { GaugeName } from '../../src/core/metric-names.js'
 import { type CoreOptions, coreDefaults } from '../../src/core/options.js'
-import type { PeerMessage } from '../../src/core/peer-messages.js'
+import type { NewEphemeral, PeerMessage } from '../../src/core/peer-messages.js'
 import type {
   DeliveredMessage,
   Delivery,
@@ -14,6 +15,7 @@ import type {
   From,
   Outcome,
   Publish,
+  PublishEphemeral,
   Subscribe,
   Subscriber,
 } from '../../src/core/step.js'
@@ -56,6 +58,16 @@ export const textsOf = ({ messages, ephemeral = [] }: Delivery): unknown[] => [
 ]
 
 let made = 0
+let lastSequence = 0
+
+/** Returns the input that publishes these messages as ephemeral ones. Their sender is named after the principal. */
+export const toEphemeralInput = (messages: Owned | readonly Owned[], principal?: string): PublishEphemeral => {
+  const convert = ({ tenant, channel, tail, ttlMs = ephemeralLimits.defaultTtlMs }: Owned): NewEphemeral => {
+    lastSequence++
+    return { tenant, channel, tail, attributes: '', producer: principal ?? 'server', sequence: lastSequence, ttlMs }
+  }
+  return { type: 'publishEphemeral', publisher: {}, messages: [messages].flat().map(convert), principal }
+}
 
 /** One engine alone, without a peer port. The test moves its clock and collects its effects. */
 export class SingleNode {
@@ -114,6 +126,12 @@ export class SingleNode {
     const list = Array.isArray(messages) ? messages : [messages]
     this.step({ type: 'publish', publisher, messages: list, minReplicas: 1, ...more })
     return this.outcomeOf(publisher)
+  }
+
+  publishEphemeral(messages: Owned | readonly Owned[], principal?: string): Outcome | undefined {
+    const input = toEphemeralInput(messages, principal)
+    this.step(input)
+    return this.outcomeOf(input.publisher)
   }
 
   outcomeOf(publisher: object): Outcome | undefined {

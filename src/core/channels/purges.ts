@@ -92,6 +92,8 @@ export class Purges {
   readonly pending = new Map<Marker, string>()
   /** The markers that last longer at this node than the other nodes know. See `LastValues.extendMarker`. */
   readonly extended = new Set<Marker>()
+  /** Called with the channel or pattern of each purge that this node learns of. */
+  onPurge: ((tenant: string, name: string) => void) | undefined
   readonly #byKey = new Map<string, Marker>()
   readonly #sorted = new NameIndex<Marker>()
   /**
@@ -148,6 +150,7 @@ export class Purges {
     this.latest = Math.max(this.latest, time)
     this.version++
     this.pending.set(marker, marker.prefix)
+    this.onPurge?.(tenant, targetOf(channel))
     return marker
   }
 

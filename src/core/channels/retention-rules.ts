@@ -12,10 +12,12 @@ import { revocationLimits } from './revocations.js'
  * - `history`: its newest `count` messages. A subscriber that has missed an evicted message receives a gap.
  * - `newest`: only its newest message. A replaced message is skipped, and no gap is reported.
  * - `lastValue`: like `newest`, but a message that this node accepts is retained for `lifetimeMs` instead of `ageMs`.
+ * - `ephemeral`: none, because the client port makes its messages ephemeral. They live for at most `lifetimeMs`.
  * - `presence`: like `newest`, but the message is retained for `lifetimeMs`, and is never evicted to free memory.
  */
 type RetentionKind =
-  { readonly kind: 'history' | 'newest' } | { readonly kind: 'lastValue' | 'presence'; readonly lifetimeMs: number }
+  | { readonly kind: 'history' | 'newest' }
+  | { readonly kind: 'lastValue' | 'ephemeral' | 'presence'; readonly lifetimeMs: number }
 
 /** The retention rule of one channel. All channels that follow the same rule share one such object. */
 export type Retention = RetentionKind & {
@@ -38,24 +40,28 @@ export const retainsOnlyNewest = ({ kind }: Retention): boolean => kind !== 'his
 export const valueLifetimeOf = (rule: RetentionKind): number | undefined =>
   rule.kind === 'lastValue' ? rule.lifetimeMs : undefined
 
-/** The groups are the pattern, the count (absent for `newest`), the age, and the unit of the age. */
-const ruleSyntax = /^(.+)=(?:([1-9]\d{0,6})|newest)(?::([1-9]\d{0,4})([smhd]))?$/
+/** The groups are the pattern, the count or the keyword, the age, and the unit of the age. */
+const ruleSyntax = /^(.+)=(?:([1-9]\d{0,6})|(newest|ephemeral))(?::([1-9]\d{0,4})([smhd]))?$/
 
 const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 
-/** Reads `PATTERN=COUNT` or `PATTERN=newest`, each with an optional `:AGE`. Returns undefined for any other text. */
+/**
+ * Reads `PATTERN=COUNT` or `PATTERN=newest`, each with an optional `:AGE`, or `PATTERN=ephemeral:AGE`. Returns undefined
+ * for any other text.
+ */
 export const parseRetentionRule = (text: string): RetentionRule | undefined => {
-  const [, pattern, count, age, unit = ''] = ruleSyntax.exec(text) ?? []
+  const [, pattern, count, keyword, age, unit = ''] = ruleSyntax.exec(text) ?? []
   if (pattern === undefined) return undefined
   const glob = new Glob(pattern)
   const rule: RetentionRule = count
     ? { kind: 'history', glob, count: Number(count) }
     : { kind: 'newest', glob, count: 1 }
-  if (!age) return rule
+  const isEphemeral = keyword === 'ephemeral'
+  if (!age) return isEphemeral ? undefined : rule
 
-  // With a count, the age limits all of the channel's messages. With `newest`, it is the lifetime of the last value.
+  // With a count, the age limits all of the channel's messages. With a keyword, it is the lifetime of a value.
   const ms = Number(age) * (unitMs[unit] ?? missing())
-  return count ? { ...rule, ageMs: ms } : { ...rule, kind: 'lastValue', lifetimeMs: ms }
+  return count ? { ...rule, ageMs: ms } : { ...rule, kind: isEphemeral ? 'ephemeral' : 'lastValue', lifetimeMs: ms }
 }
 
 const parseRules = (texts: readonly string[]): RetentionRule[] =>

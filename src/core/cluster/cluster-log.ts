@@ -77,7 +77,7 @@ export abstract class ClusterLog {
   readonly staging: Staging
   readonly barrier: ReadBarrier = new ReadBarrier(this)
 
-  constructor({ self, options, random, now, results, usage, onPresence, onEphemeral }: LogContext) {
+  constructor({ self, options, random, now, results, usage, onPresence, values, onEphemeral }: LogContext) {
     this.now = now
     this.self = self
     this.options = options
@@ -92,7 +92,7 @@ export abstract class ClusterLog {
       isCurrent: () => this.isCurrent,
     }
     const ageMs = ({ time }: Entry): number => this.clockMs - time / ticksPerMs
-    this.store = new MessageStore({ options, results, usage, onPresence, cursors, ageMs })
+    this.store = new MessageStore({ options, results, usage, onPresence, values, cursors, ageMs })
     this.store.hasClusterClock = true
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog

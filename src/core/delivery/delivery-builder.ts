@@ -32,12 +32,25 @@ import {
   type PageBudget,
 } from './unread.js'
 
+/** One page of remembered ephemeral messages, as the fields of a delivery. */
+export type ValuesPage = Required<Pick<Delivery, 'ephemeral' | 'valuesCursor'>> & Pick<Delivery, 'more'>
+
+/** What a message store needs of the node's remembered ephemeral messages. See `NewestValues`. */
+export interface RememberedValues {
+  /** The number of ephemeral messages that have arrived so far. */
+  readonly arrivals: number
+  read(request: Subscribe, limit: number): ValuesPage | undefined
+  skip(request: Subscribe): void
+  erase(tenant: string, name: string): void
+}
+
 export interface MessageStoreOptions {
   readonly options: CoreOptions
   readonly cursors: CursorContext
   readonly results: Results
   readonly usage: Usage
   readonly onPresence?: PresenceListener
+  readonly values?: RememberedValues
   /**
    * True if these channels have evicted messages newer than the log position `before`, which their waiting subscribers
    * have not received yet. Those subscribers must then subscribe again, to read the messages from JetStream.

@@ -12,7 +12,7 @@ import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
 import type { DeliveredEphemeral, Delivery, GapReason, Subscribe, Subscriber } from '../step.js'
 import { type Audience, groupAudiences } from './audiences.js'
-import { DeliveryBuilder, deliveryWork, type StoreContext } from './delivery-builder.js'
+import { DeliveryBuilder, deliveryWork, type StoreContext, type ValuesPage } from './delivery-builder.js'
 import { DirectPush } from './direct-push.js'
 import type { ReadPosition } from './read-position.js'
 import { WaitingList } from './waiting-list.js'
@@ -183,6 +183,7 @@ export class Subscribers {
     const { subscriber, lenientMs } = request
     this.cancel(subscriber)
     const channels = this.context.channels.findAll(request)
+    if (request.from === 'now') this.context.values?.skip(request)
 
     // A poll without a cursor first gets the current member lists of its presence rooms.
     if (request.from === 'now' && channels.some(hasList)) {
@@ -199,9 +200,10 @@ export class Subscribers {
         : this.#readLeniently(subscriber, start, channels, found)
     if (gap === 'deferred') return
 
-    const hasNews = found.length > 0 || start.hasMore || (gap && lenientMs === undefined)
+    const values = this.#readValues(request, start, found)
+    const hasNews = found.length > 0 || start.hasMore || values || (gap && lenientMs === undefined)
     if (hasNews || request.waitMs <= 0) {
-      const delivery = this.builder.build(channels, start, found, gap)
+      const delivery = withValues(this.builder.build(channels, start, found, gap), values)
       const evictedId = request.showsEvicted && (channels[0]?.evictedId ?? this.#findQuietId(request))
       this.#results.sendPage([subscriber], evictedId ? { ...delivery, evictedId } : delivery)
       return
@@ -211,6 +213,11 @@ export class Subscribers {
     const ahead = aheadOf(start)?.cursor()
     const all = channels.length === request.channels.length ? channels : this.context.channels.getOrCreateAll(request)
     this.#addWaitingPoll(request, all, ahead, gap)
+  }
+
+  /** Returns the remembered ephemeral messages that follow `found` in a page. They come after all stored messages. */
+  #readValues(request: Subscribe, start: ReadPosition, found: readonly Entry[]): ValuesPage | undefined {
+    return start.hasMore ? undefined : this.context.values?.read(request, request.limit - found.length)
   }
 
   /** Returns the id of the last evicted message of a channel whose floors have been merged, if it is remembered. */
@@ -249,16 +256,20 @@ export class Subscribers {
     // A subscriber that is behind gets one page, and subscribes again for the next page.
     const gap = this.builder.findGap(subscription.channels, start, found)
     const channels = subscription.channels.map(({ name }) => name)
-    if (found.length > 0 || start.hasMore || gap) {
+    const values = this.#readValues(request, start, found)
+    if (found.length > 0 || start.hasMore || gap || values?.more) {
       subscription.isBehind = true
       this.#results.emit({ type: 'catching_up', subscriber, channels })
-      this.#results.sendPage([subscriber], this.builder.build(subscription.channels, start, found, gap), true)
+      const page = this.builder.build(subscription.channels, start, found, gap)
+      this.#results.sendPage([subscriber], withValues(page, values), true)
       return
     }
 
     const ahead = aheadOf(start)
     subscription.isBehind = false
     const cursor = (ahead ?? this.builder.atTip()).format()
+    // The subscription goes live together with its last values. On a busy channel, a further read would always find more.
+    if (values) this.#results.sendPage([subscriber], { messages: [], cursor, ...values }, true)
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
     if (request.from === 'now') this.#pushLists(subscriber, subscription.channels, cursor)
     if (!ahead) return
@@ -307,7 +318,7 @@ export class Subscribers {
     if (!this.#admits(request)) return undefined
     const opened = this.context.channels.getOrCreateAll(request)
     const subscription = new WaitingSubscription(subscriber, opened, request.limit, 0, false, undefined, true)
-    subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
+    subscriber.seenArrivals ??= this.context.values?.arrivals
     this.#waiting.add(subscription)
     return subscription
   }
@@ -553,7 +564,7 @@ export class Subscribers {
     const untilMs = Math.ceil(this.#results.nowMs + waitMs)
     const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
-    subscriber.sinceMs ??= Math.floor(this.#results.nowMs)
+    subscriber.seenArrivals ??= this.context.values?.arrivals
     poll.isPushAhead = isPush === true
     this.#waiting.add(poll)
   }
@@ -580,5 +591,8 @@ const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscrip
 /** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
 const aheadOf = (start: ReadPosition): ReadPosition | undefined =>
   start.isAhead && !start.query.isFresh ? start : undefined
+
+const withValues = (delivery: Delivery, values: ValuesPage | undefined): Delivery =>
+  values ? { ...delivery, ...values } : delivery
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

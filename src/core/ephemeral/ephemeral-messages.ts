@@ -1,23 +1,26 @@
-// Passes ephemeral messages from their publishers to the other nodes and to the subscribers that are connected now.
-// The engine calls this class beside its log. It stores nothing, and never reads or moves a cursor.
+// Passes ephemeral messages from their publishers to the other nodes and to the subscribers that are connected now,
+// and has each sender's newest one remembered. The engine calls this class beside its log, whose cursors it never moves.
 import type { Refusal } from '../../shared/errors.js'
 import { detachString } from '../log/block.js'
 import type { Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
-import type { Block } from '../log/record.js'
-import type { EphemeralMessage } from '../peer-messages.js'
+import type { EphemeralMessage, NewEphemeral } from '../peer-messages.js'
 import type { LogContext, ReplicatedLog } from '../replicated-log.js'
-import type { Publish } from '../step.js'
+import type { PublishEphemeral } from '../step.js'
 import { AdaptiveTick } from './adaptive-tick.js'
+import type { Arrival } from './arrival.js'
 import { FanOut } from './fan-out.js'
 import { Inbox } from './inbox.js'
-import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import { ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import type { NewestValues } from './newest-values.js'
 import { Sequences } from './sequences.js'
+import { toOrigin } from './values-cursor.js'
 
 /** The ephemeral messages at one node. The engine calls `begin` in each step, and `flush` on each tick. */
 export class EphemeralMessages {
   readonly #log: Pick<ReplicatedLog, 'ephemeralRefusal' | 'forwardEphemeral' | 'forwardsEphemeral' | 'storeOf'>
-  readonly #self: NodeId
+  readonly #origin: string
+  readonly #values: NewestValues
   readonly #results: LogContext['results']
   readonly #sequences: Sequences
   readonly #inbox: Inbox
@@ -29,16 +32,20 @@ export class EphemeralMessages {
   #deliveredMs = Number.NEGATIVE_INFINITY
   /** When the pauses that the deliveries so far have earned are over. */
   #workEndMs = Number.NEGATIVE_INFINITY
-  /** The next sequence number for the messages of clients that do not number their own. */
-  #sequence = 0
+  /** The serial number of the last message that this node has accepted. */
+  #serial = 0
   #now: Now
 
-  constructor(log: ReplicatedLog, { self, results, options, now }: LogContext) {
+  constructor(
+    log: ReplicatedLog,
+    { self, results, options, now, values }: LogContext & { readonly values: NewestValues },
+  ) {
     const { memoryShare, minBytes, maxBytes } = ephemeralLimits
     const share = (options.maxMemory || Number.POSITIVE_INFINITY) * memoryShare
     const budget = Math.min(maxBytes, Math.max(minBytes, share))
     this.#log = log
-    this.#self = self
+    this.#origin = toOrigin(self)
+    this.#values = values
     this.#results = results
     this.#sequences = new Sequences(budget)
     this.#inbox = new Inbox(budget, results.counters)
@@ -63,7 +70,7 @@ export class EphemeralMessages {
 
   /** The heap memory in use, in bytes. */
   get bytes(): number {
-    return this.#sequences.bytes + this.#inbox.bytes + this.#outboxBytes
+    return this.#sequences.bytes + this.#inbox.bytes + this.#outboxBytes + this.#values.bytes
   }
 
   begin(now: Now): void {
@@ -81,30 +88,34 @@ export class EphemeralMessages {
   }
 
   /** Accepts the messages of a client, or returns why it does not. */
-  publish({ messages, principal = '' }: Publish): Refusal | undefined {
+  publish({ messages, principal = '' }: PublishEphemeral): Refusal | undefined {
     const refusal = this.#log.ephemeralRefusal
     if (refusal) return refusal
 
-    for (const block of messages) {
-      if (this.#admit(this.#toMessage(block, principal), undefined)) this.#results.counters.ephemeral_published++
+    for (const message of messages) {
+      if (this.#admit(this.#accept(message, principal), undefined)) this.#results.counters.ephemeral_published++
     }
     this.flush()
     return undefined
   }
 
-  /** Copies a client's message out of its request. `dedupKey.key` names its sender, and `number` may be missing. */
-  #toMessage(block: Block, principal: string): EphemeralMessage {
-    const { tenant, channel, tail, attributes = '', dedupKey, number, ttlMs = ephemeralLimits.maxAgeMs } = block
-    const sender = dedupKey?.key ?? ''
+  /** Gives a client's message its serial number. The tenant's name is copied, because it may be part of a request. */
+  #accept(message: NewEphemeral, principal: string): EphemeralMessage {
+    const { channel, tail, attributes, producer, sequence, ttlMs } = message
+    const tenant = detachString(message.tenant)
+    this.#serial++
+    const serial = this.#serial
     return {
-      tenant: detachString(tenant),
+      tenant,
       channel,
-      tail: tail.toString(),
+      tail,
       attributes,
       principal,
-      producer: number === undefined ? sender + this.#self : sender,
-      sequence: number ?? this.#sequence++,
-      ttlMs: Math.min(ttlMs, ephemeralLimits.maxAgeMs),
+      producer,
+      origin: this.#origin,
+      sequence,
+      serial,
+      ttlMs,
       ageMs: 0,
     }
   }
@@ -119,7 +130,9 @@ export class EphemeralMessages {
   /** Queues a message for subscribers and for other nodes. Returns false if it is repeated, or has been overtaken. */
   #admit(message: EphemeralMessage, from: NodeId | undefined): boolean {
     if (!this.#sequences.tryAdvance(message)) return false
-    const arrival = { message, from, acceptedMs: this.#now.ms - message.ageMs }
+    this.#values.arrivals++
+    const arrival = { message, from, acceptedMs: this.#now.ms - message.ageMs, order: this.#values.arrivals }
+    this.#values.add(arrival)
     this.#tick.countMessage(this.#now.ms)
     this.#inbox.enqueue(arrival)
     if (!from || this.#log.forwardsEphemeral(from)) this.#addToOutbox(arrival)
@@ -141,6 +154,7 @@ export class EphemeralMessages {
 
   expire(): void {
     this.#sequences.expire(this.#now.ms)
+    this.#values.sweep()
   }
 
   /** Passes the outbox on to the other nodes. Each message has the time that it has waited so far. */
@@ -158,7 +172,8 @@ export class EphemeralMessages {
   /** Delivers the waiting messages, and then pauses the node and each publisher in proportion to the work. */
   #deliver(): void {
     const { ms } = this.#now
-    const fanOut = new FanOut(this.#inbox.drain(ms), ms)
+    const arrivals = this.#inbox.drain(ms)
+    const fanOut = new FanOut(arrivals, ms, this.#inbox.bytes === 0)
     if (!this.#log.ephemeralRefusal) fanOut.run((tenant) => this.#log.storeOf(tenant))
 
     for (const [principal, writes] of fanOut.writesByPublisher) {

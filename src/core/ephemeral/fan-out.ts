@@ -1,13 +1,13 @@
 // Delivers the ephemeral messages of one tick to the subscribers that wait on their channels, and counts the work.
 import { missing } from '../../shared/missing.js'
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
-import { isJoined, namesIn } from '../channels/names.js'
+import { namesIn } from '../channels/names.js'
 import { groupAudiences } from '../delivery/audiences.js'
-import { onChannels } from '../delivery/delivery-builder.js'
 import type { MessageStore } from '../delivery/message-store.js'
-import type { DeliveredEphemeral } from '../step.js'
-import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import { type Arrival, toDelivered } from './arrival.js'
+import { ephemeralLimits, sizeOfEphemeral } from './limits.js'
 import { trimDelivery } from './trim.js'
+import { ValuesCursor } from './values-cursor.js'
 
 /** One of the channel names of a message. `order` is its place among all names of all messages. */
 interface Target {
@@ -27,6 +27,8 @@ export class FanOut {
   constructor(
     private readonly arrivals: readonly Arrival[],
     private readonly nowMs: number,
+    /** False if earlier messages still wait, because their publishers are paused. */
+    private readonly isComplete: boolean,
   ) {}
 
   /** Delivers all messages. `storeOf` returns the store of a tenant, if the tenant is open at this node. */
@@ -60,29 +62,32 @@ export class FanOut {
   /** Delivers the messages of one audience. `lists` has the targets of each of its channels. */
   #deliver(store: MessageStore, subscriptions: readonly WaitingSubscription[], lists: readonly Target[][]): void {
     const namesByArrival = mergeTargets(lists)
+    const untrimmedCount = namesByArrival.size
     const bytes = trimDelivery(namesByArrival)
     const arrivals = [...namesByArrival.keys()]
     const matches = lists.reduce((sum, { length }) => sum + length, 0)
     const mergeWrites = (matches - arrivals.length) / ephemeralLimits.matchesPerWrite
-    let firstAcceptedMs = Number.POSITIVE_INFINITY
-    for (const { acceptedMs } of arrivals) firstAcceptedMs = Math.min(firstAcceptedMs, acceptedMs)
+    let firstOrder = Number.POSITIVE_INFINITY
+    for (const { order } of arrivals) firstOrder = Math.min(firstOrder, order)
     const writesEach = 1 + bytes / ephemeralLimits.bytesPerWrite + mergeWrites / subscriptions.length
     const admitted = subscriptions.filter((each) => this.#tryChargeSubscriber(each, writesEach))
     this.writes += writesEach * admitted.length
     this.#chargePublishers(namesByArrival, admitted.length)
 
-    // A subscriber gets no message from before its subscription. It may have received that message at another node.
+    if (this.isComplete && arrivals.length === untrimmedCount) advancePolls(admitted, arrivals)
+
+    // A subscriber gets no message that had arrived before its subscription. It may have read a newer value since.
     const messages = arrivals.map((arrival) =>
       toDelivered(arrival, namesByArrival.get(arrival) ?? missing(), this.nowMs),
     )
     const sharing: WaitingSubscription[] = []
     for (const subscription of admitted) {
-      const { sinceMs = 0 } = subscription.subscriber
-      if (sinceMs <= firstAcceptedMs) {
+      const { seenArrivals = 0 } = subscription.subscriber
+      if (seenArrivals < firstOrder) {
         sharing.push(subscription)
         continue
       }
-      const later = messages.filter((_, i) => sinceMs <= (arrivals[i] ?? missing()).acceptedMs)
+      const later = messages.filter((_, i) => seenArrivals < (arrivals[i] ?? missing()).order)
       if (later.length > 0) store.subscribers.sendEphemeral([subscription], later)
     }
     store.subscribers.sendEphemeral(sharing, messages)
@@ -121,6 +126,19 @@ export class FanOut {
   }
 }
 
+/**
+ * Moves the `valuesCursor` of each poll that gets all these messages past them. Any other poll keeps its cursor, so the
+ * next one reads what this one has missed.
+ */
+const advancePolls = (subscriptions: readonly WaitingSubscription[], arrivals: readonly Arrival[]): void => {
+  const advanced = new Map<string, string>()
+  const advance = (text: string): string => new ValuesCursor(text).advance(arrivals).toString()
+  for (const { subscriber, isPush, limit } of subscriptions) {
+    if (isPush || limit < arrivals.length || subscriber.valuesCursor === undefined) continue
+    subscriber.valuesCursor = advanced.getOrInsertComputed(subscriber.valuesCursor, advance)
+  }
+}
+
 /** Returns the messages of these lists in their order, each with those of its names that are in any list. */
 const mergeTargets = (lists: readonly Target[][]): Map<Arrival, string[]> => {
   const isSingle = lists.length === 1
@@ -132,16 +150,4 @@ const mergeTargets = (lists: readonly Target[][]): Map<Arrival, string[]> => {
     else namesByArrival.set(arrival, [name])
   }
   return namesByArrival
-}
-
-/** Returns a message as the subscribers of `followed` see it. They never learn the names of its other channels. */
-const toDelivered = (
-  { message, acceptedMs }: Arrival,
-  followed: readonly string[],
-  nowMs: number,
-): DeliveredEphemeral => {
-  const { channel, tail, attributes, producer, sequence } = message
-  const ttlMs = Math.ceil(acceptedMs + message.ttlMs - nowMs)
-  const delivered = { channel, tail, attributes, producer, sequence, ttlMs: Math.max(1, ttlMs) }
-  return isJoined(channel) ? onChannels(delivered, followed) : delivered
 }

@@ -1,7 +1,8 @@
 // Holds the ephemeral messages that wait for their delivery, and shares memory and CPU time between their publishers.
 import { Headroom } from '../../shared/quota.js'
 import type { Results } from '../results.js'
-import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import type { Arrival } from './arrival.js'
+import { ephemeralLimits, sizeOfEphemeral } from './limits.js'
 
 /** The waiting messages of one publisher, oldest first. */
 interface PublisherQueue {
@@ -66,7 +67,8 @@ export class Inbox {
       this.#queues.delete(principal)
       this.bytes -= queue.bytes
       for (const arrival of queue.arrivals) {
-        if (nowMs - arrival.acceptedMs < arrival.message.ttlMs) due.push(arrival)
+        const maxAgeMs = Math.min(arrival.message.ttlMs, ephemeralLimits.maxAgeMs)
+        if (nowMs - arrival.acceptedMs < maxAgeMs) due.push(arrival)
         else this.counters.ephemeral_dropped++
       }
     }

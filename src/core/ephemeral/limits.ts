@@ -1,11 +1,12 @@
 // The limits of ephemeral messages, and what one of them costs.
-import type { NodeId } from '../log/node-id.js'
 import type { EphemeralMessage } from '../peer-messages.js'
 
 export const ephemeralLimits = {
   /** A busy node sends to other nodes this many times in a tick. That takes far fewer writes than a delivery. */
   sendsPerTick: 4,
-  /** A message is dropped when it has waited for this long in the queues of all nodes together. */
+  /** The time to live of a message whose publisher and retention rule give none. */
+  defaultTtlMs: 5000,
+  /** A message is not delivered as new when it has waited for this long in the queues of all nodes together. */
   maxAgeMs: 5000,
   /** The largest message that a client may publish, with the names of its channels. */
   maxMessageBytes: 2 ** 16,
@@ -25,6 +26,13 @@ export const ephemeralLimits = {
   memoryShare: 1 / 64,
   minBytes: 2 ** 19,
   maxBytes: 2 ** 23,
+  /** The remembered messages may use this fraction of `maxMemory` in addition, between `minBytes` and this size. */
+  valuesShare: 1 / 8,
+  maxValuesBytes: 2 ** 28,
+  /** One user's remembered messages may use this fraction of the memory that those of the others leave free. */
+  userValuesShare: 1 / 4,
+  /** The remembered messages that one sweep checks for their expiry. */
+  maxSweptValues: 5000,
   /** The last sequence number of a sender is remembered for at least this long, unless memory is short. */
   minRememberedMs: 60_000,
   /** The work of a delivery is counted in writes to a socket. This many bytes are as much work as one more write. */
@@ -47,12 +55,4 @@ export const overheadBytes = 128
 export const sizeOfEphemeral = (message: EphemeralMessage): number => {
   const { tenant, channel, tail, attributes, principal } = message
   return overheadBytes + tenant.length + channel.length + tail.length + attributes.length + principal.length
-}
-
-/** A message at this node. `acceptedMs` is the latest time of this node's clock at which it may have been published. */
-export interface Arrival {
-  readonly message: EphemeralMessage
-  /** The node that has sent the message, or undefined for a client of this node. */
-  readonly from: NodeId | undefined
-  readonly acceptedMs: number
 }

@@ -1,5 +1,6 @@
 // Chooses the ephemeral messages that are dropped from a delivery that is too large.
-import { type Arrival, ephemeralLimits, sizeOfEphemeral } from './limits.js'
+import type { Arrival } from './arrival.js'
+import { ephemeralLimits, sizeOfEphemeral } from './limits.js'
 
 /** Deletes messages from a delivery until it fits into `maxDeliveryBytes`. Returns the size of the rest. */
 export const trimDelivery = (delivery: Map<Arrival, unknown>): number => {

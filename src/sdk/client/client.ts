@@ -135,7 +135,7 @@ const sharedOptions = ['signal', 'connectTimeoutMs', 'onStatus', 'onError']
 
 const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'ephemeral', 'onError', 'timeoutMs', 'signal'],
-  subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', 'onRemoved', ...sharedOptions],
+  subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', 'onExpired', 'onRemoved', ...sharedOptions],
   history: ['from', 'text', 'connectTimeoutMs', 'signal'],
   presence: ['member', 'info', 'onJoin', 'onLeave', 'onUpdate', 'onChange', ...sharedOptions],
 }
@@ -449,7 +449,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     let gap: Gap | undefined
     for await (const event of subscription) {
       if (event.type === 'gap') gap ??= event
-      else messages.push(event)
+      else if (!event.ephemeral) messages.push(event)
     }
 
     // Without a cursor, the subscription was closed before it had caught up.

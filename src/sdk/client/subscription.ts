@@ -5,7 +5,7 @@
 import { getErrorMessage } from '../../shared/error-message.js'
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError, type RefusedError } from './core/errors.js'
-import type { BusEvent } from './core/event.js'
+import type { BusEvent, Message } from './core/event.js'
 import type { ClientInput } from './core/machine.js'
 import type { MultiplexedSubscriber, SubscriptionStatus, SubscriptionTarget } from './core/multiplexer-entry.js'
 import { createDeferred } from './deferred.js'
@@ -29,7 +29,7 @@ export interface SubscribeOptions {
    * Where the subscription starts. A cursor saved in `store` overrides this option.
    * - `now` (default): only new messages.
    * - `earliest`: at the oldest retained message.
-   * - `last`: with the newest message of each channel.
+   * - `last`: with the newest message of each channel, and each sender's newest ephemeral message.
    * - `last:50`: with the newest 50 messages of each channel.
    * - `last:90s`: with the messages of the last 90 seconds.
    * - A cursor or message id: after that position.
@@ -57,6 +57,11 @@ export interface SubscribeOptions {
    * delivered.
    */
   readonly onCaughtUp?: (() => unknown) | undefined
+  /**
+   * Called with an ephemeral message when it expires, unless its sender has replaced it with a later one. The argument
+   * is the same object that the handler has received.
+   */
+  readonly onExpired?: ((message: Message) => unknown) | undefined
   /**
    * Called if the user has lost access to some of the subscription's channels or patterns, which `error.channels` lists.
    * The subscription continues with the others. By default, the error goes to `onError`.
@@ -211,6 +216,11 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
    * subscription is closed.
    */
   #beginProcessing(): Events | undefined {
+    while (this.#backlog.isNextExpired && this.#state !== 'closed') {
+      const expired = this.#backlog.next as Message
+      this.#backlog.markProcessed()
+      void this.#owner.call('onExpired', () => this.#options.onExpired?.(expired), this.#options.onError)
+    }
     const hasJustCaughtUp = !this.#isCaughtUp && this.#backlog.isCaughtUp
     if (hasJustCaughtUp && this.#state !== 'closed') {
       this.#isCaughtUp = true
@@ -235,7 +245,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
 
   /** Loads the saved cursor, if there is a store, and then hands the subscription to the client's state machine. */
   async #start(interest: SubscriptionTarget): Promise<void> {
-    const { store, text = false, connectTimeoutMs } = this.#options
+    const { store, text = false, connectTimeoutMs, onExpired } = this.#options
     try {
       const stored = store && (await store.load())
       if (stored && typeof stored !== 'string') throw new TypeError('a cursor is a string')
@@ -260,6 +270,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
       ...interest,
       backlog: this.#backlog,
       withText: text,
+      reportsExpiry: onExpired !== undefined,
       connectTimeoutMs,
       onReceived: received,
       onStatus: changed,

@@ -96,7 +96,7 @@ class Feed {
   #subscription: Subscription | undefined
   #status: SubscriptionStatus | undefined
   #isCaughtUp = false
-  /** True once the feed has delivered a gap or a message that is not ephemeral. */
+  /** True once the feed has delivered something that a new feed from its start would deliver too. */
   #hasDelivered = false
   /** The last message that is not ephemeral. Undefined after a gap, which another feed may still have before it. */
   #lastMessage: string | undefined
@@ -194,7 +194,7 @@ class Feed {
   }
 
   #deliver(event: BusEvent): void {
-    if (event.type === 'gap' || !event.ephemeral) this.#hasDelivered = true
+    if (event.type === 'gap' || !event.ephemeral || this.#start !== 'now') this.#hasDelivered = true
     for (const { listener } of this.#members) listener.onEvent(event)
   }
 

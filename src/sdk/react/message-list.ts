@@ -14,7 +14,10 @@ export interface ListOptions {
    * With `channel`, a message to several channels is listed once for each, so use `channel` as the key of a row.
    */
   readonly latestBy?: 'channel' | 'sender' | undefined
-  /** Drops a message this many milliseconds after it has arrived. Default: never. */
+  /**
+   * Drops a message this many milliseconds after it has arrived. By default, an ordinary message stays, and an ephemeral
+   * one is dropped when it expires.
+   */
   readonly maxAgeMs?: number | undefined
 }
 
@@ -25,15 +28,17 @@ export class MessageList {
   readonly #messages = new Map<unknown, Message>()
   /** The time at which each key's message has arrived, oldest first. */
   readonly #arrivals = new Map<unknown, number>()
-  /** The keys of the ephemeral messages, which are dropped first if the list is full. */
-  readonly #ephemeralKeys = new Set<unknown>()
+  /** When each key's ephemeral message expires. These messages are dropped first if the list is full. */
+  readonly #expiries = new Map<unknown, number>()
 
   constructor(private readonly options: ListOptions) {}
 
   /** When the next message expires. Infinity if none does. */
   get expiresAt(): number {
+    const { maxAgeMs } = this.options
     const [oldestMs = Number.POSITIVE_INFINITY] = this.#arrivals.values()
-    return oldestMs + (this.options.maxAgeMs ?? Number.POSITIVE_INFINITY)
+    if (maxAgeMs !== undefined) return oldestMs + maxAgeMs
+    return [...this.#expiries.values()].reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY)
   }
 
   toArray(): readonly Message[] {
@@ -65,10 +70,9 @@ export class MessageList {
     this.#messages.set(key, message)
     this.#arrivals.delete(key)
     this.#arrivals.set(key, nowMs)
-    if (message.ephemeral) this.#ephemeralKeys.add(key)
-    else this.#ephemeralKeys.delete(key)
-    if (this.#messages.size > limit)
-      this.#dropOldest(this.#ephemeralKeys.size > 0 ? this.#ephemeralKeys : this.#arrivals)
+    if (message.ephemeral) this.#expiries.set(key, nowMs + (message.ttlMs ?? Number.POSITIVE_INFINITY))
+    else this.#expiries.delete(key)
+    if (this.#messages.size > limit) this.#dropOldest(this.#expiries.size > 0 ? this.#expiries : this.#arrivals)
   }
 
   /**
@@ -104,7 +108,9 @@ export class MessageList {
   }
 
   expire(nowMs: number): void {
-    while (this.expiresAt <= nowMs) this.#dropOldest(this.#arrivals)
+    if (this.options.maxAgeMs === undefined) {
+      for (const [key, expiresMs] of this.#expiries) if (expiresMs <= nowMs) this.#drop(key)
+    } else while (this.expiresAt <= nowMs) this.#dropOldest(this.#arrivals)
   }
 
   /** Returns a list with other options, and without the messages for which `narrow` returns undefined. */
@@ -125,7 +131,7 @@ export class MessageList {
   clear(): void {
     this.#messages.clear()
     this.#arrivals.clear()
-    this.#ephemeralKeys.clear()
+    this.#expiries.clear()
   }
 
   #getKey(message: Message): unknown {
@@ -145,7 +151,11 @@ export class MessageList {
 
   #dropOldest(among: { keys(): Iterable<unknown> }): void {
     const [key] = among.keys()
-    this.#ephemeralKeys.delete(key)
+    this.#drop(key)
+  }
+
+  #drop(key: unknown): void {
+    this.#expiries.delete(key)
     this.#messages.delete(key)
     this.#arrivals.delete(key)
   }

@@ -1,6 +1,8 @@
 // `SubscriptionSource`, the state behind `useSubscription`, and the `Progress` that one source passes on to the next.
 import { CarillonError } from 'carillon/client'
 import { getErrorMessage } from '../../shared/error-message.js'
+import { identifySender, senderLimits } from '../client/core/senders.js'
+import { setNewest } from '../client/core/set-newest.js'
 import { maxTimerMs } from '../client/portable.js'
 import type { BusEvent, Gap, Handler, Message, RefusedError, SubscribeOptions } from '../client/public.js'
 import type { Shared } from './context.js'
@@ -42,6 +44,17 @@ export class Progress {
   list = new MessageList({})
   queue = new HandlerQueue()
   gap: Gap | undefined
+  /** Identifies the newest ephemeral message of each sender, because a subscription that resumes gets it again. */
+  readonly newest = new Map<string, Pick<Message, 'channel' | 'sequence'>>()
+
+  /** Records an ephemeral message, and returns true, unless the hook has received it or a later one. */
+  tryAdvance(message: Message): boolean {
+    const { channel, sequence = 0 } = message
+    const key = identifySender(message)
+    if (sequence <= (this.newest.get(key)?.sequence ?? -1)) return false
+    setNewest(this.newest, key, { channel, sequence }, senderLimits.maxCount)
+    return true
+  }
 
   /** Returns the channels that continue with these arguments. A new start position is a request to start there. */
   findKept({ names, options: { from = 'now' } }: Arguments): Names | undefined {
@@ -65,6 +78,8 @@ export class Progress {
     if (kept && args.hasHandler) this.queue.retain(createNarrower(kept))
     else this.queue = new HandlerQueue()
     if (!kept) this.gap = undefined
+    const isKept = kept && createMatcher(kept)
+    for (const [key, { channel }] of this.newest) if (!isKept?.(channel)) this.newest.delete(key)
     this.names = args.names
     this.from = args.options.from ?? 'now'
   }
@@ -173,10 +188,12 @@ export class SubscriptionSource extends Source<State, Callbacks> {
     this.#leave()
     this.progress.position = undefined
     this.progress.list.clear()
+    this.progress.newest.clear()
   }
 
   #onEvent(event: BusEvent, signal: AbortSignal): void {
     const { progress } = this
+    if (event.type === 'message' && event.ephemeral && !progress.tryAdvance(event)) return
     if (event.type === 'gap') {
       progress.gap = event
       this.set({ gap: event })

@@ -79,6 +79,9 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
     return times.every(([name, time]) => purges.timeOf(tenant, name) >= time)
   }
   const confirm = async (query: PurgeQuery) => {
+    // Without an open tenant, a node sees no markers, but may remember ephemeral messages.
+    const { tenant, times } = query
+    if (!node.purgesOf?.(tenant)) node.step({ type: 'eraseValues', tenant, channels: times.map(([name]) => name) })
     const hasArrived = await waitUntil(() => hasMarkers(query))
     if (!hasArrived) return undefined
     return { isSaved: await node.stateFile?.flush() }

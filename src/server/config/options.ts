@@ -165,7 +165,7 @@ const retention = {
   retentionCount: { kind: 'count', default: core.retentionCount, min: 1, max: million,
     help: 'Number of messages retained per channel.' },
   channelRetention: { kind: 'retentions', default: core.channelRetention,
-    help: 'Retention by channel pattern; the first match applies. llm:*=100000 retains that many messages. user:*=100:24h retains 100 for 24 hours. state:*=newest retains only the latest, and does not report skipped messages. sensor:*=newest:30d retains the last value for that long. An age ends in s, m, h or d.' },
+    help: 'Retention by channel pattern; the first match applies. llm:*=100000 retains that many messages. user:*=100:24h retains 100 for 24 hours. state:*=newest retains only the latest, and does not report skipped messages. sensor:*=newest:30d retains the last value for that long. pos:*=ephemeral:30s makes every message ephemeral, with that time to live. An age ends in s, m, h or d.' },
   retentionSeconds: { kind: 'seconds', default: core.retentionMs / 1000, min: 1, max: 86_400,
     help: 'How long messages and idempotency keys are retained.' },
   retentionBytes: { kind: 'bytes', default: 0, min: 0, max: 64 * gib,

@@ -206,7 +206,7 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   retentions: createListRules(
     'rule',
     isRetentionRule,
-    `rules such as answer:*=100000, user:*=100:24h, state:*=newest or sensor:*=newest:30d, ${patternAdvice}`,
+    `rules such as answer:*=100000, user:*=100:24h, state:*=newest, sensor:*=newest:30d or pos:*=ephemeral:30s, ${patternAdvice}`,
   ),
   patterns: createListRules('pattern', isPattern, `channel patterns such as feed:*, ${patternAdvice}`),
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),

@@ -36,6 +36,7 @@ import type { ClientLogContext } from './client-events.js'
 import type { InboundQuota } from './connections/body.js'
 import type { Connection, Connections } from './connections/connection.js'
 import type { Counters } from './counters.js'
+import type { EphemeralPublishes } from './ephemeral-publishes.js'
 import { createErrorResponse, type ErrorResponse, ErrorWithHeaders, hasExpired, toErrorResponse } from './errors.js'
 import type { HttpOptions } from './limits.js'
 import type { NodeHandle, ResultHandler } from './node-handle.js'
@@ -55,6 +56,7 @@ export interface PortContext {
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
   readonly publishesInFlight: PublishesInFlight
+  readonly ephemeralPublishes: EphemeralPublishes
   readonly connections: Pick<Connections, 'isClosing' | 'socketBuffers'>
   readonly inbound: InboundQuota
   readonly responses: Responses
@@ -67,7 +69,7 @@ export interface PortContext {
 export type PublishFormat = (outcome: Extract<Outcome, { ok: true }>) => ByteString
 
 /** A publish request in the form that the core expects, plus the function that formats its response. */
-export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal' | 'isEphemeral'> {
+export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'principal'> {
   readonly format: PublishFormat
   /** The permissions of the request's subscription tokens, if it has any. */
   readonly grant?: Identity | undefined
@@ -337,8 +339,10 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Hands messages to the core. Throws NodeError if the client may not publish them, or publishes too fast. */
   publish({ messages, minReplicas, format, grant }: PublishCommand): void {
-    const { isEphemeral } = this
-    const { authenticator, publishRate, node, options } = this.context
+    const { authenticator, publishRate, node, options, ephemeralPublishes } = this.context
+    const ephemeral = ephemeralPublishes.convert(messages, minReplicas, this)
+    const isEphemeral = ephemeral !== undefined
+    this.isEphemeral = isEphemeral
     if (authenticator) this.#authorizePublish(messages, grant ?? this.identity)
     if (isEphemeral && this.context.workQueue.shedsEphemeral)
       throw new NodeError('overloaded', 'this node is too busy for ephemeral messages: send fewer', {
@@ -347,14 +351,9 @@ export abstract class BaseRequest implements ResultHandler {
     if (options.publishRate > 0) publishRate.charge(countNames(messages), this, sizeOfAll(messages), isEphemeral)
     this.#format = format
     if (!isUnnamed(this.identity)) this.context.publishesInFlight.add(this)
-    node.step({
-      type: 'publish',
-      publisher: this,
-      messages,
-      minReplicas,
-      isEphemeral,
-      principal: this.memoryPrincipal,
-    })
+    const principal = this.memoryPrincipal
+    if (ephemeral) node.step({ type: 'publishEphemeral', publisher: this, messages: ephemeral, principal })
+    else node.step({ type: 'publish', publisher: this, messages, minReplicas, principal })
   }
 
   /**

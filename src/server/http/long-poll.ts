@@ -9,12 +9,13 @@ import { performance } from 'node:perf_hooks'
 import { parseCursor } from '../../core/log/cursor.js'
 import type { TrackedName } from '../../core/occupancy/tracker.js'
 import { coreDefaults } from '../../core/options.js'
-import type { Delivery, Effect, From, Subscribe } from '../../core/step.js'
+import type { Delivery, Effect, From, Subscribe, Subscriber } from '../../core/step.js'
 import type { Authorized } from './base-request.js'
 import { createErrorResponse, type ErrorResponse } from './errors.js'
 import type { ResultHandler } from './node-handle.js'
 import type { HttpRequest } from './request.js'
 import type { PollFormat } from './response.js'
+import { findValuesCursor } from './start-position.js'
 
 /** The limits and the waiting time that apply to every subscription of a poll. */
 export type PollTerms = Pick<Subscribe, 'limit' | 'waitMs' | 'lenientMs' | 'bytes' | 'showsProvenance'>
@@ -36,6 +37,20 @@ const stoppedWaiting = 0
 const backlogged = createErrorResponse('overloaded', 'the client has too many unread responses', {
   limit: 'outbound_total_bytes',
 })
+
+/** The latest result of `withValuesCursor` for each delivery. Polls share an encoded response only if they share that. */
+const extendedDeliveries = new WeakMap<Delivery, Delivery>()
+
+/** Appends a poll's `valuesCursor` to the cursor of its response, so that its next poll gets only newer values. */
+const withValuesCursor = (delivery: Delivery, subscriber: Subscriber): Delivery => {
+  const valuesCursor = delivery.valuesCursor ?? subscriber.valuesCursor
+  if (!valuesCursor) return delivery
+  const cursor = delivery.cursor + valuesCursor
+  const latest = extendedDeliveries.get(delivery)
+  const extended = latest?.cursor === cursor ? latest : { ...delivery, cursor }
+  extendedDeliveries.set(delivery, extended)
+  return extended
+}
 
 export abstract class LongPoll<Request extends PollSubscribeRequest> {
   readonly #parts: readonly PollPart<Request>[]
@@ -172,7 +187,7 @@ export abstract class LongPoll<Request extends PollSubscribeRequest> {
    */
   settle(part: PollPart<Request>, effect: Effect): void {
     // One step of the engine may commit both a revocation and later messages, as when a node catches up.
-    if (effect.type === 'page') this.#finish(part, this.#findRevoked(part) ?? effect.delivery)
+    if (effect.type === 'page') this.#finish(part, this.#findRevoked(part) ?? withValuesCursor(effect.delivery, part))
     else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
     else if (effect.type === 'deferred') {
       if (effect.cursor !== undefined) part.from = { cursor: effect.cursor }
@@ -280,7 +295,8 @@ class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
   isSettled = false
   from: From
   needsBarrier: boolean
-  sinceMs: number | undefined
+  valuesCursor: string | undefined
+  seenArrivals: number | undefined
   /** The channels that the client may read in this subscription. Undefined until its permissions have been checked. */
   authorized: Authorized | undefined
   occupied: readonly TrackedName[] | undefined
@@ -294,6 +310,8 @@ class PollPart<Request extends PollSubscribeRequest> implements ResultHandler {
   ) {
     const { from } = subscribeRequest
     this.from = from
+    // Tryton's clients get no ephemeral messages.
+    this.valuesCursor = lenientMs === undefined ? findValuesCursor(from) : undefined
     // A poll that waits at a cursor gets each message as soon as it is committed, so it needs no read barrier.
     const hasCursor = typeof from === 'object' && 'cursor' in from
     const isTailing = lenientMs !== undefined || (waitMs > 0 && hasCursor)

@@ -24,6 +24,7 @@ import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { ConnectionMemory } from './connections/memory.js'
 import { Counters } from './counters.js'
+import { EphemeralPublishes } from './ephemeral-publishes.js'
 import { type ErrorResponse, toErrorResponse } from './errors.js'
 import { FastPath } from './fast-path.js'
 import type { HttpOptions } from './limits.js'
@@ -121,6 +122,7 @@ export class HttpServer {
       trustedProxies,
       publishRate: new PublishRate(options, trustedProxies),
       publishesInFlight: new PublishesInFlight(),
+      ephemeralPublishes: new EphemeralPublishes(options),
       connections: this.connections,
       inbound: new InboundQuota(options),
       responses: new Responses(options.keepAliveTimeoutMs),

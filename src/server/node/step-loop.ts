@@ -56,7 +56,7 @@ export class StepLoop {
     // Ignore inputs after the node has closed. Sockets still report their closing then, and handling that would restart
     // the engine's timer.
     if (this.#closed) return
-    if (input.type === 'publish') this.publishing++
+    if (input.type === 'publish' || input.type === 'publishEphemeral') this.publishing++
     if (this.#engine && !this.#stepping) this.#run(this.#engine, input)
     else this.#queuedInputs.push(this.#engine ? input : detachInput(input))
   }

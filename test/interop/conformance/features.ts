@@ -36,7 +36,13 @@ const retained = 300
 /** The options of all nodes. */
 export const options = {
   retentionCount: retained,
-  channelRetention: ['*:state=newest', '*:value:*=newest:30d', '*:brief=100:1s', '*:inbox=100:24h'],
+  channelRetention: [
+    '*:state=newest',
+    '*:value:*=newest:30d',
+    '*:brief=100:1s',
+    '*:inbox=100:24h',
+    '*:pos:*=ephemeral:1h',
+  ],
   trackUsers: true,
   trackChannels: ['*:feed'],
   deltaChannels: ['*:a'],
@@ -102,6 +108,31 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.strictSame((await far.history(at('value:1'), { from: 'last' })).messages[0]?.message, payloads[1])
   },
 
+  'a new subscriber gets the newest ephemeral message of another node, until a purge': async (t, place) => {
+    const { at, client, elsewhere } = place
+    const claims = { publish: at('*'), subscribe: at('*'), patterns: true, purge: true }
+    const [near, far] = [client(claims), client(claims, elsewhere)]
+    const readValues = async (): Promise<unknown[]> => {
+      const got: unknown[] = []
+      const { promise, resolve } = Promise.withResolvers<void>()
+      const options = { from: 'last', onCaughtUp: resolve }
+      await using _subscription = near.subscribe(
+        { patterns: at('pos:*') },
+        ({ message }) => message && got.push(message['n']),
+        options,
+      )
+      await promise
+      return got
+    }
+    // A busy node refuses or drops ephemeral messages.
+    await until('both values are remembered', async () => {
+      for (const n of [1, 2]) await far.publish(at(`pos:${n}`), { n })
+      return new Set(await readValues()).size === 2
+    })
+    await far.purge({ channels: at('pos:1') })
+    t.strictSame([...new Set(await readValues())], [2])
+  },
+
   'an ephemeral message crosses nodes, moves no cursor, and is not retained': async (t, place) => {
     const { at, bus, client, elsewhere } = place
     const claims = { sub: at('ann'), publish: at('*'), subscribe: at('*'), sender: true, patterns: true }
@@ -118,11 +149,14 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
       [near, far],
     ] as const) {
       const got: BusEvent[] = []
-      await to.subscribe({ patterns: at('a*') }, (event) => got.push(event), { from: id }).ready
-      // A long poll misses what is sent between two of its requests.
+      // A subscription from a cursor also gets the newest message of the previous round.
+      const round = from === far ? 'far' : 'near'
+      const onEvent = (event: BusEvent): unknown => event.message?.['round'] === round && got.push(event)
+      await to.subscribe({ patterns: at('a*') }, onEvent, { from: id }).ready
+      // A long poll gets only the newest of what is sent between two of its requests.
       let n = 0
       await until('three messages arrive', async () => {
-        await from.publish(at('a'), { n: ++n }, { ephemeral: true })
+        await from.publish(at('a'), { n: ++n, round }, { ephemeral: true })
         return got.length >= 3
       })
       const received = got.map(({ message }) => Number(message?.['n']))

@@ -83,6 +83,22 @@ class Ephemeral(unittest.TestCase):
         self.assertTrue(all(event.ephemeral and 'message_id' not in event.message for event in events))
         self.assertEqual(client.history(channel, events[-1].id).messages, [])
 
+    def test_a_new_subscriber_gets_the_newest_and_is_told_when_it_expires(self):
+        channel, events = uuid.uuid4().hex, []
+        for n in range(3):
+            client.publish(channel, {'n': n}, ttl=3, ephemeral=True)
+
+        def on_expired(message):
+            raise LookupError(message)
+
+        with client.subscribe(channel, 'last', on_expired=on_expired) as subscription:
+            with self.assertRaises(LookupError) as expired:
+                while True:
+                    events.append(subscription.get(30))
+        self.assertEqual(events[-1].message, {'n': 2})
+        self.assertIs(expired.exception.args[0], events[-1])
+        self.assertNotIn('~', subscription.cursor)
+
     def test_they_are_not_stored_and_leave_the_numbers_of_other_messages_alone(self):
         channel = uuid.uuid4().hex
         for n in range(4):

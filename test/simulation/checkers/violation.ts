@@ -82,8 +82,8 @@ export const meanings = {
 
   // Ephemeral messages.
   'ephemeral order': "a subscriber received an ephemeral message twice, or after a later one of the message's sender",
-  'ephemeral misdelivered':
-    'an ephemeral message came from a node that is not ready, or on a wrong channel, or with an id',
+  'ephemeral misdelivered': 'an ephemeral message came from a node that is not ready, or on a wrong channel',
+  'ephemeral repeated': 'polls kept getting the same remembered messages, so their client would never wait',
   'ephemeral lost': "in a healthy cluster, a subscriber did not receive a sender's last ephemeral message in time",
 
   // The core's side of its interface, and the simulator itself.

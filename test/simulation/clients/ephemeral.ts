@@ -9,6 +9,7 @@ import { logUniform } from '../../support/log-uniform.js'
 import { Violation } from '../checkers/violation.js'
 import type { Host, Incarnation } from '../world/incarnation.js'
 import type { World } from '../world/world.js'
+import { HoppingPoller } from './hopping-poller.js'
 import { Subscription } from './subscription.js'
 
 /** What this workload needs from the run. */
@@ -30,11 +31,15 @@ const settleMs = 3000
 /** In a healthy cluster, a message arrives within this time, also through a chain of observers and beside a flood. */
 const arrivalMs = 1000
 
+/** Enough time for a poller to read all values, one in each poll, and less than their time to live. */
+const pollingMs = 2500
+
 const parse = ({ tail }: DeliveredEphemeral): Content => JSON.parse(`{${tail}`)
 
 /** Senders hop from node to node, and one of them floods. Each host has a listener. */
 export class Ephemeral {
   readonly #listeners: Listener[]
+  #poller: HoppingPoller | undefined
   #sent = 0
 
   constructor(
@@ -80,9 +85,17 @@ export class Ephemeral {
     const messages = Array.from({ length: count }, () => {
       const n = this.#sent++
       const tail = JSON.stringify({ sender, n, to: channel, padding }).slice(1)
-      return { tenant: 'd', channel, head: '', tail, dedupKey: { user: '', key: sender }, number: n }
+      return {
+        tenant: 'd',
+        channel,
+        tail,
+        attributes: '',
+        producer: sender,
+        sequence: n,
+        ttlMs: ephemeralLimits.defaultTtlMs,
+      }
     })
-    const input = { type: 'publish', publisher: {}, messages, minReplicas: 1, isEphemeral: true } as const
+    const input = { type: 'publishEphemeral', publisher: {}, messages } as const
     for (const { incarnation } of prng.chance(0.1) ? [host, prng.pick(world.hosts)] : [host]) {
       if (incarnation) world.whenRunning(incarnation, () => world.input(incarnation, { ...input, principal: sender }))
     }
@@ -93,10 +106,11 @@ export class Ephemeral {
   withoutEphemeral(incarnation: Incarnation, page: Effect & { type: 'page' }): typeof page {
     const { ephemeral = [], ...delivery } = page.delivery
     for (const message of ephemeral) checkDelivery(incarnation, message)
+    for (const subscriber of page.subscribers) this.#poller?.onPage(subscriber, page.delivery)
     return { ...page, delivery }
   }
 
-  /** Lets a sender at each node send beside a flood, and checks that every listener gets each sender's last message. */
+  /** Lets a sender at each node send beside a flood, and checks that the listeners and a poller get each sender's last message. */
   checkHealthy(): void {
     const { prng, run } = this
     const { schedule, hosts } = run.world
@@ -104,6 +118,8 @@ export class Ephemeral {
     const [channel = ''] = run.channels
     schedule.run(schedule.nowMs + settleMs)
 
+    const poller = new HoppingPoller(run.world, prng.fork('poller'), running, channel)
+    this.#poller = poller
     const startMs = schedule.nowMs
     const lastBySender = new Map<string, number>()
     for (let round = prng.integer(1, 4); round > 0; round--) {
@@ -123,6 +139,17 @@ export class Ephemeral {
           throw new Violation('ephemeral lost', `${host.name} has not delivered message ${n} of ${sender}`)
       }
     }
+
+    schedule.run(schedule.nowMs + pollingMs)
+    const { received } = poller
+    for (const [sender, n] of lastBySender) {
+      if (poller.newest.get(sender) !== n)
+        throw new Violation('ephemeral lost', `no poll got message ${n} of ${sender}`)
+    }
+    schedule.run(schedule.nowMs + arrivalMs)
+    poller.stop()
+    if (poller.received > received)
+      throw new Violation('ephemeral repeated', 'polls still get values in a quiet cluster')
   }
 }
 

@@ -229,7 +229,7 @@ export const deliveryMutants: Mutants = {
   /** A poll whose search stops responds immediately. */
   searchResponds: {
     file: 'core/delivery/subscribers.ts',
-    edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
+    edits: [['found.length > 0 || start.hasMore || values || (gap', 'found.length > 0 || values || (gap']],
     caughtBy: 'searchStops',
   },
   /** A poll waits until its channels are purged. */

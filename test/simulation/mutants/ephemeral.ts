@@ -9,6 +9,18 @@ export const ephemeralMutants: Mutants = {
     edits: [['this.#log.forwardEphemeral(aged, from)', 'if (!from) this.#log.forwardEphemeral(aged, from)']],
     caughtBy: ['ephemeral', 1, 'ephemeral lost'],
   },
+  /** A node remembers each sender's newest message, for the polls that were not waiting when it came. */
+  ephemeralIsRemembered: {
+    file: 'core/ephemeral/ephemeral-messages.ts',
+    edits: [['this.#values.add(arrival)', '']],
+    caughtBy: ['ephemeral', 1, 'ephemeral lost'],
+  },
+  /** A page of values moves its reader's cursor past them. */
+  valuesCursorAdvances: {
+    file: 'core/ephemeral/newest-values.ts',
+    edits: [['cursor.advance(page.keys())', '(hasMore ? cursor.advance(page.keys()) : cursor)']],
+    caughtBy: ['ephemeral', 1, 'ephemeral repeated'],
+  },
   /** A node drops a message that is repeated, or was overtaken by a later one of its sender. */
   ephemeralSequences: {
     file: 'core/ephemeral/sequences.ts',

@@ -1,9 +1,12 @@
 // Holds the events that a subscription has received and the application has not processed yet.
-import type { BusEvent } from './event.js'
+import type { BusEvent, Message } from './event.js'
 
-interface BacklogEntry {
-  readonly event: BusEvent
-  readonly size: number
+export interface BacklogEntry {
+  /** Undefined once it has been processed. */
+  event: BusEvent | undefined
+  size: number
+  /** `expiry` marks the notice that the ephemeral message in `event` has expired. */
+  readonly kind: 'ordinary' | 'ephemeral' | 'expiry'
   /** The cursor from which a subscription continues once this event has been processed. */
   cursor: string
 }
@@ -31,7 +34,11 @@ export class Backlog {
   #entries: BacklogEntry[] = []
   /** The index of the oldest unprocessed event in `#entries`. */
   #first = 0
+  /** The size of the ordinary events. Ephemeral messages must not make the subscription pause. */
   #size = 0
+  /** The size and number of all other entries. */
+  #ephemeralSize = 0
+  #ephemeralCount = 0
   /**
    * How many replayed events the application must still process before it has caught up. Undefined until the node has
    * signalled that the replay is complete.
@@ -56,9 +63,9 @@ export class Backlog {
     return this.#size >= backlogSizes.drop
   }
 
-  /** True while the backlog is less than half full. Ephemeral messages must not make the subscription pause. */
-  get takesEphemeral(): boolean {
-    return this.#fillLevel < 0.5
+  /** True if `next` is a message that the application has already received, and that has expired. */
+  get isNextExpired(): boolean {
+    return this.#entries[this.#first]?.kind === 'expiry'
   }
 
   /**
@@ -83,10 +90,36 @@ export class Backlog {
   }
 
   add(event: BusEvent, cursor: string, size: number): void {
-    this.#entries.push({ event, cursor, size })
+    this.#entries.push({ event, cursor, size, kind: 'ordinary' })
     this.end = cursor
     this.#size += size
     if (this.#fillLevel >= 1) this.isFull = true
+  }
+
+  /**
+   * Adds an ephemeral message, and returns its entry, or undefined if there is no room. While the application is slow,
+   * the message replaces its sender's `previous` one if that still waits. So each sender's newest message arrives.
+   */
+  addEphemeral(event: Message, size: number, previous: BacklogEntry | undefined): BacklogEntry | undefined {
+    const isSlow = this.#ephemeralCount >= this.maxEvents / 2 || this.#ephemeralSize >= backlogSizes.pause / 2
+    const isWaiting = previous?.event && previous !== this.#entries[this.#first]
+    if (isSlow && isWaiting) {
+      this.#ephemeralSize += size - previous.size
+      return Object.assign(previous, { event, size })
+    }
+    return this.#ephemeralSize < backlogSizes.drop ? this.#addUnstored(event, size, 'ephemeral') : undefined
+  }
+
+  addExpiry(event: Message): void {
+    this.#addUnstored(event, 0, 'expiry')
+  }
+
+  #addUnstored(event: Message, size: number, kind: BacklogEntry['kind']): BacklogEntry {
+    const entry = { event, cursor: this.end, size, kind }
+    this.#entries.push(entry)
+    this.#ephemeralSize += size
+    this.#ephemeralCount++
+    return entry
   }
 
   /**
@@ -105,7 +138,12 @@ export class Backlog {
     const entry = this.#entries[this.#first]
     if (!entry) return
     this.cursor = entry.cursor
-    this.#size -= entry.size
+    entry.event = undefined
+    if (entry.kind === 'ordinary') this.#size -= entry.size
+    else {
+      this.#ephemeralSize -= entry.size
+      this.#ephemeralCount--
+    }
     if (this.#replayedLeft) this.#replayedLeft--
     this.#first++
 
@@ -119,7 +157,7 @@ export class Backlog {
 
   /** How full the backlog is, by count or by size, whichever is higher. At 1, the subscription is paused. */
   get #fillLevel(): number {
-    const count = this.#entries.length - this.#first
+    const count = this.#entries.length - this.#first - this.#ephemeralCount
     return Math.max(count / this.maxEvents, this.#size / backlogSizes.pause)
   }
 }

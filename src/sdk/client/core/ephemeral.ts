@@ -1,4 +1,4 @@
-// Ephemeral messages in the client: how they are sent, and how a subscription keeps each sender's in order.
+// How the client sends ephemeral messages.
 import { maxRepeatedBytes } from '../../../shared/binary-frames.js'
 import { encodeBinaryRequest, encodeRepeat } from './binary-frames.js'
 import { encodeUtf8 } from './bytes.js'
@@ -7,6 +7,7 @@ import type { Frame } from './event.js'
 import { parseErrorFrame, rateLimitCode } from './failure.js'
 import { type Exchange, measureRequest, type Network, type SendEffect } from './network.js'
 import { encodePayload, encodeProperties, type Outbox, PublishCall, type PublishOptions } from './outbox.js'
+import { setNewest } from './set-newest.js'
 import type { Tokens } from './tokens.js'
 
 export const ephemeralClientLimits = {
@@ -14,12 +15,13 @@ export const ephemeralClientLimits = {
   timeoutMs: 5000,
   /** A frame with more characters goes over HTTP, because a node closes a WebSocket whose frame is too large. */
   maxFrameSize: 4096,
-  /** After this long without a message, the client takes a new producer id, because its process may have been cloned. */
+  /**
+   * After this long without a message, the client takes a new producer id, because its process may have been cloned. It
+   * waits longer while a message lives, because only a message of the same producer replaces that.
+   */
   maxPauseMs: 10_000,
   /** How many messages on the WebSocket are remembered for their refusals. */
   maxSent: 100,
-  /** How many pairs of a sender and a channel a subscription remembers. */
-  maxSenders: 10_000,
 }
 
 /** Throws TypeError if a publish has options that contradict `ephemeral`, or that need it. */
@@ -45,13 +47,6 @@ const producerLength = 16
 
 const unstored = { id: '', replicas: 0 }
 
-/** Sets an entry as the newest one of a map, and removes the oldest one if there are more than `max`. */
-const setNewest = <Value>(map: Map<string, Value>, key: string, value: Value, max: number): void => {
-  map.delete(key)
-  map.set(key, value)
-  if (map.size > max) map.delete(map.keys().next().value as string)
-}
-
 /**
  * Sends ephemeral messages on the subscriptions' WebSocket, or else through an outbox of their own. On both routes, a
  * message has the client's producer id and a sequence number, by which nodes drop what arrives late or twice.
@@ -60,6 +55,8 @@ export class EphemeralSender {
   #producer = ''
   #sequence = 0
   #addedWallMs = Number.NEGATIVE_INFINITY
+  /** The time from `#addedWallMs` until the last of the producer's messages expires. */
+  #remainingMs = 0
   /** The latest messages on the WebSocket, by their sequence numbers. */
   readonly #sent = new Map<string, readonly [publish: PublishCall, key: string]>()
   /** For each of the application's calls that waits in the outbox, its copy with a key. */
@@ -80,7 +77,9 @@ export class EphemeralSender {
   add(publish: PublishCall, socket: OpenSocket | undefined): boolean {
     const { network } = this
     const { wall } = network.now
-    const hasPaused = Math.abs(wall - this.#addedWallMs) > ephemeralClientLimits.maxPauseMs
+    const pauseMs = Math.abs(wall - this.#addedWallMs)
+    const hasPaused = pauseMs > Math.max(ephemeralClientLimits.maxPauseMs, this.#remainingMs)
+    this.#remainingMs = Math.max(this.#remainingMs - pauseMs, publish.options.ttlMs ?? 0)
     if (hasPaused) this.#producer = `${Math.floor(wall).toString(36)}${this.createId()}`.slice(0, producerLength)
     this.#addedWallMs = wall
 
@@ -164,18 +163,5 @@ export class EphemeralSender {
     }
     const error = new RefusedError(code, reason, status, server)
     this.network.notify(() => this.report(error, sent?.[0].options.onError))
-  }
-}
-
-/** Drops the messages that a subscription has already received at another node, or that have been overtaken there. */
-export class EphemeralFilter {
-  readonly #sequences = new Map<string, number>()
-
-  /** Records a message, and returns true, unless it or a later one of its sender and channel has been recorded. */
-  tryAdvance({ producer, channel, sequence = 0 }: Frame): boolean {
-    const key = `${producer} ${channel}`
-    if (sequence <= (this.#sequences.get(key) ?? -1)) return false
-    setNewest(this.#sequences, key, sequence, ephemeralClientLimits.maxSenders)
-    return true
   }
 }

@@ -34,6 +34,11 @@ export interface Message<Body = Content, Channel extends string = string> {
   readonly id: string
   /** Present if the message was published as ephemeral. No node has stored it. */
   readonly ephemeral?: true
+  /** For an ephemeral message: an opaque name of its sender, and its ascending number among that sender's messages. */
+  readonly producer?: string
+  readonly sequence?: number
+  /** For an ephemeral message: the milliseconds from its arrival until it expires. */
+  readonly ttlMs?: number
   /** Always false: messages never arrive out of order. */
   readonly late: boolean
   /** The publisher's `traceparent` header (W3C Trace Context), if the publisher sent one. */
@@ -72,7 +77,10 @@ export type BusEvent<Body = Content> = Message<Body> | Gap
 /** A JSON frame that a node sends on any transport. The frame's `type` determines which fields are present. */
 export interface Frame
   extends Partial<
-    Pick<Message, 'channel' | 'channels' | 'message' | 'traceparent' | 'sender' | 'ephemeral'> &
+    Pick<
+      Message,
+      'channel' | 'channels' | 'message' | 'traceparent' | 'sender' | 'ephemeral' | 'producer' | 'sequence'
+    > &
       Pick<Gap, 'reason' | 'oldest'>
   > {
   readonly type?: string
@@ -80,9 +88,8 @@ export interface Frame
   /** The id of the client's request to which this frame responds. */
   readonly id?: unknown
   readonly cursor?: string
-  /** The sender of an ephemeral message, and the message's number. */
-  readonly producer?: string
-  readonly sequence?: number
+  /** The seconds until an ephemeral message expires. */
+  readonly ttl?: number
   /** True for a binary message. `parseFrame` adds its `bytes`. */
   readonly binary?: true
   bytes?: Uint8Array
@@ -193,7 +200,10 @@ export const createEvent = (frame: Frame, text: string | undefined, cursor = '')
   if (channels) event.channels = channels
   if (traceparent) event.traceparent = traceparent
   if (sender) event.sender = sender
-  if (ephemeral) event.ephemeral = ephemeral
+  if (ephemeral) {
+    const { producer = '', sequence = 0, ttl = Number.POSITIVE_INFINITY } = frame
+    Object.assign(event, { ephemeral, producer, sequence, ttlMs: Math.round(1000 * ttl) })
+  }
   if (messageText) event.text = messageText
   return event
 }

@@ -1,12 +1,13 @@
 // One subscription inside the client's state machine. A `MultiplexerEntry` builds the subscription's requests, turns
 // the node's frames into events, and reports status changes to the application. It persists across reconnects.
+import { valuesSeparator } from '../../../shared/values-separator.js'
 import type { Backlog } from './backlog.js'
 import type { BinaryFrame } from './binary-frames.js'
-import { EphemeralFilter } from './ephemeral.js'
 import type { CarillonError, RefusedError } from './errors.js'
 import { createEvent, type Frame, type Gap } from './event.js'
 import type { Network } from './network.js'
 import type { TransportName } from './options.js'
+import { Senders } from './senders.js'
 import type { Tokens } from './tokens.js'
 
 /** The connection status of a subscription, as passed to `onStatus`. */
@@ -58,6 +59,8 @@ export interface MultiplexedSubscriber extends SubscriptionTarget {
   readonly backlog: Backlog
   /** True if each message should also carry its raw JSON text. */
   readonly withText: boolean
+  /** True if the backlog should also say when a sender's newest ephemeral message has expired. */
+  readonly reportsExpiry?: boolean
   /**
    * How long the first connection may take, in milliseconds, before the subscription fails. Undefined means no limit.
    */
@@ -136,7 +139,12 @@ export class MultiplexerEntry {
   lastId = ''
   /** The texts of the last ephemeral message, which the next binary frame refers to. */
   lastTexts: BinaryFrame['texts'] = []
-  #ephemeralFilter: EphemeralFilter | undefined
+  #senders: Senders | undefined
+  /**
+   * The end of the latest poll's cursor, which says which ephemeral messages the subscription has. The application does
+   * not see it, because it may pass a cursor on to a subscription of other channels.
+   */
+  #valuesCursor = ''
 
   constructor(
     private readonly network: Network,
@@ -214,7 +222,7 @@ export class MultiplexerEntry {
       member,
       presence_session: presenceSession,
       info,
-      from: this.awaitsState ? 'last' : backlog.end,
+      from: this.awaitsState ? 'last' : backlog.end + this.#valuesCursor,
     }
   }
 
@@ -236,21 +244,37 @@ export class MultiplexerEntry {
     if (isEndOfReplay) backlog.endReplay()
     if (event) {
       this.awaitsState = false
-      backlog.add(event, cursor, measureFrame(frame, text))
-    } else backlog.advance(cursor)
+      backlog.add(event, frame.channel ? cursor : this.#splitCursor(cursor), measureFrame(frame, text))
+    } else backlog.advance(this.#splitCursor(cursor))
+  }
+
+  /** Saves the `#valuesCursor` with which a cursor ends, if it has one, and returns the rest. */
+  #splitCursor(cursor: string): string {
+    const [position = ''] = cursor.split(valuesSeparator, 1)
+    this.#valuesCursor = cursor.slice(position.length) || this.#valuesCursor
+    return position
+  }
+
+  /** When an ephemeral message expires next, if the application wants to be told. */
+  get expiresMs(): number {
+    return this.#senders?.nextMs ?? Number.POSITIVE_INFINITY
+  }
+
+  /** Tells the application about the ephemeral messages that have expired. */
+  expire(): void {
+    this.#senders?.expire(this.network.now.ms)
+    this.network.notify(() => this.subscriber.onReceived())
   }
 
   /**
    * Adds an ephemeral message to the backlog, and leaves the cursor as it is. Returns false if the message is dropped,
-   * because the application is slow, or because another node has delivered it or a later one.
+   * because the backlog is full, or because the subscription has received it or a later one.
    */
   handleEphemeral(frame: Frame, text: string): boolean {
-    const { backlog, withText } = this.subscriber
+    const { backlog, withText, reportsExpiry = false } = this.subscriber
     const event = createEvent(frame, withText ? text : undefined, backlog.end)
-    this.#ephemeralFilter ??= new EphemeralFilter()
-    if (!event || !backlog.takesEphemeral || !this.#ephemeralFilter.tryAdvance(frame)) return false
-    backlog.add(event, backlog.end, measureFrame(frame, text))
-    return true
+    this.#senders ??= new Senders(backlog, reportsExpiry)
+    return event?.type === 'message' && this.#senders.add(event, measureFrame(frame, text), this.network.now.ms)
   }
 
   /** Records that a node has accepted the subscription, and tells the application if the server has changed. */

@@ -264,12 +264,16 @@ export class Multiplexer {
       }
 
       // Look at this subscription again when its next deadline is due.
-      for (const ms of [connectByMs, retryMs, refreshMs]) {
-        if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
-      }
+      if (entry.expiresMs <= nowMs) entry.expire()
+      for (const ms of [connectByMs, retryMs, refreshMs, entry.expiresMs]) this.#reviewAt(ms)
     }
     if (unproven === 0) this.#maxUnproven = Number.POSITIVE_INFINITY
     return wanted
+  }
+
+  /** Schedules a review for a deadline, unless that has passed. */
+  #reviewAt(ms: number): void {
+    if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
   }
 
   /**
@@ -406,7 +410,11 @@ export class Multiplexer {
     const { network } = this
     const { server, transport, exchange } = connection
     const { backlog } = entry.subscriber
-    if (frame.ephemeral) return entry.handleEphemeral(frame, text)
+    if (frame.ephemeral) {
+      const isAdded = entry.handleEphemeral(frame, text)
+      this.#reviewAt(entry.expiresMs)
+      return isAdded
+    }
     const cursor = frame.message?.message_id ?? frame.cursor
     if (cursor === undefined) return false
     if (backlog.isOverfull) {

@@ -36,8 +36,9 @@ export interface PublishOptions {
    */
   readonly ttlMs?: number | undefined
   /**
-   * Sends the message only to the subscribers that are connected now, as for a live cursor. It is not stored, and may
-   * be lost without a gap. The promise resolves when the message is sent or dropped, with an empty `id`, and failures go
+   * Sends the message without storing it, as for a live cursor. Nodes remember only the sender's newest one on each
+   * channel, for `ttlMs` or five seconds. It may be lost without a gap.
+   * The promise resolves when the message is sent or dropped, with an empty `id`, and failures go
    * to `onError`. It cannot be combined with `key`, `ack` or `minReplicas`. `timeoutMs` defaults to 5 s.
    */
   readonly ephemeral?: boolean | undefined

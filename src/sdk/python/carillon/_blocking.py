@@ -28,7 +28,7 @@ from ._queue import PublishQueue
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._stream_reader import StreamReader
 from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter, WriterGroup
-from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
+from ._types import CarillonError, Change, History, Message, Occupancy, OccupancyEvent, Published, Purged, Revoked
 
 
 class Client(BaseClient):
@@ -56,7 +56,7 @@ class Client(BaseClient):
         many seconds. Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if
         the message is not `bytes`, and cannot be encoded as a JSON object.
 
-        An `ephemeral` message reaches only the subscribers that are waiting now. It is not stored, may be lost without
+        An `ephemeral` message lives only until `ttl` or its successor. It is not stored, may be lost without
         a gap, and takes neither `key` nor `min_replicas`. Its result has an empty `id`.
         """
         batch = [(channel, message, key)]
@@ -214,18 +214,19 @@ class Client(BaseClient):
         *,
         patterns: Names = (),
         on_caught_up: Callable[[], object] | None = None,
+        on_expired: Callable[[Message], object] | None = None,
     ) -> Subscription:
         """Subscribe to channels, and return once a node has confirmed the subscription.
 
         `start` is `now` (only new messages), `earliest` (the oldest retained message), `last` (the newest message of
         each channel), `last:N` (the newest N messages of each channel) or a cursor. In `patterns`, `*` matches any
         sequence of characters. While you iterate, `on_caught_up` is called once, after the replayed events and before
-        the first live event.
+        the first live event. `on_expired` is called with an ephemeral message that expires without a successor.
 
         Raises RefusedError, or UnreachableError if no node confirms the subscription within `timeout` seconds. Once
         subscribed, the client reconnects without a time limit.
         """
-        subscription = Subscription(describe_channels(channels, patterns), start, on_caught_up)
+        subscription = Subscription(describe_channels(channels, patterns), start, on_caught_up, on_expired)
         return subscription._open(self, timeout)
 
     def history(
@@ -423,14 +424,14 @@ class _Iterator(Reader[Item]):
         if self._poller and self._poller.is_alive():
             if time.monotonic() >= deadline:
                 raise TimeoutError('nothing has arrived within the timeout')
-            self._poller.join(min(STEP_SECONDS, deadline - time.monotonic()))
+            self._poller.join(min(STEP_SECONDS, min(deadline, self._wake_at) - time.monotonic()))
         elif self._outcome is not None:
             outcome = self._outcome
             self._outcome = None
             if isinstance(outcome, Exception):
                 raise outcome
             self._receive(outcome)
-        elif deadline == math.inf:
+        elif min(deadline, self._wake_at) == math.inf:
             self._poll()
         else:
             # Poll in a background thread, which keeps running after get() has timed out. If the poll were aborted

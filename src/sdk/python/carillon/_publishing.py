@@ -16,6 +16,8 @@ from ._types import CarillonError, PartialBatchError, Published
 
 # A producer id that has been idle for this long is not used again.
 _PAUSE_SECONDS = 1
+# The same for ephemeral messages. It is longer, because a message replaces only those with the same producer id.
+_EPHEMERAL_PAUSE_SECONDS = 60
 # After a forbidden message was retried in vain, such messages fail without a retry for this many times as long. So the
 # messages behind them wait at most a fifth of the time.
 NO_RETRY_FACTOR = 4
@@ -80,7 +82,7 @@ class PublishCall(Call):
             producer = idle_producers.pop()
         except IndexError:
             producer = Producer()
-        self._is_producer_reused = producer.is_reusable()
+        self._is_producer_reused = producer.is_reusable(is_ephemeral='ephemeral' in fields)
         if not self._is_producer_reused:
             producer = Producer()
         self._number_messages(producer)
@@ -215,7 +217,7 @@ class Producer:
         self._wall_time = time.time()
         self._cpu_time = time.process_time()
 
-    def is_reusable(self) -> bool:
+    def is_reusable(self, *, is_ephemeral: bool = False) -> bool:
         """Return false if this process may have been restored from a snapshot since the producer's last publish.
 
         Lambda SnapStart and CRIU restore many copies of one process. If the copies shared a producer id, the cluster
@@ -223,5 +225,6 @@ class Producer:
         that a proxy has retried is also reported as a duplicate. But a restored machine sees a jump in the wall clock,
         and a restored process counts its CPU time from zero.
         """
-        was_used_recently = abs(time.time() - self._wall_time) < _PAUSE_SECONDS
+        max_pause = _EPHEMERAL_PAUSE_SECONDS if is_ephemeral else _PAUSE_SECONDS
+        was_used_recently = abs(time.time() - self._wall_time) < max_pause
         return was_used_recently and time.process_time() >= self._cpu_time

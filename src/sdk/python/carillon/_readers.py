@@ -6,6 +6,7 @@ A reader tracks the cursor from which its next poll starts. The blocking and the
 from __future__ import annotations
 
 import collections
+import math
 import time
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
@@ -24,8 +25,11 @@ REREAD_SECONDS = 25
 # it does after a lost connection.
 LEAVE_SECONDS = 3
 # How many pairs of a sender and a channel a subscription remembers, to keep their ephemeral messages in order.
-MAX_SENDERS = 10_000
-# Ephemeral messages are dropped while this many responses are unprocessed, so that they never pause a subscription.
+MAX_SENDERS = 100_000
+# The least time between two searches for expired messages, each of which visits all senders.
+EXPIRY_SEARCH_SECONDS = 0.1
+# A known sender's ephemeral messages are dropped while this many responses are unprocessed, so that they do not pause
+# a subscription.
 MAX_PAGES_BEFORE_EPHEMERAL = 16
 
 
@@ -42,6 +46,8 @@ class Reader(Generic[Item]):
         self._closed = False
         # How many poll responses with events have arrived since the application last emptied the queue.
         self._pages_ahead = 0
+        # The time of time.monotonic() at which `_dequeue` must be called, even if nothing has arrived.
+        self._wake_at = math.inf
 
     def _receive(self, page: JsonObject) -> None:
         """Store the content of a poll response, and advance the position."""
@@ -59,11 +65,19 @@ class EventReader(Reader[Event]):
     the next event.
     """
 
-    def __init__(self, target: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
+    def __init__(
+        self,
+        target: JsonObject,
+        start: str,
+        on_caught_up: Callable[[], object] | None,
+        on_expired: Callable[[Message], object] | None = None,
+    ) -> None:
         check_text('start', start)
         check_optional_function('on_caught_up', on_caught_up)
+        check_optional_function('on_expired', on_expired)
         super().__init__(target, start)
         self.cursor = start
+        self._on_expired = on_expired
         self._on_caught_up = on_caught_up
         self._has_started = False
         # The received events, interleaved with cursors (str) that take effect once the preceding events are processed.
@@ -71,24 +85,31 @@ class EventReader(Reader[Event]):
         self._queue: collections.deque[Event | str | None] = collections.deque()
         # The sequence number of the last ephemeral message of each sender and channel, least recently used first.
         self._sequences: dict[tuple[str, str], int] = {}
+        # Those messages with their times of expiry, if the application wants to be told.
+        self._unexpired: dict[tuple[str, str], tuple[Message, float]] = {}
 
     def _receive(self, page: JsonObject) -> None:
         """Queue the events of a poll response, with the cursor that follows each message and the whole response."""
         entries: list[Event | str] = []
+        cursor = _strip_cursor(page['cursor'])
+        position = _strip_cursor(self._position)
         if page.get('gap'):
             entries.append(Gap(page['reason']))
         for frame in page['messages']:
             if not frame.get('ephemeral'):
                 message = _read_message(frame, frame['message']['message_id'])
                 entries += [message, message.id]
+                position = message.id
             elif self._accept_ephemeral(frame):
-                entries.append(_read_message(frame, self._position))
+                message = _read_message(frame, position)
+                entries.append(message)
+                self._watch_expiry(frame, message)
 
         has_nothing_to_replay = self._position == 'now' or not entries
         if not self._has_started and has_nothing_to_replay:
             # Expose the first cursor immediately. No event precedes it, so the application can safely save it before
             # iterating.
-            self.cursor = page['cursor']
+            self.cursor = cursor
             entries = []
 
         if entries:
@@ -96,7 +117,7 @@ class EventReader(Reader[Event]):
         elif self._queue and isinstance(self._queue[-1], str):
             # Replace the previous cursor, so that cursors do not pile up while nobody iterates.
             self._queue.pop()
-        self._queue.extend([*entries, page['cursor']])
+        self._queue.extend([*entries, cursor])
 
         self._position = page['cursor']
         self._is_behind = page.get('more', False)
@@ -109,13 +130,35 @@ class EventReader(Reader[Event]):
     def _accept_ephemeral(self, frame: JsonObject) -> bool:
         """Return false if the application is slow, or if another node has delivered this message or a later one."""
         key = (frame['producer'], frame['channel'])
-        if self._pages_ahead >= MAX_PAGES_BEFORE_EPHEMERAL or frame['sequence'] <= self._sequences.get(key, -1):
+        is_slow = self._pages_ahead >= MAX_PAGES_BEFORE_EPHEMERAL and key in self._sequences
+        if is_slow or frame['sequence'] <= self._sequences.get(key, -1):
             return False
         self._sequences.pop(key, None)
         self._sequences[key] = frame['sequence']
         if len(self._sequences) > MAX_SENDERS:
-            del self._sequences[next(iter(self._sequences))]
+            oldest = next(iter(self._sequences))
+            del self._sequences[oldest]
+            self._unexpired.pop(oldest, None)
         return True
+
+    def _watch_expiry(self, frame: JsonObject, message: Message) -> None:
+        """Make an ephemeral message the one of its sender and channel whose expiry is reported."""
+        if self._on_expired:
+            expires_at = time.monotonic() + frame['ttl']
+            self._unexpired[frame['producer'], frame['channel']] = (message, expires_at)
+            self._wake_at = min(self._wake_at, expires_at)
+
+    def _report_expired(self) -> None:
+        """Call the application's `on_expired` for each message that has expired."""
+        now = time.monotonic()
+        if not self._on_expired or self._closed or now < self._wake_at:
+            return
+        for key, (message, expires_at) in list(self._unexpired.items()):
+            if expires_at <= now:
+                del self._unexpired[key]
+                self._on_expired(message)
+        next_at = min((expires_at for _, expires_at in self._unexpired.values()), default=math.inf)
+        self._wake_at = max(next_at, now + EXPIRY_SEARCH_SECONDS)
 
     def _dequeue(self) -> Event | None:
         """Return the next event. On the way, apply the cursors before that event, and call `on_caught_up` if due."""
@@ -131,6 +174,7 @@ class EventReader(Reader[Event]):
             else:
                 return entry
         self._pages_ahead = 0
+        self._report_expired()
         return None
 
     def _report_caught_up(self) -> None:
@@ -298,7 +342,12 @@ def read_history(pages: list[JsonObject]) -> History:
         messages += read_messages(page)
         if gap is None and page.get('gap'):
             gap = Gap(page['reason'])
-    return History(messages, pages[-1]['cursor'], gap)
+    return History(messages, _strip_cursor(pages[-1]['cursor']), gap)
+
+
+def _strip_cursor(cursor: str) -> str:
+    """Return a poll's cursor without the end that says which ephemeral messages this subscription has received."""
+    return cursor.partition('~')[0]
 
 
 def read_messages(page: JsonObject) -> list[Message]:

@@ -7,6 +7,7 @@ import contextlib
 import contextvars
 import inspect
 import math
+import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from typing import (
@@ -33,6 +34,7 @@ from ._types import (
     CarillonError,
     Change,
     History,
+    Message,
     Occupancy,
     OccupancyEvent,
     PartialBatchError,
@@ -202,12 +204,13 @@ class AsyncClient(BaseClient):
         *,
         patterns: Names = (),
         on_caught_up: Callable[[], object] | None = None,
+        on_expired: Callable[[Message], object] | None = None,
     ) -> AsyncSubscription:
         """Subscribe to channels, like Client.subscribe().
 
         Use the result with `async with` or `await`. Both wait until a node has confirmed the subscription.
         """
-        subscription = AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up)
+        subscription = AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up, on_expired)
         return subscription._bind(self, timeout)
 
     async def history(
@@ -536,7 +539,7 @@ class _Iterator(Reader[Item]):
         if loop.time() >= deadline:
             raise TimeoutError('nothing has arrived within the timeout')
         self._arrived.clear()
-        delay = min(deadline - loop.time(), _MAX_TIMER_SECONDS)
+        delay = min(deadline - loop.time(), self._wake_at - time.monotonic(), _MAX_TIMER_SECONDS)
         timer = loop.call_later(delay, self._arrived.set)
         try:
             await self._arrived.wait()

@@ -1,8 +1,10 @@
 // Encodes and decodes a list of ephemeral messages in the format of `binary.ts`, for links and for NATS. A node with
 // time to spare sends one such list for each message, so the fixed cost of MessagePack would count each time.
 //
-//   tag | number of messages | for each: tenant, channel, principal, producer, attributes, tail, sequence, TTL, age
+//   tag | number of messages | for each: tenant, channel, principal, producer, origin, attributes, tail, sequence,
+//   serial number, TTL, age
 import { ephemeralLimits } from '../../../core/ephemeral/limits.js'
+import { originLength } from '../../../core/ephemeral/values-cursor.js'
 import type { EphemeralMessage } from '../../../core/peer-messages.js'
 import { BinaryReader, BinaryWriter } from './binary.js'
 import { badFrame } from './peer-error.js'
@@ -18,8 +20,8 @@ const maxProducerBytes = 64
 /** The expected size of a message without its payload, in bytes. */
 const headBytes = 128
 
-/** A producer goes into JSON without escaping. */
-const validProducer = /^[\w-]*$/
+/** A producer and an origin go into JSON without escaping. */
+const validName = /^[\w-]*$/
 
 export const encodeEphemeral = (messages: readonly EphemeralMessage[]): Uint8Array => {
   const writer = new BinaryWriter(messages.reduce((sum, { tail }) => sum + headBytes + tail.length, 0))
@@ -30,9 +32,11 @@ export const encodeEphemeral = (messages: readonly EphemeralMessage[]): Uint8Arr
     writer.text(message.channel)
     writer.text(message.principal)
     writer.text(message.producer)
+    writer.text(message.origin)
     writer.byteString(message.attributes)
     writer.byteString(message.tail)
     writer.integer(message.sequence)
+    writer.integer(message.serial)
     writer.integer(message.ttlMs)
     writer.integer(message.ageMs)
   }
@@ -55,11 +59,14 @@ const readMessage = (reader: BinaryReader): EphemeralMessage => {
   const channel = reader.text(maxChannelBytes, 1)
   const principal = reader.text(maxPrincipalBytes)
   const producer = reader.text(maxProducerBytes)
-  if (!validProducer.test(producer)) throw badFrame('expected a producer')
+  if (!validName.test(producer)) throw badFrame('expected a producer')
+  const origin = reader.text(originLength)
+  if (origin.length < originLength || !validName.test(origin)) throw badFrame('expected an origin')
   const attributes = reader.byteString(maxAttributesBytes)
   const tail = reader.byteString(ephemeralLimits.maxMessageBytes)
   const sequence = reader.integer()
+  const serial = reader.integer()
   const ttlMs = reader.integer()
   const ageMs = reader.integer()
-  return { tenant, channel, tail, attributes, principal, producer, sequence, ttlMs, ageMs }
+  return { tenant, channel, tail, attributes, principal, producer, origin, sequence, serial, ttlMs, ageMs }
 }

@@ -54,8 +54,9 @@ const jitterShare = 0.2
  */
 export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95, share: 0.15 }
 
-const sizeOf = ({ messages }: Delivery): number =>
-  messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
+const sizeOf = ({ messages, ephemeral }: Delivery): number =>
+  messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0) +
+  (ephemeral?.reduce((sum, { channel, tail }) => sum + channel.length + tail.length, 0) ?? 0)
 
 export class PushRegistry {
   readonly node: NodeHandle

@@ -15,7 +15,7 @@ import { createErrorResponse, type ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import type { NodeHandle, ResultHandler } from '../node-handle.js'
 import type { HttpRequest } from '../request.js'
-import { formatFrom } from '../start-position.js'
+import { findValuesCursor, formatFrom } from '../start-position.js'
 import type { CompressionContext } from '../websocket/compressor.js'
 import type { EphemeralWindow } from '../websocket/ephemeral-window.js'
 
@@ -130,7 +130,8 @@ export class PushSubscription implements ResultHandler {
 
   /** The engine's own state for this subscriber. See `Subscriber`. */
   subscription?: object | undefined
-  sinceMs: number | undefined
+  valuesCursor: string | undefined
+  seenArrivals: number | undefined
   channels: readonly string[] = []
   /** The presence rooms (channels with a member list) that the client has joined through this subscription, if any. */
   memberships: readonly Membership[] | undefined
@@ -206,8 +207,12 @@ export class PushSubscription implements ResultHandler {
     return this.#cursor ?? formatFrom(this.#from)
   }
 
-  /** Starts to deliver the messages of these channels. It may be called at most once for each subscription. */
-  follow({ channels, memberships }: Authorized, from: From = 'now'): void {
+  /**
+   * Starts to deliver the messages of these channels, and with `readsValues` also their remembered ephemeral messages.
+   * It may be called at most once for each subscription.
+   */
+  follow({ channels, memberships }: Authorized, from: From = 'now', readsValues = from !== 'now'): void {
+    if (readsValues) this.valuesCursor = findValuesCursor(from)
     this.channels = channels
     try {
       this.occupied = this.request.occupy(channels, false)
@@ -248,7 +253,10 @@ export class PushSubscription implements ResultHandler {
         if (this.#flow === 'paging') this.#flow = 'live'
         if (this.isCurrent && this.#nextNotice) this.#cursor = effect.cursor
         this.#notifyStarted()
-        if (this.isCurrent) this.#notifyCaughtUp()
+        if (!this.isCurrent) break
+        // New messages do not advance `valuesCursor`, so reading values after a later pause would repeat them.
+        this.valuesCursor = undefined
+        this.#notifyCaughtUp()
         break
       case 'catching_up':
         this.channels = effect.channels
@@ -385,6 +393,7 @@ export class PushSubscription implements ResultHandler {
     if (this.#flow === 'blocked') return
     this.#flow = 'paging'
     this.#deliver(page)
+    this.valuesCursor = page.valuesCursor ?? this.valuesCursor
 
     // Report that the subscriber has caught up as soon as a page says that no more stored messages follow. Waiting for
     // an empty page could take forever on a busy channel.
@@ -416,13 +425,13 @@ export class PushSubscription implements ResultHandler {
 
   /** Writes a delivery, and advances the cursor. A delivery without messages or a gap is sent as a heartbeat. */
   #deliver(delivery: Delivery): void {
-    if (delivery.messages.length === 0 && !delivery.gap) {
+    if (countMessages(delivery) === 0 && !delivery.gap) {
       this.sendHeartbeat(delivery.cursor)
       return
     }
     if (delivery.gap) this.request.reportGap(delivery.gap, this.channels)
     this.#write(this.#format.encodeDelivery(delivery, this.#resumeText))
-    this.#counts.delivered += delivery.messages.length
+    this.#counts.delivered += countMessages(delivery)
     this.#cursor = delivery.cursor
   }
 

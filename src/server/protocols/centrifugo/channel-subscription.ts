@@ -60,7 +60,9 @@ export class ChannelSubscription extends Subscription {
       this.counts.delivered += publications.length
       const position = backlog && { epoch: backlog.epoch }
       this.#recovery = { ...position, was_recovering: true, recovered: missed !== undefined, publications }
-      pushSubscription.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now')
+      // The SDKs drop no repeats, so they get remembered ephemeral messages only where a rule says that these are values.
+      const readsValues = backlog !== undefined && this.retention.kind === 'ephemeral'
+      pushSubscription.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now', readsValues)
     })
   }
 

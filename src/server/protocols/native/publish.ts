@@ -27,7 +27,6 @@ import {
 import { readTokens } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 import type { RawPayloads } from './binary-request.js'
-import { toEphemeral } from './ephemeral.js'
 
 /** What the fields of a request are read with. Only a binary request has `payloads`. */
 interface FieldContext extends PublishContext {
@@ -245,8 +244,7 @@ export const publishParsed = (
   const traceparent = item.traceparent ?? parseTraceparent(headers.traceparent)
   const defaults: PublishDefaults = { traceparent, producer: createProducer(item, publisher) }
   const key = readHeaderKey(headers)
-  if (item.ephemeral && (item.ack !== undefined || (item.min_replicas ?? 1) > 1))
-    refuse('no node stores an ephemeral message: leave out ack and min_replicas')
+  if (item.ephemeral && item.ack !== undefined) refuse('no node stores an ephemeral message: leave out ack')
 
   const parsed = { request, grant, item, publishContext, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
@@ -324,9 +322,8 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
 }
 
 /** Passes the messages to the core, with the request's options for acknowledgement. */
-const send = ({ request, grant, item }: ParsedPublish, parsed: NewMessage[], format: PublishFormat): void => {
+const send = ({ request, grant, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
   const { min_replicas: minReplicas = 1 } = item
-  const messages = request.isEphemeral ? parsed.map((message) => toEphemeral(message, request)) : parsed
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
   request.publish({
     messages,

@@ -66,3 +66,22 @@ test("the replay of an added channel replaces a sender's message only with a new
   )
   t.strictSame(messages.find(({ sender }) => sender === 'in both')?.channels, ['room:1', 'room:2'])
 })
+
+test('a hook from `last` lists the remembered ephemeral messages, and once only after a pause', async (t) => {
+  const { connectAs, load } = await start(t)
+  const vehicle = connectAs('vehicle')
+  const publish = (channel: string) => vehicle.publish(channel, {}, { ephemeral: true, ttlMs: 600_000 })
+  const listChannels = async (): Promise<string[]> =>
+    (await load({ channels: [], patterns: ['pos:*'] }, { from: 'last' })).map(({ channel }) => channel)
+
+  await publish('pos:1')
+  t.strictSame(await listChannels(), ['pos:1'])
+  await publish('pos:2')
+  t.strictSame(
+    await until('the second has come', async () => {
+      const channels = await listChannels()
+      return channels.includes('pos:2') ? channels : undefined
+    }),
+    ['pos:1', 'pos:2'],
+  )
+})

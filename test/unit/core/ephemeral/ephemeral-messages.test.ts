@@ -20,8 +20,7 @@ class Node extends SingleNode {
   }
 
   send(text: unknown, principal?: string, channel = 'a', more: MessageFields = {}) {
-    const dedupKey = { user: '', key: principal ?? 'server' }
-    return this.publish({ ...message(channel, text, more), dedupKey }, { isEphemeral: true, principal })
+    return this.publishEphemeral(message(channel, text, more), principal)
   }
 
   /** Gives the node its longest tick, which has just begun. */
@@ -46,7 +45,7 @@ class Node extends SingleNode {
 
 const fromPeer = (sequence: number, more: Partial<EphemeralMessage> = {}): EphemeralMessage => ({
   ...{ tenant: 'main', channel: 'a', tail: `"text":${sequence}}`, attributes: '', principal: '' },
-  ...{ producer: 'p', sequence, ttlMs: maxAgeMs, ageMs: 0, ...more },
+  ...{ producer: 'p', origin: 'origin', sequence, serial: sequence, ttlMs: maxAgeMs, ageMs: 0, ...more },
 })
 
 test('a quiet node delivers immediately, and a busy one in one write for each tick', (t) => {
@@ -130,13 +129,15 @@ test('a repeated or overtaken message is dropped, for each sender and channel', 
   t.end()
 })
 
-test('a subscriber gets nothing from before its subscription, which another node may have delivered', (t) => {
+test('a subscriber from now gets nothing that was waiting when it subscribed', (t) => {
   const node = new Node()
   const early = node.listen()
-  node.pass(20)
+  node.warmUp()
+  node.send(1)
   const late = node.listen()
   const poll = node.poll('now', ['a'])
-  node.received(nodeId(9), { type: 'ephemeral', messages: [fromPeer(1, { ageMs: 10 }), fromPeer(2)] })
+  node.send(2)
+  node.pass(tickMs)
   t.strictSame([node.textsTo(early), node.textsTo(late), poll.texts], [[1, 2], [2], [2]])
   t.end()
 })
@@ -336,7 +337,8 @@ test('subscriptions that each need a delivery of their own cause no work beyond 
   node.received(nodeId(9), { type: 'ephemeral', messages: [counted] })
   const served = greedy.filter((each) => node.writesTo(each).length > 0).length
   compare(t, (served - 1) * (names.length - 2), '<=', maxSubscriberWrites * matchesPerWrite)
-  compare(t, reads, '<=', 3 * served + 10)
+  // Remembering the message reads its size once or twice for each channel.
+  compare(t, reads, '<=', 3 * served + 2 * names.length + 10)
   t.strictSame(node.textsTo(subscriber), [1])
   t.end()
 })

@@ -24,7 +24,7 @@ const recordFrames = (net: ScriptedNetwork): string[] => {
 /** Publishes at one node, and returns the names of the nodes at which a poll gets the message. */
 const reachedFrom = (net: ScriptedNetwork, origin: ScriptedNode): string => {
   const polls = net.nodes.map((node) => [node, node.poll('now', ['a'], { waitMs: 400 })] as const)
-  origin.publish(message('a', origin.name), { isEphemeral: true })
+  origin.publishEphemeral(message('a', origin.name))
   net.pass(500)
   const reached = polls.filter(([node, poll]) => textsOf(node.deliveries.get(poll) ?? { messages: [], cursor: '' })[0])
   return reached.map(([{ name }]) => name).join('')
@@ -76,7 +76,7 @@ test('a busy node collects the frames that it passes on, and sends none back', (
   makeBusy((input) => net.step(a, input))
   net.pass(sendMs)
   const frames = recordFrames(net)
-  for (const node of [o, p, o, p, o]) node.publish(message('a', 0), { isEphemeral: true })
+  for (const node of [o, p, o, p, o]) node.publishEphemeral(message('a', 0))
   net.pass(2 * sendMs)
   t.strictSame(frames.filter((frame) => frame.startsWith('a')).sort(), ['ao 2', 'ap 3'])
   t.end()
@@ -88,7 +88,7 @@ test('a busy node sends a few frames in each tick, or more when they are full', 
   const [a] = net.start(['a', 'b']) as Three
   const frames = recordFrames(net)
   const publish = (): void => {
-    for (let n = 0; n < 3; n++) a.publish(message('a', n), { isEphemeral: true })
+    for (let n = 0; n < 3; n++) a.publishEphemeral(message('a', n))
   }
   publish()
   makeBusy((input) => net.step(a, input))
@@ -98,7 +98,7 @@ test('a busy node sends a few frames in each tick, or more when they are full', 
   net.pass(2)
   t.strictSame(frames.splice(0), ['ab 103'])
   const batch = Array.from({ length: 100 }, () => message('a', 'x'.repeat(maxFrameBytes / 10)))
-  a.publish(batch, { isEphemeral: true })
+  a.publishEphemeral(batch)
   compare(t, frames.length, '>=', 10)
   t.end()
 })

@@ -46,7 +46,7 @@ test('a paused member serves nothing once it is written off, although old heartb
   net.pass(3)
   t.equal(servesReads(c), false)
   t.match(c.outcomes.get(c.publish(message('a', 1))), { code: 'not_ready' })
-  t.match(c.outcomes.get(c.publish(message('a', 2), { isEphemeral: true })), { code: 'not_ready' })
+  t.match(c.outcomes.get(c.publishEphemeral(message('a', 2))), { code: 'not_ready' })
   t.end()
 })
 

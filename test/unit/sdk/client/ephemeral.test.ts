@@ -1,9 +1,10 @@
 // Ephemeral messages in the client's state machine: their two routes, their refusals, and a subscription's filter.
 import { test } from 'tap'
-import { Backlog } from '../../../../src/sdk/client/core/backlog.js'
-import { EphemeralFilter, ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
+import { Backlog, backlogSizes } from '../../../../src/sdk/client/core/backlog.js'
+import { ephemeralClientLimits } from '../../../../src/sdk/client/core/ephemeral.js'
 import { Multiplexer } from '../../../../src/sdk/client/core/multiplexer.js'
 import type { SendEffect } from '../../../../src/sdk/client/core/network.js'
+import { Senders, senderLimits } from '../../../../src/sdk/client/core/senders.js'
 import { createNetworkIo, maxUnsentBytes } from '../../../../src/sdk/client/io.js'
 import { errorFrame, messageFrame, Script } from './script.js'
 
@@ -51,7 +52,13 @@ test('a client that has paused takes a new producer id', (t) => {
   script.publish('news', ephemeral)
   script.run(ephemeralClientLimits.maxPauseMs + 1)
   script.publish('news', ephemeral)
-  t.equal(new Set(published().map((frame) => frame['producer'])).size, 2)
+  const countProducers = (): number => new Set(published().map((frame) => frame['producer'])).size
+  t.equal(countProducers(), 2)
+  script.publish('news', { ...ephemeral, ttlMs: 20_000 })
+  script.publish('other', ephemeral)
+  script.run(ephemeralClientLimits.maxPauseMs + 1)
+  script.publish('news', ephemeral)
+  t.equal(countProducers(), 2, 'not while one of its messages lives')
   t.end()
 })
 
@@ -100,18 +107,50 @@ test('an event repeats the cursor, and no message comes twice or late, also from
   t.end()
 })
 
-test('a slow application loses ephemeral messages, and its subscription does not pause for them', (t) => {
+test("a slow application gets each sender's newest message, and its subscription does not pause for them", (t) => {
   const { subscription, socket } = connect(new Backlog('now', 10))
-  socket.send(...Array.from({ length: 100 }, (_, n) => frameOf(n)), messageFrame(0, 'c1'))
+  const hundred = [...Array(100).keys()]
+  socket.send(...hundred.map((n) => frameOf(n)), ...hundred.map((n) => frameOf(0, `q${n}`)), messageFrame(0, 'c1'))
   t.notOk(subscription.backlog.isFull)
-  t.equal(subscription.take().length, 6)
+  const sequences = subscription.take().map(({ message }) => message?.['sequence'])
+  t.strictSame(sequences, [0, 1, 2, 3, 99, ...hundred.map(() => 0), undefined])
   t.end()
 })
 
-test('a subscription forgets the sender that has been silent longest', (t) => {
-  const filter = new EphemeralFilter()
-  for (let n = 0; n <= ephemeralClientLimits.maxSenders; n++) filter.tryAdvance({ producer: `${n}` })
-  t.strictSame([filter.tryAdvance({ producer: '1' }), filter.tryAdvance({ producer: '0' })], [false, true])
+const messageOf = (producer: string, sequence = 0, ttlMs = 1000) =>
+  ({
+    type: 'message',
+    channel: 'a',
+    message: { message_id: '' },
+    id: '',
+    late: false,
+    producer,
+    sequence,
+    ttlMs,
+  }) as const
+
+test('a subscription forgets the sender that has been silent longest, and holds a limited size of messages', (t) => {
+  const senders = new Senders(new Backlog('now', 10), false)
+  for (let n = 0; n <= senderLimits.maxCount; n++) senders.add(messageOf(`${n}`), 0, 0)
+  t.strictSame([senders.add(messageOf('1'), 0, 0), senders.add(messageOf('0'), backlogSizes.drop, 0)], [false, true])
+  t.notOk(senders.add(messageOf('new'), 0, 0))
+  t.end()
+})
+
+test("only a sender's newest message expires, once, and behind the messages that wait", (t) => {
+  const backlog = new Backlog('now', 10)
+  const senders = new Senders(backlog, true)
+  senders.add(messageOf('p', 0), 0, 0)
+  senders.add(messageOf('q', 5), 0, 0)
+  senders.add(messageOf('p', 1), 0, 1)
+  t.equal(senders.nextMs, 1000)
+  senders.expire(1000)
+  t.equal(senders.nextMs, 1000 + senderLimits.searchMs)
+  for (const nowMs of [1100, 1200]) senders.expire(nowMs)
+  const seen: string[] = []
+  for (; backlog.next?.type === 'message'; backlog.markProcessed())
+    seen.push(`${backlog.isNextExpired ? '-' : '+'}${backlog.next.producer}${backlog.next.sequence}`)
+  t.strictSame(seen, ['+p0', '+q5', '+p1', '-q5', '-p1'])
   t.end()
 })
 

@@ -128,3 +128,33 @@ test('a list of latest values drops none of them, unless it has a limit', (t) =>
   t.equal(replayInto({ latestBy: 'channel', limit: 5 }, arrivals).toArray().length, 5)
   t.end()
 })
+
+test('an ephemeral message leaves when it expires, unless the list has its own maximum age', (t) => {
+  const toMessage = (channel: string, ttlMs?: number) =>
+    ({
+      type: 'message',
+      channel,
+      id: '',
+      late: false,
+      message: { message_id: '' },
+      ...(ttlMs && { ephemeral: true as const, ttlMs }),
+    }) as const
+  const fill = (list: MessageList): MessageList => {
+    for (const message of [toMessage('stored'), toMessage('long', 300), toMessage('brief', 100)]) list.add(message, 0)
+    return list
+  }
+  const channelsAt = (list: MessageList, nowMs: number): string[] => {
+    list.expire(nowMs)
+    return list.toArray().map(({ channel }) => channel)
+  }
+  const list = fill(new MessageList({ latestBy: 'channel' }))
+  t.equal(list.expiresAt, 100)
+  t.strictSame(channelsAt(list, 100), ['stored', 'long'])
+  t.strictSame(channelsAt(list, 300), ['stored'])
+  t.strictSame(channelsAt(fill(new MessageList({ latestBy: 'channel', maxAgeMs: 1000 })), 300), [
+    'stored',
+    'long',
+    'brief',
+  ])
+  t.end()
+})

@@ -197,8 +197,8 @@ test('ephemeral messages for a peer that does not read are dropped, and its link
   const stalled = await connectAsPeer(t, node)
   await greet(stalled, handshakeOf(idOf(2)))
   stalled.pause()
-  const names = { tenant: 'main', channel: 'a', attributes: '', principal: '', producer: 'p' }
-  const messages = [{ ...names, tail: 'x'.repeat(60_000), sequence: 0, ttlMs: 1, ageMs: 0 }]
+  const names = { tenant: 'main', channel: 'a', attributes: '', principal: '', producer: 'p', origin: 'node_A' }
+  const messages = [{ ...names, tail: 'x'.repeat(60_000), sequence: 0, serial: 1, ttlMs: 1, ageMs: 0 }]
   const message = { type: 'ephemeral', messages } as const
   for (let i = 0; i < 300; i++) node.links.send([idOf(2)], message)
   for (let i = 0; i < 300; i++) node.links.send([idOf(2)], { type: 'relay', from: idOf(1), to: idOf(3), message })

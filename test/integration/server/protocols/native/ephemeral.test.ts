@@ -42,7 +42,8 @@ test('a WebSocket, SSE and a waiting poll get the message without an id', async 
   t.strictSame([type, frame['message'], frame['ephemeral']], ['message', {}, true])
   const event = await sse.events.nth(1)
   t.strictSame([event.id, JSON.parse(event.data)], [undefined, frame])
-  t.strictSame(await polled, { messages: [frame], cursor })
+  const response = await polled
+  t.strictSame([response.messages, response.cursor.split('~')[0]], [[frame], cursor])
   t.equal(await server.count('ephemeral_published'), 1)
 })
 
@@ -224,7 +225,10 @@ test('an embedded node sends and receives them, with and without a subscription'
   const { cursor } = subscription
   await node.publish('a', { n: 1 }, ephemeral)
   await node.publish('presence:a', {}, { ...ephemeral, onError: (error) => errors.put(error) })
-  t.strictSame(await events.nth(0), {
+  t.matchOnlyStrict(await events.nth(0), {
+    producer: String,
+    sequence: 1,
+    ttlMs: Number,
     type: 'message',
     channel: 'a',
     message: { n: 1 },

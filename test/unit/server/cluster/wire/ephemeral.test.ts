@@ -9,7 +9,7 @@ import { idOf } from '../mesh/support.js'
 
 const message: EphemeralMessage = {
   ...{ tenant: 'main', channel: 'é', tail: '"n":"\xc3\xa9"}', attributes: ',"sender":"\xc3\xa9"', principal: 'änn' },
-  ...{ producer: 'p-1', sequence: 2 ** 40, ttlMs: 5000, ageMs: 7 },
+  ...{ producer: 'p-1', origin: 'node_A', sequence: 2 ** 52, serial: 9, ttlMs: 5000, ageMs: 7 },
 }
 
 test('messages arrive unchanged on each route', (t) => {
@@ -39,6 +39,8 @@ test('a list with a wrong layout or range is refused', (t) => {
     [withFields({ principal: 'x'.repeat(2 ** 20 + 1) }), `up to ${2 ** 20}`],
     [withFields({ producer: 'x'.repeat(65) }), 'up to 64'],
     [withFields({ producer: '"' }), 'expected a producer'],
+    [withFields({ origin: 'short' }), 'expected an origin'],
+    [withFields({ origin: 'quote"' }), 'expected an origin'],
     [withFields({ attributes: 'x'.repeat(4097) }), 'up to 4096'],
     [withFields({ tail: 'x'.repeat(ephemeralLimits.maxMessageBytes + 1) }), 'up to 65536'],
   ]
