@@ -25,7 +25,16 @@ import { startCluster } from '../src/tools/cli/local-nodes.js'
 import { CommandError, ProgressLine, print, printMessage, wrapLine } from '../src/tools/cli/terminal.js'
 import { type Comparison, compareResults, findBaseline, minRuns, readBaseline } from './baseline.js'
 import { renderPage } from './html.js'
-import { historyLength, roomSize, type Settings, transports, type Workload, workloads } from './plan.js'
+import {
+  historyLength,
+  isEphemeral,
+  positionsPerDevice,
+  roomSize,
+  type Settings,
+  transports,
+  type Workload,
+  workloads,
+} from './plan.js'
 import {
   type ComparedResult,
   describeTitle,
@@ -129,8 +138,18 @@ const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly 
   return newNodeFlag ? [] : [...new Set(server)]
 }
 
-/** The workloads that ignore `--transport`. A long poll would miss the ephemeral messages between two polls. */
-const fixedTransports: { readonly [workload in Workload]?: Settings['transport'] } = { 'catch-up': 'poll', rooms: 'ws' }
+/** The workloads that ignore `--transport`. A long poll gets only the newest ephemeral message between two polls. */
+const fixedTransports: { readonly [workload in Workload]?: Settings['transport'] } = {
+  'catch-up': 'poll',
+  rooms: 'ws',
+  fleet: 'ws',
+}
+
+const maxPublishers = 10_000
+
+/** Returns the number of devices in `fleet` that produce the highest of these rates. */
+const countDevices = (rates: readonly number[]): number =>
+  Math.min(maxPublishers, Math.ceil(Math.max(...rates) / positionsPerDevice))
 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
@@ -144,9 +163,11 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens with --server requires the signing secret in CARILLON_JWT_SECRET')
   const isRooms = workload === 'rooms'
+  const isFleet = workload === 'fleet'
+  const defaultPublishers = isFleet && rate !== 'search' ? countDevices(rate) : workloadDefaults.publishers
+  const publishers = isRooms ? subscribers : (flags.publishers ?? defaultPublishers)
   const groups = isRooms ? Math.ceil(subscribers / roomSize) : subscribers
-  const channels = flags.channels ?? workloadDefaults.channels ?? Math.max(1, groups)
-  const publishers = isRooms ? subscribers : (flags.publishers ?? workloadDefaults.publishers)
+  const channels = isFleet ? publishers : (flags.channels ?? workloadDefaults.channels ?? Math.max(1, groups))
 
   // Refuse a load that could harm the real users of running nodes or of an external system.
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
@@ -164,11 +185,12 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   if (kill && nodes < 3) refuse('--kill requires --nodes 3 or more, so that a majority remains')
   if (kill && overload) refuse('--kill cannot be used with --overload')
   if (flags.overloadDuration && !overload) refuse('--overload-duration requires --overload, such as --overload 3')
-  if (isVisiting && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)
+  if ((isVisiting || isFleet) && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)
   if (workload === 'app' && flags.transport === 'bus')
     refuse('the app workload does not support --transport bus: use another workload, such as channels')
   if (isRooms && subscribers < channels) refuse('rooms requires at least as many --subscribers as --channels')
-  if (isRooms && kill) refuse('rooms cannot be used with --kill, which loses ephemeral messages: use app')
+  if (isEphemeral(workload) && kill)
+    refuse(`${workload} cannot be used with --kill, which loses ephemeral messages: use app`)
 
   return {
     workload,
@@ -179,10 +201,10 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     tenant,
     transport: fixedTransports[workload] ?? flags.transport ?? 'ws',
     tokens: flags.tokens ?? hasSecret,
-    keys: keys && !isRooms,
+    keys: keys && !isEphemeral(workload),
     // Ignore `--linger` for `connect` and `catch-up`, which measure no publishes. `catch-up` fills its channels in
     // 1,000 consecutive rounds of publishes, so lingering in each round would only delay its start.
-    ...(flags.linger && !isVisiting && !isRooms && { linger: flags.linger }),
+    ...(flags.linger && !isVisiting && !isEphemeral(workload) && { linger: flags.linger }),
     subscribers,
     channels,
     publishers: isVisiting ? workloadDefaults.publishers : publishers,
@@ -294,7 +316,7 @@ const findDefect = (result: BenchResult): string | undefined => {
   if (runs.some(({ faults }) => isFaulty(faults))) return 'messages were lost, duplicated or reordered'
   if (hasCrash(result)) return 'a node or a worker crashed. Check its output above, and the system log.'
   const hasMissed = selectRows(result).some((steps) => steps.some(({ overload }) => overload === 'evicted'))
-  if (hasMissed && settings.workload === 'rooms') return 'ephemeral messages were dropped. Lower the rate.'
+  if (hasMissed && isEphemeral(settings.workload)) return 'ephemeral messages were dropped. Lower the rate.'
   if (hasMissed)
     return 'messages were evicted before they were read. Lower the rate, or raise --retention-count of the nodes.'
   if (selectRows(result).some((steps) => steps.some(({ latency }) => !latency)))
@@ -376,6 +398,7 @@ Workloads (default subscribers, channels, publishers):
   publish   acknowledged publishes without subscribers (0, 100, 32)
   mixed     small groups plus one shared channel (500, 100, 16)
   rooms     every user sends ephemeral messages to a room of ten (300, 30, 300)
+  fleet     devices send ephemeral positions to a few maps (4, 2000, 2000)
   catch-up  subscribers connect and read 1,000 messages (8 at a time, 10)
   connect   subscribers connect and disconnect (100 at a time, 100)
   all       every workload in turn
@@ -407,7 +430,7 @@ export const command = (): Command =>
     .optionsGroup('Load:')
     .option('--subscribers <number>', 'number of subscribers', numberParser(0, 100_000, true))
     .option('--channels <number>', 'number of channels', numberParser(1, 1e6, true))
-    .option('--publishers <number>', 'number of publishers', numberParser(1, 10_000, true))
+    .option('--publishers <number>', 'number of publishers', numberParser(1, maxPublishers, true))
     .option('--through <number>', 'nodes that publishers connect to (default: all)', numberParser(1, 1000, true))
     .option('--size <bytes>', 'size of a message', bytesParser(80, 1e6), 200)
     .addOption(new Option('--transport <name>', 'transport of the subscribers').choices(transports).default('ws'))

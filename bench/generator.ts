@@ -22,13 +22,24 @@ import { createHistogram, pack, record } from './histogram.js'
 import { clock, createFaultCounts, createMessage, SequenceCheck, scanMarks } from './message.js'
 import { createNetwork, type RequestFailure } from './network.js'
 import { createTimeline, intervals, type LoadEvent } from './overload.js'
-import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
+import {
+  countLanes,
+  historyLength,
+  isEphemeral,
+  type Job,
+  listChannels,
+  listLanes,
+  nameChannel,
+  upTo,
+  workloads,
+} from './plan.js'
 import {
   type BenchSubscriber,
   type BenchSubscription,
   createToken,
   MinimalSubscriber,
   measureReconnect,
+  type Permissions,
   subscribeWith,
 } from './subscriber.js'
 
@@ -105,11 +116,12 @@ class LoadGenerator implements Calls {
    * Opens connections for the clients. During an overload step, also counts the messages that the client library really
    * sends rather than queues.
    */
-  readonly #open: OpenIo = (effect, emit) => {
+  readonly #request: OpenIo = (effect, emit) => {
     if (this.#tally.offer.laterRate && effect.type === 'fetch')
       scanMarks(effect.body ?? '', () => this.#countEvent('sent'))
     return this.#network(effect, emit)
   }
+  readonly #open: OpenIo = Object.assign(this.#request, { hasBinaryFrames: true })
   readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
   /**
@@ -135,8 +147,11 @@ class LoadGenerator implements Calls {
 
     const members = urls.slice(0, urls.length - observers)
     // In rooms, each user publishes with the client of its subscription.
-    for (const id of upTo(this.#isRooms ? 0 : publishers).filter(isOwn))
-      this.#publishers[id] = this.#createClient(rotate(members, id % through), process.env['CARILLON_TOKEN'])
+    for (const id of upTo(this.#isRooms ? 0 : publishers).filter(isOwn)) {
+      const servers = rotate(members, id % through)
+      if (job.workload === 'fleet') await this.#trackOpening(this.#connectDevice(id, servers))
+      else this.#publishers[id] = this.#createClient(servers, process.env['CARILLON_TOKEN'])
+    }
     this.#published = upTo(countLanes(job)).fill(0)
     this.#lanes = upTo(countLanes(job)).filter((lane) => isOwn(lane % publishers))
     if (job.workload === 'catch-up') await this.#publishHistory()
@@ -145,8 +160,7 @@ class LoadGenerator implements Calls {
     for (const id of upTo(job.subscribers).filter(isOwn)) {
       const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[plannedAtIndex], arrivedAt))
       this.#subscribers.push(subscriber)
-      this.#trackPending(subscriber.ready)
-      if (this.#pending >= limits.maxOpening) await this.#finishPending()
+      await this.#trackOpening(subscriber.ready)
     }
     await this.#finishPending()
   }
@@ -278,6 +292,23 @@ class LoadGenerator implements Calls {
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open, servers[0])
   }
 
+  /** Returns the token of a new user with these permissions, or the API key if the benchmark uses no tokens. */
+  #chooseToken(permissions: Permissions): string | undefined {
+    const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
+    return this.#job.tokens ? createToken(permissions, secret.trim()) : key
+  }
+
+  /** Connects a publisher of `fleet`. It waits for commands on a WebSocket, which also carries its positions. */
+  #connectDevice(id: number, servers: readonly string[]): Promise<void> {
+    const commands = `${this.#job.prefix}commands:${id}`
+    const client = this.#createClient(
+      servers,
+      this.#chooseToken({ subscribe: [commands], publish: [nameChannel(this.#job, id)] }),
+    )
+    this.#publishers[id] = client
+    return client.subscribe(commands, () => {}).ready
+  }
+
   /**
    * Creates the benchmark subscriber with the given index. If `isProbe` is true, the subscriber only serves to confirm
    * a suspected message loss: it reads its channels' history, and its delivery errors are not counted.
@@ -285,18 +316,25 @@ class LoadGenerator implements Calls {
   #subscribe(id: number, onMessage: BenchSubscription['onMessage'], isProbe = false): BenchSubscriber {
     const job = this.#job
     const { workload, urls, observers, tenant, prefix } = job
-    const { CARILLON_JWT_SECRET: secret = '', CARILLON_TOKEN: key } = process.env
     const numbers = listChannels(job, id)
-    const channels = numbers.map((channel) => prefix + channel)
+    const isMap = workload === 'fleet'
+    const channels = isMap ? [] : numbers.map((channel) => prefix + channel)
+    const patterns = isMap ? [`${prefix}${id}:*`] : []
     const lanes = numbers.flatMap((channel) => listLanes(job, channel))
     const subscription = {
       channels,
-      check: new SequenceCheck(lanes, isProbe ? createFaultCounts() : this.#faults, this.#isRooms),
+      patterns,
+      check: new SequenceCheck(lanes, isProbe ? createFaultCounts() : this.#faults, isEphemeral(workload)),
       onMessage,
     }
-    const token = job.tokens ? createToken(channels, secret.trim(), this.#isRooms) : key
+    const sending = this.#isRooms && { publish: channels, sender: true }
+    const token = this.#chooseToken({
+      subscribe: [...channels, ...patterns],
+      ...(isMap && { patterns: true }),
+      ...sending,
+    })
     const servers = rotate(observers > 0 ? urls.slice(-observers) : urls, id)
-    if (this.#isRooms || (workload === 'app' && !isProbe)) {
+    if (isEphemeral(workload) || (workload === 'app' && !isProbe)) {
       const client = this.#createClient(servers, token)
       if (this.#isRooms) this.#publishers[id] = client
       return subscribeWith(client, subscription)
@@ -319,7 +357,7 @@ class LoadGenerator implements Calls {
 
     try {
       const result = await this.#send(lane, n, plannedAt)
-      if (result && !this.#isRooms) this.#tally.replicas.add(result.replicas)
+      if (result && !isEphemeral(this.#job.workload)) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
       // Every publish must succeed while the channels are filled for the `catch-up` workload, because its subscribers
@@ -344,11 +382,11 @@ class LoadGenerator implements Calls {
    * stay in memory while it awaits the acknowledgement. The message can thus be garbage-collected earlier.
    */
   #send(lane: number, n: number, plannedAt: number) {
-    const { prefix, channels, publishers, size, keys } = this.#job
+    const { workload, prefix, channels, publishers, size, keys } = this.#job
     const message = createMessage([lane, n, plannedAt], size)
     const ordinary = keys ? { key: `${prefix}${lane}-${n}` } : {}
-    const options = this.#isRooms ? ephemeral : ordinary
-    return this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+    const options = isEphemeral(workload) ? ephemeral : ordinary
+    return this.#publishers[lane % publishers]?.publish(nameChannel(this.#job, lane % channels), message, options)
   }
 
   /**
@@ -447,6 +485,12 @@ class LoadGenerator implements Calls {
   #trackPending(operation: Promise<void>): void {
     this.#pending++
     operation.then(() => this.#pending--, fail)
+  }
+
+  /** Counts a client as pending until it has connected, and waits if too many are connecting. */
+  async #trackOpening(ready: Promise<void>): Promise<void> {
+    this.#trackPending(ready)
+    if (this.#pending >= limits.maxOpening) await this.#finishPending()
   }
 
   /** Waits until no operation is pending. Throws if there is no progress for `waitLimitMs`. */

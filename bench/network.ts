@@ -3,6 +3,7 @@
 
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, TLSSocket } from 'node:tls'
+import type { Received } from '../src/sdk/client/core/event.js'
 import { type Failure, parseErrorFrame, parseErrorReply } from '../src/sdk/client/core/failure.js'
 import {
   type ConnectEffect,
@@ -55,7 +56,7 @@ interface OpenRequest {
 /** All sockets read into this buffer, which saves an allocation for each read. */
 const readBuffer = Buffer.allocUnsafe(2 ** 16)
 
-const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
+const opcodes = { text: 1, binary: 2, close: 8, ping: 9, pong: 10 }
 /** The bits of a WebSocket frame's first byte that hold the opcode, and the bit that marks a message's last frame. */
 const opcodeBits = 0x0f
 const finalBit = 0x80
@@ -113,7 +114,9 @@ class LeanConnection {
     const abort = (): void => {
       if (this.#exchange === exchange) this.#close()
     }
-    return { send: ({ text }) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
+    const send: Io['send'] = ({ text, bytes }) =>
+      this.#sendFrame(bytes ? opcodes.binary : opcodes.text, bytes ?? Buffer.from(text))
+    return { send, abort }
   }
 
   /**
@@ -182,7 +185,7 @@ class LeanConnection {
 
   /** Reads WebSocket frames (RFC 6455, section 5.2). A node neither masks nor fragments them. */
   #readFrames(exchange: OpenRequest): void {
-    const texts: ByteString[] = []
+    const texts: Received[] = []
     let isClosed = false
     while (this.#input.length >= 2) {
       const opcode = this.#input.charCodeAt(0) & opcodeBits
@@ -196,6 +199,7 @@ class LeanConnection {
 
       const payload = this.#consume(start, size)
       if (opcode === opcodes.text) texts.push(payload)
+      else if (opcode === opcodes.binary) texts.push(Buffer.from(payload, 'latin1'))
       else if (opcode === opcodes.ping) this.#sendFrame(opcodes.pong, Buffer.from(payload, 'latin1'))
       else if (opcode === opcodes.close) isClosed = true
     }
@@ -206,15 +210,16 @@ class LeanConnection {
   /**
    * Passes received WebSocket frames or SSE events to the client. An error among them is also reported to `onFailure`.
    */
-  #emitFrames(exchange: OpenRequest, texts: readonly ByteString[]): void {
+  #emitFrames(exchange: OpenRequest, texts: readonly Received[]): void {
     // Only the last frame can be an error, because an error ends the connection's only subscription.
     const last = texts.at(-1)
-    if (last?.includes('"error":{')) this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
+    if (typeof last === 'string' && last.includes('"error":{'))
+      this.#report(exchange, parseErrorFrame(JSON.parse(last)), last)
     if (last) exchange.emit({ type: 'frames', io: exchange.effect.io, texts })
   }
 
   /** Sends a WebSocket frame of less than 64 KiB. The masking key is zero, which leaves the payload unchanged. */
-  #sendFrame(opcode: number, payload: Buffer): void {
+  #sendFrame(opcode: number, payload: Uint8Array): void {
     const { length } = payload
     // A length field of 126 means that the real length follows in two more bytes.
     const size = length < 126 ? [maskBit | length] : [maskBit | 126, length >> 8, length & 255]

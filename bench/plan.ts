@@ -12,6 +12,7 @@ export const workloads = {
   publish: { operation: 'message', subscribers: 0, channels: 100, publishers: 32 },
   mixed: { operation: 'message', subscribers: 500, channels: 100, publishers: 16 },
   rooms: { operation: 'message', subscribers: 300, channels: undefined, publishers: 0 },
+  fleet: { operation: 'message', subscribers: 4, channels: undefined, publishers: 2000 },
   'catch-up': { operation: 'visit', subscribers: 8, channels: 10, publishers: 1 },
   connect: { operation: 'visit', subscribers: 100, channels: 100, publishers: 0 },
 } as const
@@ -19,7 +20,13 @@ export const workloads = {
 /** The default number of users in a room of the `rooms` workload, in which every subscriber is also a publisher. */
 export const roomSize = 10
 
+/** How often a device reports its position: in the comparison, and in the `fleet` workload at a fixed rate. */
+export const positionsPerDevice = 2
+
 export type Workload = keyof typeof workloads
+
+/** True if users publish ephemeral messages, each over the WebSocket of its subscription. */
+export const isEphemeral = (workload: Workload): boolean => workload === 'rooms' || workload === 'fleet'
 
 /**
  * `poll` is long polling with many messages per response. `bus` is the long polling of Tryton's clients, with one
@@ -93,12 +100,17 @@ export const sum = (values: readonly number[]): number => values.reduce((all, ea
 
 /**
  * Returns the channels of the subscriber with the given index. In the `mixed` workload, all subscribers also share
- * channel 0.
+ * channel 0. In `fleet`, the subscribers divide all channels among themselves.
  */
-export const listChannels = ({ workload, channels }: Settings, subscriber: number): readonly number[] => {
+export const listChannels = ({ workload, channels, subscribers }: Settings, subscriber: number): readonly number[] => {
+  if (workload === 'fleet') return upTo(channels).filter((channel) => channel % subscribers === subscriber)
   const own = subscriber % channels
   return workload === 'mixed' && own !== 0 ? [0, own] : [own]
 }
+
+/** Returns the name of a channel. In `fleet`, it contains the number of the subscriber that follows it, as a region. */
+export const nameChannel = ({ workload, prefix, subscribers }: Job, channel: number): string =>
+  workload === 'fleet' ? `${prefix}${channel % subscribers}:${channel}` : prefix + channel
 
 /**
  * Returns the number of lanes. A lane is one publisher's sequence of messages on one channel, whose order the cluster

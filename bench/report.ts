@@ -7,7 +7,7 @@ import type { Comparison } from './baseline.js'
 import { measureSpread, median } from './histogram.js'
 import { sumFaults } from './message.js'
 import type { OverloadResult } from './overload.js'
-import { type Settings, sum } from './plan.js'
+import { isEphemeral, type Settings, sum } from './plan.js'
 import {
   type BenchReport,
   type BenchResult,
@@ -166,14 +166,13 @@ export const describeCheck = ({ runs, settings }: BenchResult): string => {
   if (checked + lost + evicted === 0) return 'No messages were received, so message loss was not checked.'
 
   const lossWords = evicted > 0 ? 'lost silently' : 'lost'
-  const noLoss = evicted > 0 && settings.workload === 'rooms' ? '' : ` ${lossWords},`
+  const noLoss = evicted > 0 && isEphemeral(settings.workload) ? '' : ` ${lossWords},`
   const found = isFaulty(faults)
     ? `${whole(lost)} lost, ${whole(repeated)} duplicated, ${whole(reordered)} out of order`
     : `none${noLoss} duplicated or out of order`
-  const missed =
-    settings.workload === 'rooms'
-      ? ` ${formatCount(evicted, 'ephemeral message')} did not arrive.`
-      : ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.`
+  const missed = isEphemeral(settings.workload)
+    ? ` ${formatCount(evicted, 'ephemeral message')} did not arrive.`
+    : ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.`
   const gaps = evicted > 0 ? missed : ''
   const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and could not be checked.` : ''
   return `Checked ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
@@ -329,7 +328,7 @@ const describeLimit = (run: Run, { maxP99, rate, workload }: Settings): string =
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
   const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
   const symptom = symptoms[overload ?? ''] ?? `a p99 of ${maxP99} ms`
-  const lossCause = workload === 'rooms' ? 'dropped messages' : 'retention'
+  const lossCause = isEphemeral(workload) ? 'dropped messages' : 'retention'
   const limit = overload === 'evicted' ? lossCause : (bottleneck ?? symptom)
   const where = rate === 'search' ? '' : `at a target of ${formatFigure(failed[0].rate)}/s, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''

@@ -39,13 +39,18 @@ export const measureReconnect = ({ subscribed }: Pick<BenchSubscriber, 'subscrib
 
 export interface BenchSubscription {
   readonly channels: readonly string[]
+  /** Only the client library follows these. */
+  readonly patterns?: readonly string[]
   readonly check: SequenceCheck
   /** Called for each received message, with its arrival time as returned by `clock`. */
   onMessage(mark: Mark, arrivedAt: number): void
 }
 
 /** Subscribes through the client library. Each message is checked for its order, and then passed to `onMessage`. */
-export const subscribeWith = (client: Client, { channels, check, onMessage }: BenchSubscription): BenchSubscriber => {
+export const subscribeWith = (
+  client: Client,
+  { channels, patterns = [], check, onMessage }: BenchSubscription,
+): BenchSubscriber => {
   const subscribed: NodeEvent[] = []
   const onStatus = (status: SubscriptionStatus): void => {
     if (status.type === 'connected') subscribed.push({ server: status.server, at: clock() })
@@ -60,7 +65,7 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Be
   const close = (): void => {
     void client.close()
   }
-  const { ready } = client.subscribe<{ mark: Mark }>(channels, onEvent, { onStatus })
+  const { ready } = client.subscribe<{ mark: Mark }>({ channels, patterns }, onEvent, { onStatus })
   return { check, ready, subscribed, close }
 }
 
@@ -197,13 +202,20 @@ export class MinimalSubscriber implements BenchSubscriber {
 /** The lifetime of the subscribers' tokens, which exceeds the maximum duration of a load step. */
 const tokenSeconds = 86_400
 
+/** The claims that say what a user may do. */
+export interface Permissions {
+  readonly subscribe: readonly string[]
+  readonly publish?: readonly string[]
+  readonly patterns?: boolean
+  readonly sender?: boolean
+}
+
 /**
  * Signs a token for a new user, with the issuer and audience that the environment variables configure for the nodes.
  */
-export const createToken = (channels: readonly string[], secret: string, isSender = false): string => {
+export const createToken = (permissions: Permissions, secret: string): string => {
   const { CARILLON_JWT_ISSUER: iss, CARILLON_JWT_AUDIENCE: aud } = process.env
   const iat = Math.floor(Date.now() / 1000)
-  const claims = { sub: randomUUID(), subscribe: channels, tenants: '*', iss, aud, iat, exp: iat + tokenSeconds }
-  const sending = isSender && { publish: channels, sender: true }
-  return sign({ ...claims, ...sending }, Buffer.from(secret), {})
+  const claims = { sub: randomUUID(), tenants: '*', iss, aud, iat, exp: iat + tokenSeconds }
+  return sign({ ...claims, ...permissions }, Buffer.from(secret), {})
 }

@@ -1,12 +1,20 @@
-// `npm run compare -- centrifugo`: measures three nodes of Carillon and three of Centrifugo under the same loads. Each
-// scenario gets a new cluster, and one cluster runs at a time. All users run in this process.
+// `npm run compare -- centrifugo` and `fleet`: measure three nodes of Carillon and three of Centrifugo under the same
+// loads. Each scenario gets a new cluster, and one cluster runs at a time. All users run in this process.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { roomSize, upTo } from '../plan.js'
-import { type Cluster, startCarillon, startCentrifugo, type TimedMessage, type User } from './clusters.js'
+import { missing } from '../../src/shared/missing.js'
+import { positionsPerDevice, roomSize, upTo, workloads } from '../plan.js'
+import {
+  type Cluster,
+  type RegionMap,
+  startCarillon,
+  startCentrifugo,
+  type TimedMessage,
+  type User,
+} from './clusters.js'
 import { type Figures, readCpuMs, readMemoryMiB, type Seconds } from './processes.js'
 
 /** Measures a cluster, and returns the figures by their labels. */
@@ -20,19 +28,33 @@ const drainMs = 5000
 /** The users of one cluster, who are spread evenly over its nodes. */
 class Crowd {
   readonly users: User[] = []
+  readonly maps: RegionMap[] = []
   #latenciesMs: number[] = []
   #stepStartMs = 0
 
   constructor(readonly cluster: Cluster) {}
 
+  readonly #receive = ({ dueMs }: TimedMessage): void => {
+    if (dueMs >= this.#stepStartMs) this.#latenciesMs.push(performance.now() - dueMs)
+  }
+
   /** Connects more users, until there are `count`. */
-  async grow(count: number, chooseChannel: (user: number) => string): Promise<void> {
-    const receive = ({ dueMs }: TimedMessage): void => {
-      if (dueMs >= this.#stepStartMs) this.#latenciesMs.push(performance.now() - dueMs)
-    }
+  grow(count: number, chooseChannel: (user: number) => string): Promise<void> {
+    return this.#fill(count, (id) => this.cluster.join(id % 3, chooseChannel(id), this.#receive))
+  }
+
+  /** Connects more devices, until there are `count`. They are spread evenly over the regions, which have one map each. */
+  async growFleet(count: number): Promise<void> {
+    const { maps, cluster } = this
+    while (maps.length < workloads.fleet.subscribers)
+      maps.push(await cluster.openMap(maps.length % 3, maps.length, this.#receive))
+    await this.#fill(count, (id) => (maps[id % maps.length] ?? missing()).addDevice(id % 3, id))
+  }
+
+  async #fill(count: number, connect: (id: number) => Promise<User>): Promise<void> {
     while (this.users.length < count) {
       const ids = upTo(Math.min(wave, count - this.users.length)).map((i) => this.users.length + i)
-      this.users.push(...(await Promise.all(ids.map((id) => this.cluster.join(id % 3, chooseChannel(id), receive)))))
+      this.users.push(...(await Promise.all(ids.map(connect))))
     }
   }
 
@@ -107,19 +129,18 @@ const measureNotifications: Scenario = async (crowd, { warmup, duration }) => {
 }
 
 const positionsPerUser = 10
-/** The search for the capacity of rooms raises the rate by this much, until the p99 latency exceeds `maxP99Ms`. */
+/** The search for a capacity raises the rate by this much, until the p99 latency exceeds `maxP99Ms`. */
 const rateStep = 1000
 const maxP99Ms = 100
+/** The search ends here, because all devices are sockets of this process. */
+const maxRate = 30_000
 
-/** Users in rooms of ten each send ten positions a second to their room, as with live cursors. */
-const measureRooms: Scenario = async (crowd, { warmup, duration }) => {
-  const measureRate = async (rate: number, seconds: number): Promise<Step> => {
-    const users = rate / positionsPerUser
-    await crowd.grow(users, (user) => `room:${Math.floor(user / roomSize)}`)
-    // The prime keeps the users of one room from sending at the same moment.
-    const send: Load['send'] = (n, dueMs) => crowd.users[(n * 7919) % users]?.send({ dueMs, text: '' })
-    return crowd.measure({ rate, recipients: roomSize, send }, seconds)
-  }
+/** Measures the lowest rate, and then searches for the highest. `name` says what is sent. */
+const measureCapacity = async (
+  name: string,
+  measureRate: (rate: number, seconds: number) => Promise<Step>,
+  { warmup, duration }: Seconds,
+): Promise<Record<string, number>> => {
   // A rate gets a second attempt, so that one pause of the machine does not end the search.
   const isSustained = async (rate: number): Promise<boolean> => {
     const attempt = async () => (await measureRate(rate, duration / 2)).p99Ms <= maxP99Ms
@@ -129,11 +150,34 @@ const measureRooms: Scenario = async (crowd, { warmup, duration }) => {
   await measureRate(rateStep, warmup)
   const step = await measureRate(rateStep, duration)
   let capacity = 0
-  while (await isSustained(capacity + rateStep)) capacity += rateStep
+  while (capacity < maxRate && (await isSustained(capacity + rateStep))) capacity += rateStep
   return {
-    ...labelStep('1,000 cursor positions a second', step),
-    [`most cursor positions a second with p99 up to ${maxP99Ms} ms`]: capacity,
+    ...labelStep(`1,000 ${name} a second`, step),
+    [`most ${name} a second with p99 up to ${maxP99Ms} ms`]: capacity,
   }
+}
+
+/** Users in rooms of ten each send ten positions a second to their room, as with live cursors. */
+const measureRooms: Scenario = (crowd, timing) => {
+  const measureRate = async (rate: number, seconds: number): Promise<Step> => {
+    const users = rate / positionsPerUser
+    await crowd.grow(users, (user) => `room:${Math.floor(user / roomSize)}`)
+    // The prime keeps the users of one room from sending at the same moment.
+    const send: Load['send'] = (n, dueMs) => crowd.users[(n * 7919) % users]?.send({ dueMs, text: '' })
+    return crowd.measure({ rate, recipients: roomSize, send }, seconds)
+  }
+  return measureCapacity('cursor positions', measureRate, timing)
+}
+
+/** Devices each send two positions of 13 bytes a second on a channel of their own, which one map follows. */
+const measureFleet: Scenario = (crowd, timing) => {
+  const measureRate = async (rate: number, seconds: number): Promise<Step> => {
+    const devices = rate / positionsPerDevice
+    await crowd.growFleet(devices)
+    const send: Load['send'] = (n, dueMs) => crowd.users[n % devices]?.send({ dueMs, text: '' })
+    return crowd.measure({ rate, recipients: 1, send }, seconds)
+  }
+  return measureCapacity('device positions', measureRate, timing)
 }
 
 /** Separates the fixed cost of an idle cluster from the cost of each connection. */
@@ -170,15 +214,17 @@ const runScenario = async (start: (folder: string) => Promise<Cluster>, scenario
   try {
     return await scenario(crowd, seconds)
   } finally {
-    await Promise.all(crowd.users.map((user) => user.close()))
+    await Promise.all([...crowd.users, ...crowd.maps].map((client) => client.close()))
     await crowd.cluster.stop()
     rmSync(folder, { recursive: true, force: true })
   }
 }
 
-export const compareWithCentrifugo = async (seconds: Seconds): Promise<Figures> => {
+export const scenarios = { centrifugo: [measureNotifications, measureRooms, measureIdle], fleet: [measureFleet] }
+
+export const compareWithCentrifugo = async (name: keyof typeof scenarios, seconds: Seconds): Promise<Figures> => {
   const rows = new Map<string, number[]>()
-  for (const scenario of [measureNotifications, measureRooms, measureIdle]) {
+  for (const scenario of scenarios[name]) {
     const theirs = await runScenario(startCentrifugo, scenario, seconds)
     const ours = await runScenario(startCarillon, scenario, seconds)
     for (const [label, figure] of Object.entries(ours)) rows.set(label, [figure, theirs[label] ?? Number.NaN])

@@ -1,5 +1,6 @@
 // Starts three nodes of Carillon or of Centrifugo, and connects to them with each product's own client library. Both
-// check tokens. Both retain private messages for recovery, and neither retains the messages of rooms.
+// check tokens. Both retain private messages for recovery, and neither retains the messages of rooms. Of a
+// device's positions, both keep the newest for the maps that open later.
 
 import { randomBytes, randomUUID } from 'node:crypto'
 import { existsSync, writeFileSync } from 'node:fs'
@@ -8,6 +9,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { Centrifuge } from 'centrifuge'
+import { Centrifuge as ProtobufCentrifuge } from 'centrifuge/build/protobuf'
 import { createSigner } from 'fast-jwt'
 import { WebSocket } from 'ws'
 import { connect } from '../../src/sdk/client/index.js'
@@ -23,8 +25,15 @@ export interface TimedMessage {
 }
 
 export interface User {
-  /** Publishes to the user's channel, which must be a room. */
+  /** Publishes to the user's room, or the position of a device. */
   send(message: TimedMessage): void
+  close(): unknown
+}
+
+/** A client that follows all devices of one region. */
+export interface RegionMap {
+  /** Connects a device of the region over a WebSocket, on which it also subscribes to a private channel. */
+  addDevice(node: number, id: number): Promise<User>
   close(): unknown
 }
 
@@ -33,6 +42,7 @@ export interface Cluster {
   readonly pids: readonly number[]
   /** Connects a new user over a WebSocket, and subscribes to a channel that begins with `user:` or `room:`. */
   join(node: number, channel: string, receive: (message: TimedMessage) => void): Promise<User>
+  openMap(node: number, region: number, receive: (message: TimedMessage) => void): Promise<RegionMap>
   /** Publishes as a backend does: in batches, and so that a retry would be stored only once. */
   publish(node: number, channel: string, message: TimedMessage): Promise<unknown>
   stop(): Promise<unknown>
@@ -44,19 +54,49 @@ const apiKey = randomBytes(32).toString('hex')
 /** A message that a server refuses is not delivered, which the measurements notice. */
 const ignore = (): void => {}
 
+const positionBytes = 13
+const positionSeconds = 30
+
+const encodePosition = ({ dueMs }: TimedMessage): Uint8Array => {
+  const bytes = Buffer.alloc(positionBytes)
+  bytes.writeDoubleBE(dueMs)
+  return bytes
+}
+
+const decodePosition = ({ buffer, byteOffset }: Uint8Array): TimedMessage => ({
+  dueMs: new DataView(buffer, byteOffset).getFloat64(0),
+  text: '',
+})
+
 export const startCarillon = async (): Promise<Cluster> => {
   Object.assign(process.env, { CARILLON_JWT_SECRET: secret, CARILLON_TOKEN: apiKey })
   const cluster = await startCluster({ nodes: 3 }, { auth: 'jwt', quorum: 2 })
   const connectTo = (node: number, token: string) =>
-    connect<Record<string, TimedMessage>>({ servers: [cluster.urls[node] ?? ''], token, discover: false })
+    connect({ servers: [cluster.urls[node] ?? ''], token, discover: false })
   const backends = cluster.urls.map((_, node) => connectTo(node, apiKey))
   return {
     pids: cluster.pids,
     async join(node, channel, receive) {
-      const bus = connectTo(node, createToken([channel], secret, true))
-      await bus.subscribe(channel, ({ message }) => message && receive(message)).ready
+      const bus = connectTo(node, createToken({ subscribe: [channel], publish: [channel], sender: true }, secret))
+      await bus.subscribe<TimedMessage>(channel, ({ message }) => message && receive(message)).ready
       const send = (message: TimedMessage) => void bus.publish(channel, message, { ephemeral: true, onError: ignore })
       return { send, close: () => bus.close() }
+    },
+    async openMap(mapNode, region, receive) {
+      const patterns = [`pos:${region}:*`]
+      const map = connectTo(mapNode, createToken({ subscribe: patterns, patterns: true }, secret))
+      await map.subscribe<Uint8Array>({ patterns }, ({ message }) => message && receive(decodePosition(message))).ready
+      const options = { ephemeral: true, ttlMs: positionSeconds * 1000, onError: ignore }
+      const addDevice = async (node: number, id: number): Promise<User> => {
+        const channel = `pos:${region}:${id}`
+        const bus = connectTo(node, createToken({ subscribe: [`user:${id}`], publish: [channel] }, secret))
+        await bus.subscribe(`user:${id}`, ignore).ready
+        return {
+          send: (message) => void bus.publish(channel, encodePosition(message), options),
+          close: () => bus.close(),
+        }
+      }
+      return { addDevice, close: () => map.close() }
     },
     publish: async (node, channel, message) => backends[node]?.publish(channel, message),
     async stop() {
@@ -77,12 +117,13 @@ const createConfig = (port: number, redisPort: number): object => ({
   http_server: { address: host, port },
   engine: { type: 'redis', redis: { address: `${host}:${redisPort}` } },
   http_api: { key: apiKey },
-  client: { token: { hmac_secret_key: secret } },
+  client: { token: { hmac_secret_key: secret }, channel_limit: 100_000 },
   channel: {
     namespaces: [
       // The same as Carillon's default retention.
       { name: 'user', history_size: 1000, history_ttl: '300s', force_recovery: true },
       { name: 'room', allow_publish_for_subscriber: true },
+      { name: 'pos', history_size: 1, history_ttl: `${positionSeconds}s`, allow_publish_for_client: true },
     ],
   },
   health: { enabled: true },
@@ -108,18 +149,39 @@ export const startCentrifugo = async (folder: string): Promise<Cluster> => {
 
   const sign = createSigner({ key: secret, expiresIn: '1h' })
   const backends = ports.map((port) => new CentrifugoPublisher(port))
-  return {
-    pids: [...redis.pids, ...nodes.pids],
-    async join(node, channel, receive) {
-      const sub = randomUUID()
-      const url = `ws://${host}:${ports[node]}/connection/websocket`
-      const client = new Centrifuge(url, { websocket: WebSocket, token: sign({ sub }) })
+  const connectUser = (node: number, encoding: 'json' | 'protobuf' = 'json') => {
+    const Client = (encoding === 'json' ? Centrifuge : ProtobufCentrifuge) as typeof Centrifuge
+    const sub = randomUUID()
+    const url = `ws://${host}:${ports[node]}/connection/websocket`
+    const client = new Client(url, { websocket: WebSocket, token: sign({ sub }) })
+    client.connect()
+    const subscribe = <Data>(channel: string, receive: (data: Data) => void): Promise<void> => {
       const subscription = client.newSubscription(channel, { token: sign({ sub, channel }) })
       subscription.on('publication', ({ data }) => receive(data))
       subscription.subscribe()
-      client.connect()
-      await subscription.ready()
-      return { send: (message) => void subscription.publish(message).catch(ignore), close: () => client.disconnect() }
+      return subscription.ready()
+    }
+    const publish = (channel: string, data: unknown): void => void client.publish(channel, data).catch(ignore)
+    return { subscribe, publish, close: () => client.disconnect() }
+  }
+  return {
+    pids: [...redis.pids, ...nodes.pids],
+    async join(node, channel, receive) {
+      const { subscribe, publish, close } = connectUser(node)
+      await subscribe(channel, receive)
+      return { send: (message) => publish(channel, message), close }
+    },
+    openMap(mapNode, region, receive) {
+      const map = connectUser(mapNode, 'protobuf')
+      const addDevice = async (node: number, id: number): Promise<User> => {
+        const channel = `pos:${region}:${id}`
+        const { subscribe, publish, close } = connectUser(node, 'protobuf')
+        await subscribe(`user:${id}`, ignore)
+        // Centrifugo has no patterns, so the map subscribes to each device.
+        await map.subscribe(channel, (bytes: Uint8Array) => receive(decodePosition(bytes)))
+        return { send: (message) => publish(channel, encodePosition(message)), close }
+      }
+      return Promise.resolve({ addDevice, close: map.close })
     },
     publish: async (node, channel, message) => backends[node]?.publish(channel, message),
     async stop() {

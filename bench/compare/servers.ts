@@ -21,7 +21,7 @@ import type { Settings } from '../plan.js'
 import { describeMachine } from '../report.js'
 import { readMachine } from '../result.js'
 import { createToken } from '../subscriber.js'
-import { compareWithCentrifugo } from './centrifugo.js'
+import { compareWithCentrifugo, scenarios } from './centrifugo.js'
 import {
   type Figures,
   findThreePorts,
@@ -236,7 +236,7 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   let isRunning = true
   const subscribe = (channel: number, before = ''): void => {
     let last = before
-    const token = createToken([`c${channel}`], secret)
+    const token = createToken({ subscribe: [`c${channel}`] }, secret)
     const request = (): string => server.subscribe?.(`c${channel}`, transport, last, token) ?? ''
     const isComplete = (text: string): boolean => text.includes(ending) && (transport !== 'poll' || text.endsWith('}'))
     const socket = open(request(), isComplete, (text) => {
@@ -340,10 +340,17 @@ const measureLoads = async (name: keyof typeof comparisons, seconds: Seconds): P
 }
 
 /** Runs the named comparison `repeat` times, and prints a table with the median of each figure. */
-const compare = async (name: keyof typeof comparisons | 'centrifugo', options: Seconds & { repeat: number }) => {
+const compare = async (
+  name: keyof typeof comparisons | keyof typeof scenarios,
+  options: Seconds & { repeat: number },
+) => {
   const runs: Figures[] = []
   for (let i = 0; i < options.repeat; i++)
-    runs.push(name === 'centrifugo' ? await compareWithCentrifugo(options) : await measureLoads(name, options))
+    runs.push(
+      name === 'centrifugo' || name === 'fleet'
+        ? await compareWithCentrifugo(name, options)
+        : await measureLoads(name, options),
+    )
 
   const { head, rows } = runs[0] ?? missing()
   const formatMedian = (label: string, column: number): string =>
@@ -353,7 +360,7 @@ const compare = async (name: keyof typeof comparisons | 'centrifugo', options: S
 }
 
 await new Command('compare')
-  .addArgument(new Argument('<comparison>').choices([...Object.keys(comparisons), 'centrifugo']))
+  .addArgument(new Argument('<comparison>').choices(Object.keys({ ...comparisons, ...scenarios })))
   .option('--duration <seconds>', 'length of each run', secondsParser(0.5, 3600), 10)
   .option('--warmup <seconds>', 'unmeasured load before each run', secondsParser(0, 3600), 10)
   .option('--repeat <count>', 'number of runs, whose medians are printed', numberParser(1, 100, true), 1)

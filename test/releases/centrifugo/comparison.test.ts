@@ -1,4 +1,4 @@
-// Runs `npm run compare -- centrifugo` briefly. docs/getting-started/comparison.md quotes its results.
+// Runs `npm run compare -- centrifugo` and `fleet` briefly. docs/getting-started/comparison.md quotes their results.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { test } from 'tap'
@@ -17,4 +17,12 @@ test('the comparison with Centrifugo measures both servers, and neither loses a 
   const cursors = '1,000 cursor positions a second'
   t.match(stdout, new RegExp(`^${cursors}: latency p50, ms +[\\d.]+ +[\\d.]+$`, 'm'), 'most positions arrive')
   t.match(stdout, new RegExp(`^${cursors}: lost deliveries +[\\d.]+ +[\\d.]+$`, 'm'), 'the others are counted')
+})
+
+test('the comparison of fleets delivers positions through both servers', async (t) => {
+  const args = [fromRoot('dist/bench/compare/servers.js'), 'fleet', '--warmup', '1', '--duration', '1']
+  const { stdout } = await promisify(execFile)(process.execPath, args)
+  t.comment(stdout)
+  t.notMatch(stdout, /NaN/)
+  t.match(stdout, /^1,000 device positions a second: latency p50, ms +[\d.]+ +[\d.]+$/m)
 })

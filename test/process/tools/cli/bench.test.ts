@@ -32,6 +32,7 @@ test('every workload runs, with two generators, and claims only what it has read
     publish: 6,
     mixed: 11,
     rooms: 60,
+    fleet: 10,
     'catch-up': 6000,
     connect: 0,
   }
