@@ -8,7 +8,7 @@ import type { HttpOptions } from './limits.js'
 import type { HttpRequest } from './request.js'
 
 /**
- * The maximum number of connections that are sent a changed list of nodes in one periodic check, ahead of their next
+ * The maximum number of connections that are sent a changed list of nodes within `pushCheckMs`, ahead of their next
  * ping. Each client probes a node that is new to it, so notifying all clients together would flood that node.
  */
 export const maxEarlyLists = 200
@@ -28,13 +28,13 @@ interface Listing {
   readonly withoutLoads: ByteString
   /** The response for clients that may not learn the nodes' addresses. */
   readonly hidden: ByteString
-  /** How many more connections may be sent this list ahead of their next ping. See `maxEarlyLists`. */
-  earlyListsLeft: number
 }
 
 /** Builds and caches the list of nodes, at most once every `pushCheckMs`, however many clients request it. */
 export class Directory {
   #listing: Listing | undefined
+  /** The time of the latest periodic check, and how many more connections it may send the list ahead of their ping. */
+  #early = { checkMs: Number.NEGATIVE_INFINITY, left: 0 }
 
   constructor(
     private readonly status: () => Status,
@@ -60,9 +60,22 @@ export class Directory {
       // one it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...describeClusterIdentity(status) }),
-      earlyListsLeft: maxEarlyLists,
     }
     return this.#listing
+  }
+
+  /**
+   * True if a connection that last got the list `sent` should get a changed one ahead of its next ping. Each periodic
+   * check may send its part of `maxEarlyLists`, by the time since the previous check.
+   */
+  takeEarlyList(sent: string | undefined, checkMs: number): boolean {
+    if (checkMs !== this.#early.checkMs) {
+      const periodShare = Math.min(1, (checkMs - this.#early.checkMs) / this.options.pushCheckMs)
+      this.#early = { checkMs, left: Math.floor(periodShare * maxEarlyLists) }
+    }
+    if (this.getListing(checkMs).withoutLoads === sent || this.#early.left <= 0) return false
+    this.#early.left--
+    return true
   }
 
   /**
@@ -130,12 +143,7 @@ export class DirectoryWatch {
 
   /** Returns true if a ping or the list of nodes should be sent now. A changed list is sent ahead of schedule. */
   check(nowMs: number): boolean {
-    const listing = this.directory?.getListing(nowMs)
-    const hasChanged = listing !== undefined && listing.withoutLoads !== this.#sent
-    if (hasChanged && listing.earlyListsLeft > 0) {
-      listing.earlyListsLeft--
-      this.#dueMs = 0
-    }
+    if (this.directory?.takeEarlyList(this.#sent, nowMs)) this.#dueMs = 0
     return this.isDue(nowMs)
   }
 

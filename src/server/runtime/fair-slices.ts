@@ -4,7 +4,7 @@
 // CPU time by asking for pings. So only a small part of each user's items counts as the node's own work, and the rest
 // is paid for from that user's share of the queue.
 
-/** How many items of one principal count as the node's own work, in one call of `sliceFairly`. */
+/** How many items of one principal count as the node's own work. */
 export const maxFreeItems = 100
 
 export interface Slice<Item> {
@@ -13,13 +13,16 @@ export interface Slice<Item> {
   readonly items: readonly Item[]
 }
 
-/** Divides the items into slices of at most `size`. An item without a principal is always the node's own work. */
+/**
+ * Divides the items into slices of at most `size`. An item without a principal is always the node's own work. Calls
+ * that share `counts`, the number of items by principal, also share the free items.
+ */
 export const sliceFairly = <Item>(
   items: readonly Item[],
   size: number,
   findPrincipal: (item: Item) => string | undefined,
+  counts = new Map<string | undefined, number>(),
 ): Slice<Item>[] => {
-  const counts = new Map<string | undefined, number>()
   const byPayer = new Map<string | undefined, Item[]>()
   for (const item of items) {
     const principal = findPrincipal(item)

@@ -45,7 +45,7 @@ export interface ConnectionTransport {
 interface Registry extends SubscriptionScheduler {
   remove(connection: PushConnection): void
   addSubscription(subscription: PushSubscription, connection: PushConnection): void
-  removeSubscription(subscription: PushSubscription): void
+  removeSubscription(subscription: PushSubscription, connection: PushConnection): void
 }
 
 const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: reconnect with the last cursor')
@@ -57,6 +57,8 @@ export class PushConnection {
   readonly transport: ConnectionTransport
   readonly #registry: Registry
   isClosed = false
+  /** The index of the shard in which the periodic check visits this connection and its subscriptions. */
+  shard = 0
   /**
    * The subscription that the client has named in the connection's URL, if any. It ends together with the connection,
    * and its heartbeat is the connection's heartbeat.
@@ -172,7 +174,7 @@ export class PushConnection {
   /** Called by a subscription that has closed. */
   removeSubscription(subscription: PushSubscription): void {
     this.#added?.delete(subscription)
-    this.#registry.removeSubscription(subscription)
+    this.#registry.removeSubscription(subscription, this)
   }
 
   /** Called by a subscription that makes the client a member of a presence room. */

@@ -4,8 +4,10 @@
 import type { CounterValues } from '../../../core/metric-names.js'
 import type { Delivery } from '../../../core/step.js'
 import { displaced, NodeError, shareHint } from '../../../shared/errors.js'
+import { missing } from '../../../shared/missing.js'
 import { Quota } from '../../../shared/quota.js'
 import { sliceFairly } from '../../runtime/fair-slices.js'
+import { ShardedTimer, type ShardedWork, shardLimits } from '../../runtime/sharded-timer.js'
 import type { Identity } from '../access/authenticator.js'
 import type { PortContext } from '../base-request.js'
 import { readingMs } from '../connections/connection.js'
@@ -24,6 +26,20 @@ import { allSent } from './subscription.js'
  * subscription is checked as a part of its connection.
  */
 type CheckTarget = PushConnection | PushSubscription
+
+/** The connections, and their added subscriptions, that are checked together. */
+interface Shard {
+  readonly connections: Set<PushConnection>
+  /**
+   * The added subscriptions, each with its connection. They include those of a client in the same process, whose
+   * connection is exempt from the quota and is therefore not in `connections`.
+   */
+  readonly subscriptions: Map<PushSubscription, PushConnection>
+  /** The time of this shard's latest check. */
+  checkedMs: number
+}
+
+const allShards = Array.from({ length: shardLimits.count }, (_, index) => index)
 
 const expired = new NodeError('unauthorized', 'the token has expired')
 const notReady = createErrorResponse('not_ready', 'the node is not ready: reconnect with the last cursor')
@@ -49,8 +65,8 @@ const jitterShare = 0.2
 /**
  * After a late periodic check, pings are sent early, by `factor` times that delay and at most `maxMs`. A client waits
  * only 3 s for a late ping, and on a node that is short of CPU time one garbage collection takes longer. Each further
- * check multiplies the lead by `decay`. One check sends early pings to at most `share` of the connections, because
- * those that get a ping together are due together from then on.
+ * period multiplies the lead by `decay`. One check sends early pings to at most `share` of the connections that it
+ * visits, because those that get a ping together are due together from then on.
  */
 export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95, share: 0.15 }
 
@@ -58,7 +74,7 @@ const sizeOf = ({ messages, ephemeral }: Delivery): number =>
   messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0) +
   (ephemeral?.reduce((sum, { channel, tail }) => sum + channel.length + tail.length, 0) ?? 0)
 
-export class PushRegistry {
+export class PushRegistry implements ShardedWork {
   readonly node: NodeHandle
   readonly options: HttpOptions
   /**
@@ -73,11 +89,9 @@ export class PushRegistry {
   #opened = 0
   #slow = 0
   readonly #connections = new Set<PushConnection>()
-  /**
-   * The added subscriptions, each with its connection. They include those of a client in the same process, whose
-   * connection is exempt from the quota and is therefore not in `#connections`.
-   */
-  readonly #subscriptions = new Map<PushSubscription, PushConnection>()
+  readonly #shards = allShards.map((): Shard => ({ connections: new Set(), subscriptions: new Map(), checkedMs: 0 }))
+  /** The number of connections and subscriptions in all shards. */
+  #targetCount = 0
   readonly #quota: Quota<PushConnection>
   /** The subscriptions that are already scheduled to fetch their next batch of stored messages (`resume`). */
   readonly #resuming = new Set<PushSubscription>()
@@ -90,7 +104,11 @@ export class PushRegistry {
   readonly #queued = new Map<CheckTarget, string | undefined>()
   /** How early pings are sent. See `pingLead`. */
   #leadMs = 0
-  #timer: NodeJS.Timeout | undefined
+  /** When the next periodic check should run. */
+  #dueMs = 0
+  /** How many checks each principal has caused in the current period. See `sliceFairly`. */
+  readonly #checkCounts = new Map<string | undefined, number>()
+  #timer: ShardedTimer | undefined
 
   constructor(private readonly context: PortContext) {
     this.node = context.node
@@ -107,7 +125,7 @@ export class PushRegistry {
 
   /** The open subscriptions, except for primary subscriptions. */
   get addedSubscriptions(): Iterable<PushSubscription> {
-    return this.#subscriptions.keys()
+    return this.#shards.flatMap(({ subscriptions }) => [...subscriptions.keys()])
   }
 
   /** The number of open connections of all transports. */
@@ -156,29 +174,36 @@ export class PushRegistry {
     connection.occupied = request.occupy([], !connection.transport.isPublisher)
 
     this.#charge(connection)
+    connection.shard = this.#opened % shardLimits.count
     this.#opened++
     for (const evicted of this.#quota.reclaim()) {
       if (!evicted.isClosed) evicted.end(createErrorResponse(displaced.code, displaced.reason, displaced))
     }
 
     this.#connections.add(connection)
+    this.#getShard(connection.shard).connections.add(connection)
     this.#startChecking(connection)
   }
 
   remove(connection: PushConnection): void {
     if (!this.#connections.delete(connection)) return
     this.#release(connection)
-    this.#stopCheckingIfEmpty()
+    this.#getShard(connection.shard).connections.delete(connection)
+    this.#stopChecking()
   }
 
   addSubscription(subscription: PushSubscription, connection: PushConnection): void {
-    this.#subscriptions.set(subscription, connection)
+    this.#getShard(connection.shard).subscriptions.set(subscription, connection)
     this.#startChecking(subscription)
   }
 
-  removeSubscription(subscription: PushSubscription): void {
+  removeSubscription(subscription: PushSubscription, { shard }: PushConnection): void {
     this.#postponed.delete(subscription)
-    if (this.#subscriptions.delete(subscription)) this.#stopCheckingIfEmpty()
+    if (this.#getShard(shard).subscriptions.delete(subscription)) this.#stopChecking()
+  }
+
+  #getShard(index: number): Shard {
+    return this.#shards[index] ?? missing()
   }
 
   /** Adds a connection to the quota and the metrics. */
@@ -200,16 +225,27 @@ export class PushRegistry {
   /** Schedules the first heartbeat, a random time early, and starts the periodic check unless it is running. */
   #startChecking(checked: CheckTarget): void {
     const { heartbeatIntervalMs, pushCheckMs } = this.options
-    // The time without connections must not count as a delay of the next check.
-    if (!this.#timer) this.nowMs = Math.floor(performance.now())
+    if (!this.#timer) {
+      // The time without connections must not count as a delay of the next check.
+      this.nowMs = Math.floor(performance.now())
+      this.#dueMs = this.nowMs + pushCheckMs
+      for (const shard of this.#shards) shard.checkedMs = this.nowMs
+      this.#timer = new ShardedTimer(pushCheckMs, this)
+    }
     checked.writtenMs = this.nowMs - Math.floor(Math.random() * heartbeatIntervalMs * jitterShare)
-    this.#timer ??= setInterval(() => this.check(performance.now()), pushCheckMs).unref()
+    this.#targetCount++
   }
 
-  #stopCheckingIfEmpty(): void {
-    if (this.#connections.size > 0 || this.#subscriptions.size > 0) return
-    clearInterval(this.#timer)
+  /** Undoes `#startChecking`. */
+  #stopChecking(): void {
+    this.#targetCount--
+    if (this.#targetCount > 0) return
+    this.#timer?.stop()
     this.#timer = undefined
+  }
+
+  countItems(): number {
+    return this.#targetCount
   }
 
   /** Ends all connections, also those without a subscription. */
@@ -262,45 +298,57 @@ export class PushRegistry {
   }
 
   /**
-   * The periodic check. It ends the connections and subscriptions whose clients read too slowly, and finds those that
-   * need a ping, a heartbeat or a check of their access. Those are queued in slices of `maxChecked`. None is served
-   * immediately, because after a pause the node must first read the pongs that have arrived meanwhile.
+   * The periodic check of the shards with these indexes. It ends the connections and subscriptions whose clients read
+   * too slowly, and finds those that need a ping, a heartbeat or a check of their access. Those are queued in slices of
+   * `maxChecked`. None is served immediately, because after a pause the node must first read the pongs that have
+   * arrived meanwhile.
    */
-  check(ms: number): void {
-    const previousMs = this.nowMs
+  check(ms: number, indexes: readonly number[] = allShards): void {
     this.nowMs = Math.floor(ms)
-    this.#updateLead(this.nowMs - previousMs - this.options.pushCheckMs)
+    const periodShare = indexes.length / shardLimits.count
+    this.#updateLead(periodShare)
 
     const due = new Set<PushConnection>()
     const dueSoon: PushConnection[] = []
     const isNodeUnready = isUnready(this.node)
-    for (const connection of this.#connections) {
-      if (this.#isQueued(connection)) continue
-      if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
-      else if (this.#isDue(connection, isNodeUnready)) due.add(connection)
-      else if (connection.watch?.isDue(this.nowMs, this.#leadMs)) dueSoon.push(connection)
+    let visited = 0
+    for (const index of indexes) {
+      const shard = this.#getShard(index)
+      for (const connection of shard.connections) {
+        if (this.#isQueued(connection)) continue
+        if (this.#isSlow(connection, shard.checkedMs)) this.#endSlowSoon(connection)
+        else if (this.#isDue(connection, isNodeUnready)) due.add(connection)
+        else if (connection.watch?.isDue(this.nowMs, this.#leadMs)) dueSoon.push(connection)
+      }
+      for (const [subscription, connection] of shard.subscriptions) {
+        if (this.#isQueued(subscription)) continue
+        if (this.#isSlow(subscription, shard.checkedMs)) this.#endSlowSoon(subscription)
+        else if (this.#hasExpired(subscription.grant) || this.#isIdle(subscription)) due.add(connection)
+      }
+      shard.checkedMs = this.nowMs
+      visited += shard.connections.size
     }
-    for (const [subscription, connection] of this.#subscriptions) {
-      if (this.#isQueued(subscription)) continue
-      if (this.#isSlow(subscription, previousMs)) this.#endSlowSoon(subscription)
-      else if (this.#hasExpired(subscription.grant) || this.#isIdle(subscription)) due.add(connection)
-    }
+
     // Early pings go last, and the most urgent of them first.
     dueSoon.sort((a, b) => (a.watch?.dueMs ?? 0) - (b.watch?.dueMs ?? 0))
-    const maxEarly = Math.max(maxChecked, Math.floor(pingLead.share * this.#connections.size))
+    const maxEarly = Math.max(Math.ceil(maxChecked * periodShare), Math.floor(pingLead.share * visited))
     for (const connection of dueSoon.slice(0, maxEarly)) due.add(connection)
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
     const unqueued = all.filter((checked) => !this.#isQueued(checked))
-    const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked))
+    const slices = sliceFairly(unqueued, maxChecked, (checked) => this.#findPrincipal(checked), this.#checkCounts)
     for (const { items, principal } of slices) this.#defer(items, () => this.#runChecks(items), principal)
+
+    const endsPeriod = indexes.includes(shardLimits.count - 1)
+    if (endsPeriod) this.#checkCounts.clear()
   }
 
-  /** Sets how early pings are sent, given how late this periodic check is. */
-  #updateLead(delayMs: number): void {
-    const neededMs = Math.min(pingLead.factor * delayMs, pingLead.maxMs)
-    this.#leadMs = Math.max(pingLead.decay * this.#leadMs, neededMs)
+  /** Sets how early pings are sent, from how late this check is. It covers `periodShare` of one period. */
+  #updateLead(periodShare: number): void {
+    const neededMs = Math.min(pingLead.factor * (this.nowMs - this.#dueMs), pingLead.maxMs)
+    this.#leadMs = Math.max(pingLead.decay ** periodShare * this.#leadMs, neededMs)
+    this.#dueMs = this.nowMs + periodShare * this.options.pushCheckMs
   }
 
   /**

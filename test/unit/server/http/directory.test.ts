@@ -55,12 +55,21 @@ test('a changed list reaches a limited number of clients in each check', (t) => 
   const { node, frames, watch, clock } = createDirectory(t)
   const watchers = Array.from({ length: maxEarlyLists + 1 }, () => watch('ping=10000'))
   node.members = membersAt('http://new')
-  const counts = [999, 1000, 2000].map((ms) => {
+  const counts = [0, 1000, 2000].map((ms) => {
     frames.length = 0
     for (const watcher of watchers) if (watcher?.check(clock.ms + ms)) watcher.sendIfDue(clock.ms + ms)
     return frames.length
   })
   t.strictSame(counts, [0, maxEarlyLists, 1])
+  t.end()
+})
+
+test('frequent checks share the number of early lists', (t) => {
+  const { node, watch, clock } = createDirectory(t)
+  const watchers = Array.from({ length: maxEarlyLists }, () => watch('ping=10000'))
+  node.members = membersAt('http://new')
+  const counts = [900, 1000].map((ms) => watchers.filter((watcher) => watcher?.check(clock.ms + ms)).length)
+  t.strictSame(counts, [0, maxEarlyLists / 10])
   t.end()
 })
 
