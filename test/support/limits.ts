@@ -31,6 +31,7 @@ const tolerant: typeof production = {
       shedding: {
         ...sheddingDefaults,
         maxDelayMs: dayMs,
+        maxConnectDelayMs: dayMs,
         maxEphemeralDelayMs: dayMs,
         targetMs: dayMs,
         floodMs: dayMs,

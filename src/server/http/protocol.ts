@@ -52,8 +52,8 @@ const unreadableHead: RequestHead = {
 
 const noBytes = Buffer.alloc(0)
 
-/** Captures the path in the request line at the start of an unparsed head. */
-const requestPath = /^[A-Z]+ ([^ ?]+)[ ?]/
+/** Captures the path and the query in the request line at the start of an unparsed head. */
+const requestTarget = /^[A-Z]+ ([^ ?]+)[ ?](\S*)/
 
 const headEnd = '\r\n\r\n'
 
@@ -106,6 +106,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #sinceMs = Math.ceil(performance.now())
   /** True until the connection's first request has been queued or has begun to be parsed. */
   #isNew = true
+  /** True while that request waits among the new subscribers. */
+  #isQueued = false
   /** The load-shedding priority that the next request on this connection will get. See `HttpRequest.priority`. */
   #priority: HttpRequest['priority']
   /** True if the latest request on this connection was a long poll. */
@@ -218,7 +220,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * If this is the first request of a new subscriber, puts it into the work queue and returns true. Only the path is
+   * If this is the first request of a new subscriber, puts it into the work queue and returns true. Only the URL is
    * parsed before that, so a reconnect storm costs little, and health checks and publishes do not wait behind it.
    * A proxy's new connection also waits if it is for a throttled client, because parsing a large head is expensive.
    */
@@ -228,17 +230,20 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (workQueue.isThrottledTurn) return false
 
     const text = bytes.toString('latin1', at, Math.min(size, at + options.maxHeaderBytes))
-    const path = requestPath.exec(text)?.[1] ?? ''
-    const permission = router.findBelowTenant(path)?.permission
-    const isSubscriber = permission === 'subscribe' || permission === 'connect'
+    const [, path = '', query = ''] = requestTarget.exec(text) ?? []
+    const route = router.findBelowTenant(path)
+    const maySubscribe = route?.permission === 'subscribe' || route?.permission === 'connect'
+    const isSubscriber = maySubscribe && !route.isPublisher?.(query)
     const account = connection.charges.isOfProxy ? this.#guessAccount(text) : ''
     if (!isSubscriber && !workQueue.ledger.isThrottled(account)) return false
 
     this.#isNew = false
+    this.#isQueued = true
     connection.pause()
     connection.charges.report('subscriber_queued')
     const resume = (): void => connection.resumeNow()
     const serve = (): void => {
+      this.#isQueued = false
       if (workQueue.ledger.isThrottled(account)) workQueue.deferThrottled(resume, account, this)
       else resume()
     }
@@ -264,10 +269,19 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
+   * Drops a queued subscriber that has given up while the node refuses subscribers. In the work queue, that would take
+   * the time of those that are still waiting.
+   */
+  onAbandoned(): void {
+    if (this.#isQueued && this.context.requests.workQueue.refusesSubscribers) this.shed()
+  }
+
+  /**
    * Rejects, because of overload, a new subscriber's first request that has been waiting in the work queue (see
    * `#queueSubscriber`). If the client has disconnected, the request is dropped without being parsed.
    */
   shed(): void {
+    this.#isQueued = false
     this.#priority = 'shed'
     this.connection.charges.report('shed')
     if (this.isAbandoned) this.connection.shed()

@@ -40,6 +40,8 @@ export interface Route extends Routable {
   readonly permission?: Permission
   /** True if the client sends its credentials after a WebSocket upgrade, so that the handler must authenticate it. */
   readonly authenticatesLater?: true
+  /** True if a request with this query opens a connection only to publish, so that it does not wait for subscribers. */
+  isPublisher?(query: string): boolean
   /** True for a health check, whose handler costs less than reading its request. */
   readonly isProbe?: true
   /**

@@ -44,6 +44,11 @@ export const sheddingDefaults = {
    */
   maxDelayMs: 2000,
   /**
+   * A new subscriber or TLS handshake may wait longer, almost until the client libraries give up. A rejected client
+   * would be back within a second, and the node would have to accept its connection again.
+   */
+  maxConnectDelayMs: 4500,
+  /**
    * During overload, new requests from a principal are rejected on arrival if its oldest queued request has waited this
    * long. A queued request whose client has disconnected is also dropped after this time.
    */
@@ -59,18 +64,6 @@ export const sheddingDefaults = {
   overloadMs: 2000,
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
-  /**
-   * Unless it is flooded, the port may accept this many connections in a row before queued requests run again. A time
-   * limit would not do: traffic between nodes, or a pause under a container's CPU limit, would use it up after one
-   * accept.
-   */
-  maxSkippedTurns: 32,
-  /**
-   * The number of queued new subscribers at which, during a connection flood, the node stops giving priority to
-   * accepting connections. It then accepts subscribers only as fast as it serves them. Publishers are not counted,
-   * because they reuse their connections.
-   */
-  floodWaiting: 32,
   /** The reported queueing delay, `delayMs`, is the maximum over a window of this length. */
   windowMs: 5000,
   /**
@@ -107,10 +100,26 @@ const ownWeight = 3
  * The node's own work is overdue once it has waited for `afterMs`. A client reconnects if its ping is 3 s late, and
  * that costs as much as twenty pings, so a node that fell behind would never catch up. Overdue work therefore runs
  * ahead of the usual time slice, for `sliceMs` or as long as sockets and timers have taken, if that is longer.
- * `maxSliceMs` ensures that the node still reads from its peers and responds to probes. It is below the engine's
- * `pauseMs`, so that a slice does not count as a pause of the process.
+ * `maxSliceMs` keeps the turns short. A publish takes several of them, and its client gives up after 5 s.
  */
-export const overdueLimits = { afterMs: 250, sliceMs: 100, maxSliceMs: 900 }
+export const overdueLimits = { afterMs: 250, sliceMs: 100, maxSliceMs: 250 }
+
+/**
+ * Node.js accepts one connection in each turn of the event loop. While connections arrive, the queue therefore skips up
+ * to `turns` turns in a row, within `ms` of the first one. Overdue work waits too, or a node that is late with its pings
+ * would accept only a few connections a second, and no publisher could reach it. `ms` is long, because one pause under a
+ * container's CPU limit would use up a short time.
+ */
+export const skipLimits = { turns: 64, ms: 1000 }
+
+/**
+ * The node has a backlog if connections are still arriving after the skipped turns, or if `subscribers` new subscribers
+ * are queued. The queue then runs as long as sockets and timers have taken, from `minSliceMs` to `maxSliceMs`. The
+ * messages that arrive during such a slice are replicated together, which leaves more CPU time for the backlog. In a
+ * flood, the queue runs `floodWeight` times as long, because it would otherwise have time only to reject what the port
+ * accepts.
+ */
+export const backlogLimits = { subscribers: 32, minSliceMs: 15, maxSliceMs: 100, floodWeight: 3 }
 
 /**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's
@@ -174,10 +183,12 @@ export class WorkQueue {
   /** The time that reading clients' input has taken outside the queue since `#pausedMs`. */
   #inputMs = 0
   #hasAccepted = false
-  /** True if queued work must run in the next event-loop turn, even if connections are waiting to be accepted. */
-  #mustServe = false
   /** The number of consecutive event-loop turns in which queued work was skipped in order to accept connections. */
   #skippedTurns = 0
+  /** When the first of those turns was skipped. */
+  #skippingSinceMs = 0
+  /** True if the latest new subscriber to be taken from the queue was sent a rejection. */
+  #hasRejected = false
   /**
    * The time since which every turn of the event loop has accepted a connection. Infinity if the last turn accepted
    * none.
@@ -205,9 +216,8 @@ export class WorkQueue {
   }
 
   /**
-   * True if connections arrive faster than the node can even reject them; a rejection costs about a third of the CPU
-   * time of serving. The node then stops giving priority to accepting connections, so that the kernel's accept queue
-   * overflows and drops the excess.
+   * True if connections have arrived faster than the port accepts them for `floodMs`. The port then shortens the
+   * kernel's accept queue, which drops the excess.
    */
   get isFlooded(): boolean {
     return this.now() - this.#acceptingSinceMs >= this.options.shedding.floodMs
@@ -371,22 +381,12 @@ export class WorkQueue {
 
   /**
    * Records that the port has accepted a connection, which suggests that more are waiting. The queue then runs no tasks
-   * in the next turn of the event loop: Node.js accepts only one connection per turn, so short turns accept faster.
-   * Otherwise new clients and health checks would wait in the kernel's accept queue, where the node can neither measure
-   * their delay nor prioritize them.
+   * in the next turn of the event loop, within `skipLimits`. Otherwise publishers and health checks would wait in the
+   * kernel's accept queue, where the node can neither measure their delay nor prioritize them.
    */
   recordAccept(): void {
     this.#hasAccepted = true
     this.#schedule()
-  }
-
-  /**
-   * Records that a client has disconnected without waiting for its response. The next turn is then not skipped: after a
-   * flood, the kernels of such clients retransmit their requests for a minute or more, and accepting those first would
-   * prolong the overload. Each closed connection delays accepting by one time slice and one task at most.
-   */
-  recordAbandoned(): void {
-    this.#mustServe = true
   }
 
   /**
@@ -416,8 +416,10 @@ export class WorkQueue {
    */
   #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
     if (!request) return false
-    if (!request.isAbandoned) return nowMs - queuedMs >= this.options.shedding.maxDelayMs
-    return this.#isOverloaded || nowMs - queuedMs >= this.options.shedding.targetMs
+    const { maxDelayMs, maxConnectDelayMs, targetMs } = this.options.shedding
+    const waitedMs = nowMs - queuedMs
+    if (request.isAbandoned) return this.#isOverloaded || waitedMs >= targetMs
+    return waitedMs >= (this.#running === ownWork.connections ? maxConnectDelayMs : maxDelayMs)
   }
 
   /**
@@ -436,15 +438,20 @@ export class WorkQueue {
       this.#longestWait = { ms: waitedMs, untilMs: nowMs + this.options.shedding.windowMs }
 
     const isBacklog = this.isThrottledTurn && oldest.request !== undefined && waitedMs >= this.options.shedding.targetMs
-    const isLifo = isBacklog || (principal === ownWork.connections && this.#isOverloaded)
-    // A request that has waited too long is taken first in any case, so that it is shed in time.
-    const servesNewest = isLifo && !this.#isLate(oldest, nowMs)
+    const isSubscriber = principal === ownWork.connections
+    const isLifo = isBacklog || (isSubscriber && this.#isOverloaded)
+    // A request that has waited too long is taken first, so that it is shed in time. But a new subscriber is served
+    // between two rejections. Otherwise rejecting could take all the time, and a reconnect storm would never shrink.
+    const mustServe = isSubscriber && this.#hasRejected
+    const servesNewest = isLifo && (mustServe || !this.#isLate(oldest, nowMs))
     const task = tasks.dequeue(servesNewest) ?? missing()
     this.#runningWaitedMs = nowMs - task.queuedMs
 
-    if (this.#isLate(task, nowMs)) {
+    const isLate = this.#isLate(task, nowMs)
+    if (isSubscriber) this.#hasRejected = isLate && !task.request?.isAbandoned
+    if (isLate) {
       if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
-      if (principal === ownWork.connections) this.#refusesSubscribersUntilMs = nowMs + this.options.shedding.windowMs
+      if (isSubscriber) this.#refusesSubscribersUntilMs = nowMs + this.options.shedding.windowMs
       task.request?.shed()
     } else task.work()
   }
@@ -489,38 +496,44 @@ export class WorkQueue {
     return nowMs
   }
 
+  /**
+   * Returns how long tasks may run, after sockets, timers and overdue tasks have taken `outsideMs`. That is normally
+   * equally long. `isAccepting` is true if more connections may be pending in the kernel.
+   */
+  #computeSliceMs(outsideMs: number, isAccepting: boolean): number {
+    const { floodWeight, minSliceMs, maxSliceMs } = backlogLimits
+    const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
+    const hasBacklog = isAccepting || subscribers >= backlogLimits.subscribers
+    const weight = this.isFlooded ? floodWeight : 1
+    const backlogMs = hasBacklog ? Math.min(Math.max(weight * outsideMs, minSliceMs), maxSliceMs) : 0
+
+    // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
+    // too light to be throttled would starve the queue. That time counts twice, because reading is only half of what
+    // such clients cost.
+    const { turnMs } = this.options
+    const usualMs = Math.min(outsideMs, maxStretch * turnMs + 2 * this.#inputMs)
+    return Math.max(turnMs, usualMs, backlogMs)
+  }
+
   /** Runs queued tasks for one time slice. It is called once in each turn of the event loop while there is work. */
   readonly #run = (): void => {
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
 
-    const { turnMs, shedding } = this.options
-    let nowMs = this.#runOverdue()
+    let nowMs = this.now()
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
 
-    // The time slice is normally as long as sockets, timers and overdue tasks have taken since the previous slice.
-    const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
-    const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
-    // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
-    // too light to be throttled would starve the queue. That time counts twice, because reading is only half of what
-    // such clients cost.
-    const maxSliceMs = maxStretch * turnMs + 2 * this.#inputMs
-    const sliceMs = isServingFlood ? maxStretch * turnMs : Math.min(nowMs - this.#pausedMs, maxSliceMs)
-
-    // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
-    // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
-    // long as accepting has taken.
-    const sharesTime = this.isFlooded || this.#own.tasks.length > 0
-    const maySkip = sharesTime ? sliceMs < maxStretch * turnMs : this.#skippedTurns < shedding.maxSkippedTurns
-    const skips = hasAccepted && maySkip && !this.#mustServe
+    if (this.#skippedTurns === 0) this.#skippingSinceMs = nowMs
+    const maySkip = this.#skippedTurns < skipLimits.turns && nowMs - this.#skippingSinceMs < skipLimits.ms
+    const skips = hasAccepted && maySkip
     this.#skippedTurns = skips ? this.#skippedTurns + 1 : 0
-    this.#mustServe = false
     if (skips) return
 
-    const untilMs = nowMs + Math.max(turnMs, sliceMs)
-    this.#untilMs = nowMs + turnMs
+    nowMs = this.#runOverdue()
+    const untilMs = nowMs + this.#computeSliceMs(nowMs - this.#pausedMs, hasAccepted)
+    this.#untilMs = nowMs + this.options.turnMs
     try {
       do nowMs = this.#runTask(this.#next(), nowMs)
       while (this.isBusy && nowMs < untilMs)

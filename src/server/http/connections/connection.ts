@@ -43,6 +43,8 @@ export interface ConnectionHandler {
    * been passed to the handler by then, unless the handler is busy.
    */
   onInputEnd(): void
+  /** Called as soon as the client has closed its sending side, even if its input is still waiting. */
+  onAbandoned?(): void
   /** Called when a socket whose send buffer was full has sent everything. */
   onDrain?(): void
   expire?(): void
@@ -321,8 +323,8 @@ export class Connection implements Sheddable {
   /** Called when the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
   onInputEnd(): void {
     this.#isInputEnded = true
-    if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.recordAbandoned()
-    this.proceed()
+    this.protocol.onAbandoned?.()
+    if (!this.ended) this.proceed()
   }
 
   /** Called when the socket has sent all buffered output. Continues with the input that had to wait for that. */

@@ -175,7 +175,7 @@ export class Handshakes {
   readonly #startBatch = (): void => {
     const nowMs = performance.now()
     const { options, workQueue } = this.context
-    const { targetMs, maxDelayMs } = options.shedding
+    const { targetMs, maxConnectDelayMs } = options.shedding
     const everyMs = Math.max(handshakePace.everyMs, 2 * this.#costMs)
     const allowedByPace = Math.floor((nowMs - this.#scheduledMs) / everyMs)
     const count = Math.min(handshakePace.maxTurn, Math.max(1, allowedByPace))
@@ -186,7 +186,7 @@ export class Handshakes {
     while (started < count && this.#waiting.length > 0 && !workQueue.isAccepting) {
       const { queuedMs, address } = this.#waiting.first ?? missing()
       const waitedMs = nowMs - queuedMs
-      const isLifo = waitedMs >= targetMs && waitedMs < maxDelayMs
+      const isLifo = waitedMs >= targetMs && waitedMs < maxConnectDelayMs
       const isThrottled = workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))
       const waiting = this.#waiting.dequeue(isLifo) ?? missing()
       if (this.#start(waiting, isThrottled)) {
@@ -209,7 +209,7 @@ export class Handshakes {
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
   #start({ socket, address, allocation, queuedMs }: Waiting, isThrottled: boolean): boolean {
     if (socket.destroyed) return false
-    const isInTime = performance.now() - queuedMs < this.context.options.shedding.maxDelayMs
+    const isInTime = performance.now() - queuedMs < this.context.options.shedding.maxConnectDelayMs
     if (isInTime) {
       this.memory.resize(allocation, connectionCosts.anonymousTls, 0)
       return this.#server.emit('connection', socket)

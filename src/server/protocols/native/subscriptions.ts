@@ -250,12 +250,18 @@ export class Subscriptions extends SubscriptionSet<number> {
    */
   add(subscribeRequest: NumberedSubscribeRequest): void {
     const { subscription } = subscribeRequest
-    if (this.pushConnection.isClosed) return
+    const { socket, isClosed } = this.pushConnection
+    if (isClosed) return
+    // A client that resumes gets `subscribed`, its missed messages and `caught_up` in one packet.
+    const isResuming = subscribeRequest.from !== 'now'
+    if (isResuming) socket.cork()
     try {
       const opened = this.open(subscription, subscribeRequest, this.#createTransport(subscription))
       opened.subscription.follow(opened.authorized, subscribeRequest.from)
     } catch (error) {
       this.#refuse(subscription, this.pushConnection.request.toRefusal(error))
+    } finally {
+      if (isResuming) socket.uncork()
     }
   }
 

@@ -134,6 +134,8 @@ const pingFrame = '\x89\x00'
  */
 const ownFormat = frames.createFormat(undefined)
 
+const isPublisher = (query: string): boolean => query.split('&').includes('publisher=1')
+
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
 class WebSocketProtocol extends ClientSocket<Subscriptions> implements SubscriptionTransport {
   /** The format of the primary subscription. */
@@ -148,7 +150,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(request: HttpRequest, context: SocketContext) {
     super(request, context, promisesToResume(request))
-    this.isPublisher = request.query.split('&').includes('publisher=1')
+    this.isPublisher = isPublisher(request.query)
     this.#frames = frames.negotiate(request)
   }
 
@@ -428,5 +430,13 @@ export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): R
     })
   }
   const parameters = [...subscribeParameters, ...multiplexParameters, 'publisher', 'binary']
-  return { path: '/{tenant}/bus/socket', methods: ['GET'], permission: 'connect', parameters, handle, formatRefusal }
+  return {
+    path: '/{tenant}/bus/socket',
+    methods: ['GET'],
+    permission: 'connect',
+    parameters,
+    handle,
+    formatRefusal,
+    isPublisher,
+  }
 }

@@ -9,7 +9,7 @@ import { Handshakes, handshakePace } from '../../../../src/server/http/connectio
 import { ConnectionMemory } from '../../../../src/server/http/connections/memory.js'
 import { Counters } from '../../../../src/server/http/counters.js'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
-import { sheddingDefaults, WorkQueue } from '../../../../src/server/runtime/work-queue.js'
+import { sheddingDefaults, skipLimits, WorkQueue } from '../../../../src/server/runtime/work-queue.js'
 import { stopClock } from '../../../support/clock.js'
 import { compare } from '../../../support/compare.js'
 import { until } from '../../../support/until.js'
@@ -69,7 +69,7 @@ test('no handshake is started for a client that has disconnected, or has waited 
   for (const socket of [late, gone]) socket.write('hello')
   await once(gone, 'readable')
   gone.destroy()
-  clock.ms += sheddingDefaults.maxDelayMs
+  clock.ms += sheddingDefaults.maxConnectDelayMs
   connect('127.0.0.4').write('hello')
   while (started.length === 0) await nextTurn()
   t.strictSame(started, ['127.0.0.4'])
@@ -89,7 +89,7 @@ test('handshakes wait while the port is accepting connections, but not for ever'
     workQueue.recordAccept()
     await nextTurn()
   }
-  t.ok([1, 2].includes(turns - sheddingDefaults.maxSkippedTurns), `${turns} turns`)
+  t.ok([1, 2].includes(turns - skipLimits.turns), `${turns} turns`)
 })
 
 test('on a slow CPU, handshakes still take only their share of a turn', async (t) => {
@@ -120,7 +120,7 @@ test('the late handshakes of a throttled address are shed one in each turn', asy
   const { connect, workQueue, counters } = setUp(t)
   const sockets = Array.from({ length: 3 }, () => connect('127.0.0.2'))
   await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
-  clock.ms += sheddingDefaults.maxDelayMs
+  clock.ms += sheddingDefaults.maxConnectDelayMs
   workQueue.charge(anonymousAccount('127.0.0.2'), 2 * sheddingDefaults.throttleMs)
   for (const count of [1, 2, 3]) {
     await nextTurn()
@@ -135,7 +135,7 @@ test('an address is charged for the handshakes that it abandons, but not for tho
   const open = (address: string) => Array.from({ length: 2 * sheddingDefaults.throttleMs }, () => connect(address))
   const shed = open('127.0.0.2')
   await Promise.all(shed.map((socket) => socket.write('hello') && once(socket, 'readable')))
-  clock.ms += sheddingDefaults.maxDelayMs
+  clock.ms += sheddingDefaults.maxConnectDelayMs
   await Promise.all([...shed, ...open('127.0.0.3').map((socket) => socket.end())].map((each) => once(each, 'close')))
   const isThrottled = (address: string): boolean => workQueue.ledger.isThrottled(anonymousAccount(address))
   t.strictSame([isThrottled('127.0.0.2'), isThrottled('127.0.0.3')], [false, true])

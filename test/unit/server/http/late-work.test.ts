@@ -8,6 +8,7 @@ import { StepLoop } from '../../../../src/server/node/step-loop.js'
 import { unsubscribeCodes } from '../../../../src/server/protocols/centrifugo/codes.js'
 import type { CentrifugoSocket } from '../../../../src/server/protocols/centrifugo/socket.js'
 import { maxFreeItems } from '../../../../src/server/runtime/fair-slices.js'
+import { shardLimits } from '../../../../src/server/runtime/sharded-timer.js'
 import { immediateMs } from '../../../../src/server/runtime/work-queue.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { holdTimeouts } from '../../../support/clock.js'
@@ -41,6 +42,7 @@ const admit = ({ headers }: AuthRequest): Identity => {
 const setUp = (t: Test, hasAccessControl = true) => {
   // Only the test starts the periodic checks.
   t.capture(globalThis, 'setInterval', () => ({ unref() {} }))
+  holdTimeouts(t, (ms) => ms === httpDefaults.pushCheckMs)
   const port = openPort(t, {}, hasAccessControl ? { admit, validMs: Number.POSITIVE_INFINITY } : undefined)
   const { pushRegistry, connections, context } = port.server
   const { workQueue } = context
@@ -136,6 +138,40 @@ test('early pings are spread over several checks', async (t) => {
     await rest()
     t.equal(sockets.filter((socket) => countPings(socket) > 1).length, share * sockets.length)
   }
+})
+
+test('a check visits only its shards, and the free pings of a user are for all shards together', async (t) => {
+  const { check, openMany, stall, pushRegistry, clock } = setUp(t)
+  const sockets = await openMany(2 * shardLimits.count, pinged('eve'))
+  const countPinged = (): number => sockets.filter((socket) => countPings(socket) === 2).length
+  stall('eve')
+  for (let second = 1; second < pingMs / 1000 - 1; second++) check(1000)
+  clock.ms += 1000
+  pushRegistry.check(clock.ms, [0])
+  await rest()
+  t.equal(countPinged(), 2)
+  for (let shard = 1; shard < shardLimits.count; shard++) pushRegistry.check(clock.ms, [shard])
+  await rest()
+  t.equal(countPinged(), maxFreeItems)
+})
+
+test('a WebSocket that only publishes does not wait among the new subscribers', async (t) => {
+  const { connect, workQueue } = setUp(t)
+  t.capture(workQueue, 'deferConnection')
+  const subscriber = await connect().send(pinged())
+  const publisher = await connect().send(upgrade('/main/bus/socket?publisher=1'))
+  t.strictSame([subscriber.statuses, publisher.statuses], [[], [101]])
+})
+
+test('while the node refuses subscribers, a queued one that gives up is closed outside the queue', async (t) => {
+  const { connect, workQueue } = setUp(t)
+  const served = await connect().send(poll(as('ann')))
+  t.capture(workQueue, 'deferConnection')
+  const [early, late] = [await connect().send(pinged()), await connect().send(pinged())]
+  early.emit('end')
+  t.intercept(workQueue, 'refusesSubscribers', { value: true })
+  for (const socket of [served, late]) socket.emit('end')
+  t.strictSame([served.state, early.state, late.state], ['open', 'open', 'closed'])
 })
 
 test('the lead of pings is limited, and runs out', async (t) => {
@@ -291,7 +327,7 @@ test('the SSE connection of a room member is neither closed nor moved while new 
   const newcomer = connect()
   newcomer.emit('data', Buffer.from(poll(as('bob'))))
   setImmediate(() => {
-    clock.ms += shedding.maxDelayMs
+    clock.ms += shedding.maxConnectDelayMs
   })
   await rest()
   t.strictSame(newcomer.statuses, [503])

@@ -1,5 +1,4 @@
 // What each kind of client gets from a port that is overloaded or full. The clock is stopped unless a test moves it.
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { anonymous } from '../../../../src/server/http/access/authenticator.js'
 import type { HttpOptions } from '../../../../src/server/http/limits.js'
@@ -9,7 +8,7 @@ import { empty } from '../../../support/fake-node.js'
 import { frame } from '../../../support/raw-socket.js'
 import { get, type MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
-const { maxDelayMs, targetMs } = sheddingDefaults
+const { maxDelayMs, maxConnectDelayMs, targetMs } = sheddingDefaults
 const eventSource = (query = ''): string => get(`/main/bus/events?channel=a${query}`, 'Accept: text/event-stream')
 /** The key and the expected answer are the example of RFC 6455, section 1.3. */
 const upgrade = (...headers: readonly string[]): string =>
@@ -47,7 +46,8 @@ const openBusyPort = (t: Test, options: Partial<HttpOptions> = {}) => {
     await rest()
     return result
   }
-  const ask = (text: string, ms = maxDelayMs): Promise<MemorySocket> => delay(ms, () => deliver(port.connect(), text))
+  const ask = (text: string, ms = maxConnectDelayMs): Promise<MemorySocket> =>
+    delay(ms, () => deliver(port.connect(), text))
   return { ...port, checked, deliver, delay, ask }
 }
 
@@ -63,7 +63,7 @@ test('requests that have waited too long get 503 with Retry-After, and nothing i
   ]
   for (const request of requests)
     t.match((await ask(request)).text, /^HTTP.1.1 503 .*Retry-After: 1\r.*"limit":"queue_delay"},"retry_after":1}$/s)
-  t.strictSame(node.inputs, [])
+  t.equal(node.inputs.length, 0)
   t.equal(counters.limits.get('queue_delay'), requests.length)
   t.strictSame(node.reports, [], 'no client is logged')
   t.strictSame((await ask(publish(), maxDelayMs - 2)).statuses, [200])
@@ -224,20 +224,4 @@ test('a full node answers probes, and refuses clients in the form that they retr
   await rest()
   t.strictSame((await connect().send(publish())).statuses, [200], 'open ones take none')
   t.equal(server.pushRegistry.openCount, 0)
-})
-
-test('when a client abandons its request, queued work takes priority over accepting for one turn', async (t) => {
-  const { server, connect, clock } = openPort(t)
-  const { workQueue } = server.context
-  const [idle, waiting] = [await connect().send(get('/livez')), await connect().send(poll())]
-  /** Returns whether queued work runs in a turn in which one client connects, and `leaving` disconnects. */
-  const serves = async (leaving?: MemorySocket): Promise<boolean> => {
-    const startMs = clock.ms
-    workQueue.defer(() => clock.ms++, 'ann')
-    connect()
-    leaving?.emit('end')
-    await nextTurn()
-    return clock.ms > startMs
-  }
-  t.strictSame([await serves(), await serves(idle), await serves(waiting), await serves()], [false, false, true, false])
 })

@@ -133,7 +133,7 @@ test('what the node refuses through its own fault is not charged', async (t) => 
   const sockets = times(count, () => deliver(connect(other), poll('Connection: close')))
   await nextTurn()
   for (const socket of sockets.slice(count / 2)) socket.emit('end')
-  clock.ms += maxDelayMs
+  clock.ms += sheddingDefaults.maxConnectDelayMs
   await settle()
   t.notOk(isThrottled(other), 'shed subscribers')
   node.ready = false
@@ -517,15 +517,13 @@ test('a connection that has closed is assigned to nobody', async (t) => {
   t.equal(server.connections.forwarded.used, 0)
 })
 
-test('a throttled client takes no place among new subscribers, and cannot slow down accepting', async (t) => {
-  const { connect, reuse, deliver, settle, throttle, workQueue } = setUp(t)
-  const shared = await reuse()
+test('a throttled client takes no place among new subscribers', async (t) => {
+  const { connect, deliver, settle, throttle, workQueue } = setUp(t)
   throttle()
-  const [subscribers, abandoned] = [t.capture(workQueue, 'deferConnection'), t.capture(workQueue, 'recordAbandoned')]
+  const subscribers = t.capture(workQueue, 'deferConnection')
   const socket = deliver(connect(hostile), poll())
-  deliver(shared, get('/livez', from(hostile))).emit('end')
   await settle()
-  t.strictSame([socket.statuses, subscribers().length, abandoned().length], [[401], 0, 0])
+  t.strictSame([socket.statuses, subscribers().length], [[401], 0])
 })
 
 test('behind a proxy, a request that is shed or over the limit does not wait for a turn as well', async (t) => {
@@ -534,7 +532,7 @@ test('behind a proxy, a request that is shed or over the limit does not wait for
   throttle()
   const waiting = t.capture(workQueue, 'deferThrottled')
   const late = deliver(connect(proxy), poll(from(hostile)))
-  setImmediate(() => Object.assign(clock, { ms: clock.ms + maxDelayMs }))
+  setImmediate(() => Object.assign(clock, { ms: clock.ms + sheddingDefaults.maxConnectDelayMs }))
   await settle()
   const excess = deliver(shared, publish(from(hostile)))
   await settle()

@@ -29,20 +29,23 @@ const setUp = (t: Test, items: number) => {
 
 const range = (from: number, length: number): number[] => Array.from({ length }, (_, i) => (from + i) % count)
 
-test('few items are visited together, once in each period', async (t) => {
+test('few items are visited together, once in each period', (t) => {
   const tick = setUp(t, itemsPerTick)
   for (const periods of [1, 2]) t.strictSame(tick(), [periods * periodMs, range(0, count)])
+  t.end()
 })
 
-test('more items take more ticks', async (t) => {
+test('more items take more ticks', (t) => {
   const tick = setUp(t, itemsPerTick + 1)
   for (const half of [2, 3, 4]) t.strictSame(tick(), [(half * periodMs) / 2, range((half * count) / 2, count / 2)])
+  t.end()
 })
 
-test('a late tick visits each missed shard once, and the later ticks keep their times', async (t) => {
+test('a late tick visits each missed shard once, and the later ticks keep their times', (t) => {
   const tick = setUp(t, 10 * count * itemsPerTick)
   t.strictSame(tick(), [periodMs, [0]])
   t.strictSame(tick(2.5 * slotMs), [periodMs + 3.5 * slotMs, [1, 2, 3]])
   t.strictSame(tick(), [periodMs + 4 * slotMs, [4]])
   t.strictSame(tick(3 * periodMs), [4 * periodMs + 5 * slotMs, range(6, count)])
+  t.end()
 })

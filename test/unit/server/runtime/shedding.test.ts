@@ -3,10 +3,16 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { httpDefaults } from '../../../../src/server/http/limits.js'
-import { overdueLimits, sheddingDefaults, WorkQueue } from '../../../../src/server/runtime/work-queue.js'
+import {
+  backlogLimits,
+  overdueLimits,
+  sheddingDefaults,
+  skipLimits,
+  WorkQueue,
+} from '../../../../src/server/runtime/work-queue.js'
 import { compare } from '../../../support/compare.js'
 
-const { maxDelayMs, targetMs, overloadMs, windowMs } = sheddingDefaults
+const { maxDelayMs, maxConnectDelayMs, targetMs, overloadMs, windowMs } = sheddingDefaults
 
 const setUp = () => {
   const clock = { ms: 0 }
@@ -104,12 +110,29 @@ test('during overload the newest connection is served first, and the requests of
   for (const name of 'abc') add('new', name)
   t.equal(await drain(), 'a b c')
   add('new', 'late')
-  clock.ms += maxDelayMs
+  clock.ms += maxConnectDelayMs
   for (const name of 'abc') add('new', name)
   t.equal(await drain(), '-late c b a')
   await overload()
   for (const name of 'abc') add('ann', name)
   t.equal(await drain(), 'a b c')
+})
+
+test('a new subscriber may wait longer than a request', async (t) => {
+  const { add, drain, clock } = setUp()
+  add('new', 'a')
+  add('new', 'b')
+  clock.ms += maxConnectDelayMs - 1
+  t.equal(await drain(), 'a -b')
+})
+
+test('a new subscriber is served between two rejections, but not between two clients that have gone', async (t) => {
+  const { add, drain, clock } = setUp()
+  for (const name of 'ab') add('new', name, { isAbandoned: true })
+  for (const name of 'cde') add('new', name)
+  clock.ms += maxConnectDelayMs
+  for (const name of 'xyz') add('new', name)
+  t.equal(await drain(), '-a -b -c z -d y -e x')
 })
 
 test('pings and deliveries get most of the time beside a thousand users, but not all', async (t) => {
@@ -125,8 +148,8 @@ test('pings and deliveries get most of the time beside a thousand users, but not
 test('overdue pings run ahead of new connections, but leave time for sockets and users in each turn', async (t) => {
   const { drain, queue, work, clock, log } = setUp()
   const { afterMs, sliceMs, maxSliceMs } = overdueLimits
-  for (let i = 0; i < 100; i++) queue.deferConnection(work('new', 1))
-  for (let i = 0; i < 2 * maxSliceMs; i++) queue.defer(work('ping', 1))
+  for (let i = 0; i < 1000; i++) queue.deferConnection(work('new', 1))
+  for (let i = 0; i < 10 * maxSliceMs; i++) queue.defer(work('ping', 1))
   const turns = [
     { socketsMs: afterMs, pings: afterMs },
     { socketsMs: 0, pings: sliceMs },
@@ -134,9 +157,9 @@ test('overdue pings run ahead of new connections, but leave time for sockets and
   ]
   for (const { socketsMs, pings } of turns) {
     clock.ms += socketsMs
-    queue.recordAccept()
     await nextTurn()
-    t.strictSame(log.splice(0), [...Array<string>(pings).fill('ping'), ...Array<string>(20).fill('new')])
+    t.equal(log.indexOf('new'), pings)
+    t.equal(log.splice(0).length, pings + backlogLimits.maxSliceMs)
   }
   await drain()
 })
@@ -146,7 +169,7 @@ test('a node refuses subscribers for a while after it has shed one, and during a
   await overload()
   t.notOk(queue.refusesSubscribers, 'the backlog of one user does not count')
   add('new', 'late')
-  clock.ms += maxDelayMs
+  clock.ms += maxConnectDelayMs
   await drain()
   t.ok(queue.refusesSubscribers)
   clock.ms += windowMs
@@ -157,49 +180,64 @@ test('a node refuses subscribers for a while after it has shed one, and during a
   t.ok(queue.refusesSubscribers)
 })
 
-test('queued work yields to a burst of connections even in long turns, but still runs in a flood', async (t) => {
-  const { add, drain, queue, log, clock } = setUp()
-  for (let i = 0; i < 200; i++) add('ann', 'a')
-  const accept = async (turns: number, ms: number): Promise<number[]> => {
+/** Returns a function that runs turns in which sockets take `ms`, and resolves with the number of tasks in each. */
+const countTasks =
+  ({ queue, log, clock }: ReturnType<typeof setUp>) =>
+  async (turns: number, ms: number, isAccepting: boolean): Promise<number[]> => {
     const counts: number[] = []
     while (counts.length < turns) {
-      queue.recordAccept()
+      if (isAccepting) queue.recordAccept()
       clock.ms += ms
       await nextTurn()
       counts.push(log.splice(0).length)
     }
     return counts
   }
-  const { maxSkippedTurns, floodMs } = sheddingDefaults
-  t.strictSame(await accept(maxSkippedTurns + 2, 10), [...Array<number>(maxSkippedTurns).fill(0), 20, 0])
-  queue.defer(() => log.push('ping'))
-  t.strictSame(await accept(1, 10), [21], 'a ping waits for no burst')
-  await accept(1, floodMs)
-  for (let i = 0; i < 100; i++) add('ann', 'b')
-  t.strictSame(
-    (await accept(8, 5)).map((count) => count > 0),
-    [false, false, false, true, false, false, false, true],
-  )
-  await drain()
+
+test('all work yields to a burst of connections, for a limited number of turns and a limited time', async (t) => {
+  const parts = setUp()
+  const run = countTasks(parts)
+  for (let i = 0; i < 1000; i++) parts.add('ann', 'a')
+  const skipped = Array<number>(skipLimits.turns).fill(0)
+  t.strictSame(await run(skipLimits.turns + 1, 0, true), [...skipped, backlogLimits.minSliceMs])
+  t.strictSame(await run(1, 0, false), [1], 'the burst has ended')
+
+  parts.queue.defer(parts.work('ping', 0))
+  t.strictSame(await run(2, skipLimits.ms / 2, true), [0, 0], 'the ping is overdue')
+  parts.queue.recordAccept()
+  parts.clock.ms += skipLimits.ms / 2
+  await nextTurn()
+  t.equal(parts.log[0], 'ping')
+  await parts.drain()
 })
 
-test('in a flood of connections, the queue stops yielding turns until the accept queue has been empty', async (t) => {
-  const { add, drain, queue, log, clock } = setUp()
-  const turn = async (ms: number, hasAccepted = true): Promise<number> => {
-    if (hasAccepted) queue.recordAccept()
-    clock.ms += ms
-    await nextTurn()
-    return log.splice(0).length
-  }
-  await turn(0)
-  await turn(sheddingDefaults.floodMs - 1)
+test('a backlog of new subscribers is served in long slices', async (t) => {
+  const { subscribers, minSliceMs, maxSliceMs } = backlogLimits
+  const parts = setUp()
+  const run = countTasks(parts)
+  for (let i = 1; i < subscribers; i++) parts.add('new', 'a')
+  t.strictSame(await run(1, 0, false), [1], 'a few subscribers are no backlog')
+  for (let i = 0; i < 2; i++) parts.add('new', 'a')
+  t.strictSame(await run(1, 0, false), [minSliceMs])
+  for (let i = 0; i < 1000; i++) parts.add('new', 'a')
+  t.strictSame(await run(1, maxSliceMs - 1, false), [maxSliceMs - 1])
+  t.strictSame(await run(1, maxSliceMs + 1, false), [maxSliceMs])
+  await parts.drain()
+})
+
+test('in a flood, the queue gets more time than accepting, until the accept queue has been empty', async (t) => {
+  const parts = setUp()
+  const { queue } = parts
+  const run = countTasks(parts)
+  await run(2, sheddingDefaults.floodMs - 1, true)
   t.notOk(queue.isFlooded)
-  await turn(1)
-  for (let i = 0; i < 100; i++) add('ann', 'a')
-  for (let i = 1; i < sheddingDefaults.floodWaiting; i++) add('new', 'a')
-  t.strictSame([await turn(1), queue.isFlooded], [0, true], 'unless few subscribers wait')
-  for (let i = 0; i < 100; i++) add('new', 'a')
-  t.strictSame([await turn(0), await turn(0)], [20, 20])
-  t.strictSame([await turn(0, false), await turn(0), queue.isFlooded], [1, 0, false])
-  await drain()
+  parts.clock.ms++
+  t.ok(queue.isFlooded)
+
+  for (let i = 0; i < 1000; i++) parts.add('ann', 'a')
+  const acceptMs = 20
+  await run(1, acceptMs - 1, true)
+  t.equal((await run(skipLimits.turns, 0, true)).at(-1), backlogLimits.floodWeight * acceptMs)
+  t.strictSame([await run(1, 0, false), queue.isFlooded], [[1], false])
+  await parts.drain()
 })
