@@ -98,7 +98,8 @@ const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, emit: Emit): Io =
     if (isDone) return
     isDone = true
     controller?.abort(new Error('the request was given up'))
-    closeIdleConnections(origin)
+    // If the request never got a connection, the idle ones were in use when it began, so they have just worked.
+    if (!effect.isUnsent) closeIdleConnections(origin)
     const failure = describeNetworkError(url, error)
     report({ type: 'failed', io, failure: effect.isUnsent ? { ...failure, inDoubt: false } : failure })
   }

@@ -190,6 +190,11 @@ export const outboxLimits = {
    * message that exceeds both that limit and `batchSize` itself. Sending it would delay later messages by a round trip.
    */
   tooLargeMs: 10_000,
+  /**
+   * After a pipelined request has timed out, none is pipelined for this long. Over HTTP it may need a new connection,
+   * which a node in a reconnect storm may not accept, although it still serves the open ones.
+   */
+  noOverlapMs: 30_000,
 }
 
 interface PublishResponse {
@@ -240,6 +245,8 @@ export class Outbox {
    * request succeeds and the batch size limit is back at its maximum.
    */
   #mayOverlap = true
+  /** No request is pipelined before this time. See `outboxLimits.noOverlapMs`. */
+  #overlapFromMs = 0
   /** The messages of the latest batch that a server has refused. The set is cleared when no message is waiting. */
   #refusedBatch = new Set<QueuedMessage>()
   readonly #failover: Failover
@@ -443,6 +450,8 @@ export class Outbox {
   #pipelineSecondRequest(): void {
     const first = this.#requests[0]
     if (!first || this.#requests.length > 1 || !this.#mayOverlap) return
+    // Behind a request that still waits for its connection, the second one would time out, and lose its connection too.
+    if (!mayHaveArrived(first.exchange) || this.network.now.ms < this.#overlapFromMs) return
     // The node keeps the two requests in order by their sequence numbers. So the first request must end, and the second
     // must begin, with a message that has a sequence number instead of an idempotency key.
     if (first.batch.at(-1)?.number === undefined) return
@@ -671,6 +680,11 @@ export class Outbox {
     this.#end(request, failure.inDoubt === true)
     // The messages are sent again immediately, and that request shows whether the node has failed.
     if (failure.isSocketLost) return
+    if (failure.isTimeout && request.follows) {
+      this.#overlapFromMs = this.network.now.ms + outboxLimits.noOverlapMs
+      // The request has got no new connection. Stay with this node, where the previous request's connection is free.
+      if (!failure.inDoubt) return
+    }
     // Act on a failed publish request only if it carries the oldest pending message. A later, pipelined request may
     // have failed merely because the earlier request did, and its messages will be resent anyway.
     const [oldest] = this.#items.values()

@@ -221,3 +221,18 @@ for (const [what, respond] of Object.entries(failures))
     await other.ask(ok())
     t.strictSame([failing.sockets.length, other.sockets.length], [10, 1])
   })
+
+test('a request that gets no connection leaves the idle connections open', async (t) => {
+  const { ask, sockets } = await serve(t)
+  await ask(ok())
+  const dispatcher = Reflect.get(globalThis, Symbol.for('undici.globalDispatcher.2'))
+  const refusing = t.capture(dispatcher, 'dispatch', () => {
+    throw new Error('no connection')
+  })
+  const url = `http://${sockets[0]?.localAddress}:${sockets[0]?.localPort}/main/bus/publish`
+  const effect = { type: 'fetch', io: 1, url, method: 'POST', headers: {}, body: '{}', isStream: false } as const
+  await new Promise((resolve) => withDispatcher(() => ({ abort() {} }))({ ...effect }, resolve))
+  refusing.restore()
+  await ask(ok())
+  t.equal(sockets.length, 1)
+})

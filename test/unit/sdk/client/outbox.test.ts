@@ -80,6 +80,27 @@ test('the failure of an overlapping second request does not fail its messages', 
   t.end()
 })
 
+test('an overlapping request that gets no connection is sent again to its node, and none overlaps for a while', (t) => {
+  setLimits(t, { batchCount: 1 })
+  const script = new Script({ publishTimeoutMs: 10 * outboxLimits.noOverlapMs })
+  publishAll(script, 'abcd')
+  const unsent = script.last
+  Object.assign(unsent.effect, { isUnsent: true })
+  oldest(script).confirm()
+  t.strictSame(inFlight(script), ['b'], 'no request overlaps one that waits for its connection')
+
+  script.awaitEnd(unsent)
+  t.strictSame([inFlight(script), script.last.server], [['b'], a])
+  for (const next of [['c'], ['d'], []]) {
+    script.last.confirm()
+    t.strictSame(inFlight(script), next)
+  }
+  script.run(outboxLimits.noOverlapMs)
+  publishAll(script, 'ef')
+  t.strictSame(inFlight(script), ['e', 'f'])
+  t.end()
+})
+
 test('a retry keeps its numbers, and takes new messages only if theirs follow without a jump', (t) => {
   setLimits(t, { batchCount: 3 })
   const script = new Script()
