@@ -6,7 +6,7 @@
 import type { Refusal } from '../../shared/errors.js'
 import { type Channel, hashChannel, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
-import { type Cursor, formatPosition, parseCursor } from '../log/cursor.js'
+import { type Cursor, formatId, formatPosition, parseCursor } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Results } from '../results.js'
@@ -30,14 +30,17 @@ const outdated: Refusal = {
  */
 const sendWork = 100
 
+/**
+ * The part of a delivery's work that each further subscriber causes, because the bytes must be copied to its socket. Only
+ * the first subscriber pays for building the delivery.
+ */
+const copyShare = 1 / 8
+
 /** Subscribers that are woken together and receive identical deliveries, so that the deliveries are built only once. */
 interface Group {
   readonly isPush: boolean
   readonly deliveries: readonly Delivery[]
-  /**
-   * The work that building the deliveries took. Each user in the group is charged the full amount, because the
-   * deliveries may have to be encoded separately for that user.
-   */
+  /** The work that building the deliveries took. */
   readonly work: number
   readonly subscribers: Subscriber[]
 }
@@ -64,6 +67,8 @@ export class Subscribers {
   readonly #results: Results
   readonly #waiting: WaitingList
   readonly #owedGaps = new WeakMap<Subscriber, GapReason>()
+  /** For a deferred push subscription, the delivery that the others of its group have received. */
+  readonly #missedDeliveries = new WeakMap<WaitingSubscription, Delivery>()
 
   constructor(readonly context: StoreContext) {
     this.#results = context.results
@@ -256,11 +261,13 @@ export class Subscribers {
     // A subscriber that is behind gets one page, and subscribes again for the next page.
     const gap = this.builder.findGap(subscription.channels, start, found)
     const channels = subscription.channels.map(({ name }) => name)
+    const missed = this.#takeMissedDelivery(subscription, found)
     const values = this.#readValues(request, start, found)
     if (found.length > 0 || start.hasMore || gap || values?.more) {
       subscription.isBehind = true
       this.#results.emit({ type: 'catching_up', subscriber, channels })
-      const page = this.builder.build(subscription.channels, start, found, gap)
+      const shared = gap || start.hasMore ? undefined : missed
+      const page = shared ?? this.builder.build(subscription.channels, start, found, gap)
       this.#results.sendPage([subscriber], withValues(page, values), true)
       return
     }
@@ -278,6 +285,19 @@ export class Subscribers {
     // is ahead of this node cannot share the deliveries of the push subscriptions.
     this.cancel(subscriber)
     this.#addWaitingPoll(request, this.context.channels.getOrCreateAll(request), ahead.cursor())
+  }
+
+  /**
+   * Returns the delivery that a deferred subscription has missed, so that it is not built and encoded again. Returns
+   * undefined unless it has exactly the messages `found`: some may have expired, or newer ones may have arrived.
+   */
+  #takeMissedDelivery(subscription: WaitingSubscription, found: readonly Entry[]): Delivery | undefined {
+    const delivery = this.#missedDeliveries.get(subscription)
+    if (!delivery) return undefined
+    this.#missedDeliveries.delete(subscription)
+    const { messages, gap } = delivery
+    const isSame = messages.length === found.length && found.every((entry, i) => formatId(entry) === messages[i]?.id)
+    return isSame && !gap ? delivery : undefined
   }
 
   /**
@@ -376,13 +396,15 @@ export class Subscribers {
     try {
       const delivery = direct.build(channel)
       if (!delivery) return false
-      const work = delivery.messages.reduce(
+      const buildWork = delivery.messages.reduce(
         (sum, { tail }) => sum + deliveryWork.message + tail.length * deliveryWork.byte,
         0,
       )
       // Iterate over a copy, because a poll leaves the channel when it gets its response.
+      let work = buildWork
       for (const subscription of channel.subscribers.slice()) {
         const isWithinBudget = this.#charge(subscription, work, waking)
+        work = copyShare * buildWork
         if (!isWithinBudget) waking.deferred.push(subscription)
         else if (subscription.isPush) results.push([subscription.subscriber], delivery)
         else if (this.#endPollIfDeliverable(subscription, delivery))
@@ -440,14 +462,16 @@ export class Subscribers {
       const isStepOverBudget = !group && results.work > options.maxStepWork
       if (mustResubscribe || isUserOverBudget || isStepOverBudget) {
         deferred.push(subscription)
+        if (isPush && group?.deliveries[0]) this.#missedDeliveries.set(subscription, group.deliveries[0])
         continue
       }
 
+      const share = group ? copyShare : 1
       if (!group) {
         group = this.#createGroup(subscription, audience.channels, before)
         groups.set(key, group)
       }
-      if (principal !== undefined) workByPrincipal.set(principal, spent + group.work + sendWork)
+      if (principal !== undefined) workByPrincipal.set(principal, spent + share * group.work + sendWork)
       const [delivery] = group.deliveries
       if (!delivery) continue
       if (isPush || this.#endPollIfDeliverable(subscription, delivery)) group.subscribers.push(subscription.subscriber)

@@ -52,6 +52,36 @@ test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
   t.end()
 })
 
+/** Opens push subscriptions of one user, and publishes a message that takes a tenth of a step's work to build. */
+const publishToTabs = (count: number, options = {}) => {
+  const node = new SingleNode()
+  const cursor = tipOf(node)
+  const tabs = Array.from({ length: count }, () => ({ principal: 'ann' }))
+  for (const subscriber of tabs) node.poll('now', ['a'], { isPush: true, subscriber })
+  node.effects = []
+  node.publish(message('a', 'x'.repeat(128_000), options))
+  const push = node.effects.find((effect) => effect.type === 'push') ?? missing()
+  const resumeLast = () => node.poll({ cursor }, ['a'], { isPush: true, subscriber: tabs.at(-1) ?? missing() })
+  return { node, push, resumeLast }
+}
+
+test("a user pays once for building a delivery that the user's tabs share, and for each copy", (t) => {
+  t.equal(publishToTabs(30).push.subscribers.length, 30)
+  t.ok(publishToTabs(60).push.subscribers.length < 60)
+  t.end()
+})
+
+test('a deferred tab gets the delivery that was built for the others, unless its messages have changed', (t) => {
+  const unchanged = publishToTabs(60)
+  t.ok(unchanged.resumeLast().delivery === unchanged.push.delivery)
+
+  const expired = publishToTabs(60, { ttlMs: 10 })
+  expired.node.ms += 20
+  expired.node.publish(message('a', 'next'))
+  t.ok(expired.resumeLast().texts[0] === 'next')
+  t.end()
+})
+
 test('a subscription that adds or replaces a channel gets the messages of its new channels', (t) => {
   for (const channels of [['a', 'b'], ['b']]) {
     const node = new SingleNode()
