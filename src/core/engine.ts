@@ -30,7 +30,7 @@ import { lacksRooms } from './memory/presence-overflow.js'
 import { costs, type Reclaimable, Usage } from './memory/usage.js'
 import type { CounterValues, GaugeValues } from './metric-names.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
-import type { CoreOptions } from './options.js'
+import { type CoreOptions, nextBeatMs } from './options.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
@@ -76,7 +76,7 @@ export class Engine {
   readonly #ephemeral: EphemeralMessages
   readonly #ownPublishes = new OwnPublishes()
   #effects: Effect[] = nothing
-  #sweptMs = Number.NEGATIVE_INFINITY
+  #nextSweepMs = Number.NEGATIVE_INFINITY
 
   /** Creates the node's id, its replicated log of the class `Log`, and the tracking of presence and occupancy. */
   constructor({ options, random, now, Log }: EngineOptions) {
@@ -152,7 +152,7 @@ export class Engine {
   /** When the engine next needs a `tick`, by the monotonic clock. */
   get wakeAt(): number {
     if (this.#usage.eviction.isBehind) return this.#results.nowMs
-    return Math.min(this.#log.nextMs, this.#ephemeral.nextMs, this.#sweptMs + sweepMs)
+    return Math.min(this.#log.nextMs, this.#ephemeral.nextMs, this.#nextSweepMs)
   }
 
   /**
@@ -351,12 +351,12 @@ export class Engine {
    * Does the work that is due every `sweepMs`. In between, it only continues a sweep, and ends the polls that are due.
    */
   #tick(nowMs: number): void {
-    if (nowMs < this.#sweptMs + sweepMs) {
+    if (nowMs < this.#nextSweepMs) {
       if (this.#usage.eviction.isBehind) this.#sweep(nowMs, false)
       this.#expirePolls(nowMs)
       return
     }
-    this.#sweptMs = nowMs
+    this.#nextSweepMs = nextBeatMs(nowMs, sweepMs)
     this.#ownPublishes.repay()
     this.#ephemeral.expire()
     this.#sweep(nowMs, true)

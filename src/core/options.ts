@@ -159,3 +159,9 @@ export type CoreOptions = Readonly<typeof coreDefaults>
 /** Returns how long the status still shows a node after the node was last seen, in milliseconds. */
 export const shownMs = (hasLeft: boolean, { leftMs, deadNodeTimeoutMs }: CoreOptions): number =>
   hasLeft ? Math.min(leftMs, deadNodeTimeoutMs) : deadNodeTimeoutMs
+
+/**
+ * Returns the first multiple of `periodMs` after the time `afterMs`. All periodic work of a node is due at such times, so
+ * that it shares the wake-ups of the heartbeats.
+ */
+export const nextBeatMs = (afterMs: number, periodMs: number): number => (Math.floor(afterMs / periodMs) + 1) * periodMs

@@ -182,14 +182,17 @@ export class FailureDetector {
     return this.options.suspectTimeoutMs + this.extensionMs
   }
 
-  /** Records a periodic check of this node. The extension of the timeout runs out as time passes. */
-  recordCheck(nowMs: number): void {
+  /**
+   * Records a periodic check of this node, which it has postponed by `idleMs` on purpose. The extension of the timeout
+   * runs out as time passes.
+   */
+  recordCheck(nowMs: number, idleMs = 0): void {
     const { heartbeatMs, suspectTimeoutMs } = this.options
     const elapsedMs = nowMs - (this.#checkedMs ?? nowMs)
     // A single delay, such as a garbage collection, does not make a node slow, and must not prolong a failover.
-    const repeatedMs = Math.min(elapsedMs, this.#lastElapsedMs)
+    const repeatedMs = Math.min(elapsedMs - idleMs, this.#lastElapsedMs)
     this.#checkedMs = nowMs
-    this.#lastElapsedMs = elapsedMs
+    this.#lastElapsedMs = elapsedMs - idleMs
 
     const neededMs = slownessLimits.factor * (repeatedMs - heartbeatMs)
     const extensionMs = Math.max(0, this.extensionMs - elapsedMs, neededMs)

@@ -4,6 +4,7 @@ import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
+import { nextBeatMs } from '../options.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 import type { Standing } from './history.js'
 
@@ -42,7 +43,9 @@ export class Gossip {
   constructor(private readonly mesh: GossipContext) {}
 
   get nextMs(): number {
-    return this.#sentMs + (this.#hasChanges ? minEarlyIntervalMs : this.mesh.options.heartbeatMs)
+    return this.#hasChanges
+      ? this.#sentMs + minEarlyIntervalMs
+      : nextBeatMs(this.#sentMs, this.mesh.options.heartbeatMs)
   }
 
   /** Requests an early heartbeat, because something has changed that the peers should know. */

@@ -13,6 +13,7 @@ import { HybridLogicalClock, type Now } from '../log/hybrid-logical-clock.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
+import { nextBeatMs } from '../options.js'
 import {
   compareViews,
   type Direct,
@@ -54,10 +55,12 @@ import { ViewChange } from './view-change.js'
 
 /**
  * The interval between the periodic checks of membership and replication. During a view change, `busyCheckMs` applies
- * instead.
+ * instead. In an idle cluster, the check waits for the next heartbeat.
  */
 const checkMs = 100
 const busyCheckMs = 20
+/** A cluster counts as idle only if each peer's latest heartbeat is younger than this many intervals. */
+const maxIdleHeartbeats = 1.5
 /** The interval between two slices of a state file that is being restored. */
 const restoreMs = 1
 /**
@@ -93,6 +96,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly lease: QuorumLease = new QuorumLease(this)
   readonly #absentObservers: AbsentObservers = new AbsentObservers(this, this.lease)
   #checkedMs = Number.NEGATIVE_INFINITY
+  /** If the latest check has found the cluster idle, the time of the next heartbeat. */
+  #idleUntilMs: number | undefined
   #heartbeatCounters = 0
 
   /** Creates this member's own log and all components of the mesh. Only a cluster of one serves immediately. */
@@ -235,7 +240,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   get #nextCheckMs(): number {
-    return this.#checkedMs + (this.viewChange.busy ? busyCheckMs : checkMs)
+    if (this.viewChange.busy) return this.#checkedMs + busyCheckMs
+    return this.#idleUntilMs ?? this.#checkedMs + checkMs
   }
 
   /** The earliest time at which any component of the mesh needs a timer tick. */
@@ -489,12 +495,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
 
   /** The periodic check of the cluster: detects failed and slow members, and advances catch-up and view changes. */
   #checkCluster(nowMs: number): void {
+    // The longer wait of an idle node is no sign that it is slow.
+    const idleMs = this.#idleUntilMs === undefined ? 0 : Math.max(0, this.#nextCheckMs - this.#checkedMs - checkMs)
     this.#checkedMs = nowMs
+    this.#idleUntilMs = undefined
     const { detector, replication, viewChange } = this
     const { replicator } = replication
 
     // Update what is known about the other nodes.
-    detector.recordCheck(nowMs)
+    detector.recordCheck(nowMs, idleMs)
     for (const id of detector.drainRerouted(viewChange.view.members, nowMs)) replicator.onRerouted(id, nowMs)
     this.#checkDepartures(nowMs)
     this.#absentObservers.check()
@@ -523,6 +532,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (!this.serves || viewChange.busy) return
     this.own.copyValuesForward()
     replication.commit()
+    if (this.#isIdle(nowMs)) this.#idleUntilMs = nextBeatMs(nowMs, this.options.heartbeatMs)
+  }
+
+  /** True if the live peers are exactly the other members, all are ready and heard from, and all records are committed. */
+  #isIdle(nowMs: number): boolean {
+    const { members } = this.viewChange.view
+    const peers = this.detector.listAlive(nowMs)
+    const heardSinceMs = nowMs - maxIdleHeartbeats * this.options.heartbeatMs
+    const areWell = peers.every(
+      ({ id, state, lastReceivedMs }) => members.includes(id) && state.ready && lastReceivedMs > heardSinceMs,
+    )
+    return areWell && peers.length === members.length - 1 && this.own.uncommittedBytes === 0
   }
 
   /** Founds a cluster. This node may hold a partial copy from a cluster that has since died, which it drops. */

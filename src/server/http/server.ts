@@ -8,6 +8,7 @@ import { type AddressInfo, createServer, type ListenOptions, type Server, type S
 import type { Moves } from '../../core/balancer.js'
 import { type Limit, NodeError } from '../../shared/errors.js'
 import { plainAddress } from '../runtime/address.js'
+import { AlignedInterval } from '../runtime/clock.js'
 import { listenOnOtherAddresses, ownPort } from '../runtime/listening.js'
 import { acceptBufferedSockets, setBacklog } from '../runtime/socket-internals.js'
 import type { Tls } from '../runtime/tls.js'
@@ -92,7 +93,7 @@ export class HttpServer {
   /** The connections that were accepted since the accept queue was last resized. */
   #accepts = { count: 0, sinceMs: 0 }
   #isConfirming = false
-  #timer: NodeJS.Timeout | undefined
+  #timer: AlignedInterval | undefined
 
   constructor({ node, options, authenticator, tls, privateCounters, clientPort }: HttpServerOptions) {
     const counters = privateCounters ?? new Counters(options.reportMs, (report) => node.report(report))
@@ -211,7 +212,7 @@ export class HttpServer {
       return undefined
     }
 
-    this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
+    this.#timer ??= new AlignedInterval(() => this.#check(performance.now()), context.options.checkMs)
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
     if (limit) connections.addExcess(socket, address, limit)
@@ -416,7 +417,7 @@ export class HttpServer {
     await connections.close()
     connections.destroy()
     clearTimeout(timer)
-    clearInterval(this.#timer)
+    this.#timer?.stop()
   }
 }
 

@@ -10,6 +10,7 @@ import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
 import { accessOf, compareSettings, noAccessSettings, trackingSettings } from '../config/shared-settings.js'
 import type { Health, NodeHandle } from '../http/node-handle.js'
+import { AlignedInterval } from '../runtime/clock.js'
 import { version } from '../runtime/version.js'
 import type { ClientPort } from './client-port.js'
 
@@ -96,7 +97,7 @@ export class Monitor {
   #waiting = { sinceMs: this.#startedMs, reason: '' }
   #last = { ms: this.#startedMs, published: 0, delivered: 0 }
   #rates = { published_per_second: 0, delivered_per_second: 0 }
-  #timer: NodeJS.Timeout | undefined
+  #timer: AlignedInterval | undefined
 
   constructor(
     private readonly node: MonitoredNode,
@@ -121,12 +122,12 @@ export class Monitor {
   }
 
   start(): void {
-    this.#timer = setInterval(() => this.#check(performance.now()), this.limits.checkMs).unref()
+    this.#timer = new AlignedInterval(() => this.#check(performance.now()), this.limits.checkMs)
     this.announce()
   }
 
   stop(): void {
-    clearInterval(this.#timer)
+    this.#timer?.stop()
   }
 
   /** Makes all nodes forget a crashed node. */

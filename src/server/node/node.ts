@@ -33,7 +33,7 @@ import { checkAddress, isWildcard } from '../config/validate.js'
 import type { Health, NodeHandle } from '../http/node-handle.js'
 import { createBridges, type DatabaseBridge, TrytondAuthenticator } from '../protocols/tryton/index.js'
 import { type Address, formatAddress, parseAddress } from '../runtime/address.js'
-import { clock, random } from '../runtime/clock.js'
+import { AlignedInterval, clock, random } from '../runtime/clock.js'
 import { reservePort, resolveAddresses } from '../runtime/listening.js'
 import { LoadMeter } from '../runtime/load-meter.js'
 import { ClientPort } from './client-port.js'
@@ -97,7 +97,7 @@ const budgetCheckMs = 250
 export class NodeRuntime implements NodeHandle {
   readonly config: LiveConfig
   readonly #budget: MemoryBudget
-  #budgetTimer: NodeJS.Timeout | undefined
+  #budgetTimer: AlignedInterval | undefined
   #log: Logger
   readonly #transport: ClusterTransport
   readonly #bridges: readonly DatabaseBridge[]
@@ -437,7 +437,7 @@ export class NodeRuntime implements NodeHandle {
 
     if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
     await this.#transport.close()
-    clearInterval(this.#budgetTimer)
+    this.#budgetTimer?.stop()
     this.#loop.close()
     await this.stateFile?.close(!this.hasFailed)
     this.report({ event: 'stopped' })
@@ -497,7 +497,7 @@ export class NodeRuntime implements NodeHandle {
     this.#transport.start()
     this.#loop.start(engine)
     this.#updateRetention(engine)
-    this.#budgetTimer = setInterval(() => this.#updateRetention(engine), budgetCheckMs).unref()
+    this.#budgetTimer = new AlignedInterval(() => this.#updateRetention(engine), budgetCheckMs)
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) {
       this.monitor.start()

@@ -9,6 +9,7 @@ import type { SavedState, SaveTime } from '../../core/retention/saved-state.js'
 import { getErrorMessage } from '../../shared/error-message.js'
 import { NodeError, refuseOption } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
+import { AlignedInterval } from '../runtime/clock.js'
 import { lockFile } from '../runtime/file-lock.js'
 import { type Disk, parseFile, StateJournal } from './state-journal.js'
 
@@ -41,7 +42,7 @@ export class StateFile {
   #savedAs: string | undefined
   /** The save that starts when the running one has ended. All callers share it, as in a group commit. */
   #queued: Promise<boolean> | undefined
-  #timer: NodeJS.Timeout | undefined
+  #timer: AlignedInterval | undefined
   #unlock: (() => Promise<void>) | undefined
 
   constructor(
@@ -118,7 +119,7 @@ export class StateFile {
     }
     this.#content = undefined
     this.#journal = journal
-    this.#timer = setInterval(() => this.#save(), saveLimits.intervalMs).unref()
+    this.#timer = new AlignedInterval(() => this.#save(), saveLimits.intervalMs)
   }
 
   /** Resolves with true once everything that the node now holds is on disk, or with false if that fails or is slow. */
@@ -128,7 +129,7 @@ export class StateFile {
 
   /** Releases the file, after a last save if `isIntact`. A node that has hit a bug must not save its state. */
   async close(isIntact: boolean): Promise<void> {
-    clearInterval(this.#timer)
+    this.#timer?.stop()
     if (isIntact) await this.#save()
     if (isIntact && this.#journal?.mayContainPurged) await this.#rewrite()
     this.#journal = undefined

@@ -3,6 +3,7 @@
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
 import type { Now } from '../../core/log/hybrid-logical-clock.js'
+import { nextBeatMs } from '../../core/options.js'
 
 /**
  * The monotonic clock and the wall clock of this machine. The core never reads them: it gets the time as an argument.
@@ -17,6 +18,35 @@ const randomRange = 2 ** 47
  * Returns a random number in [0, 1). The source is cryptographic, so that nodes that start together get different ids.
  */
 export const random = (): number => randomInt(randomRange) / randomRange
+
+/**
+ * Like `setInterval`, but runs `work` at the multiples of the period, where it shares the wake-ups of the node's
+ * heartbeats. Two runs are at least half a period apart. The timer does not keep the process alive.
+ */
+export class AlignedInterval {
+  #timer: NodeJS.Timeout
+
+  constructor(
+    private readonly work: () => void,
+    private readonly periodMs: number,
+  ) {
+    this.#timer = this.#schedule()
+  }
+
+  stop(): void {
+    clearTimeout(this.#timer)
+  }
+
+  #schedule(): NodeJS.Timeout {
+    const nowMs = performance.now()
+    const dueMs = nextBeatMs(nowMs + this.periodMs / 2, this.periodMs)
+    const run = (): void => {
+      this.#timer = this.#schedule()
+      this.work()
+    }
+    return setTimeout(run, Math.ceil(dueMs - nowMs)).unref()
+  }
+}
 
 /** The longest delay that `setTimeout` accepts. */
 const maxTimeoutMs = 2 ** 31 - 1

@@ -10,6 +10,7 @@ import type { NodeId } from '../../../core/log/node-id.js'
 import type { CounterValues } from '../../../core/metric-names.js'
 import type { LinkMessage } from '../../../core/peer-messages.js'
 import type { DialRefusal } from '../../../core/step.js'
+import { AlignedInterval } from '../../runtime/clock.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { ClusterTransportOptions } from '../transport.js'
 import { encode } from '../wire/codec.js'
@@ -75,7 +76,7 @@ export class Links {
   #tls: Tls | undefined
   #trust: readonly string[]
   #trustRemovedMs = Number.NEGATIVE_INFINITY
-  #checkTimer: NodeJS.Timeout | undefined
+  #checkTimer: AlignedInterval | undefined
 
   constructor(private readonly dependencies: LinksOptions) {
     const { options, step, report, tls } = dependencies
@@ -399,7 +400,10 @@ export class Links {
     const link = new Link(connection, this.dependencies.options, this.#events)
     link.endMs = endMs
     this.#open.add(link)
-    this.#checkTimer ??= setInterval(() => this.#checkLinks(), this.dependencies.options.silentMs / checksUntilSilent)
+    this.#checkTimer ??= new AlignedInterval(
+      () => this.#checkLinks(),
+      this.dependencies.options.silentMs / checksUntilSilent,
+    )
     if (old) {
       old.close(closeCodes.doubled, '')
       this.#unlink(old, closeCodes.doubled)
@@ -443,7 +447,7 @@ export class Links {
     if (!this.#links.has(id)) this.#dialer.onUnlinked(id)
 
     if (this.#open.size > 0) return
-    clearInterval(this.#checkTimer)
+    this.#checkTimer?.stop()
     this.#checkTimer = undefined
   }
 

@@ -41,8 +41,7 @@ const admit = ({ headers }: AuthRequest): Identity => {
 
 const setUp = (t: Test, hasAccessControl = true) => {
   // Only the test starts the periodic checks.
-  t.capture(globalThis, 'setInterval', () => ({ unref() {} }))
-  holdTimeouts(t, (ms) => ms === httpDefaults.pushCheckMs)
+  holdTimeouts(t, (ms) => ms >= httpDefaults.pushCheckMs && ms !== resubscribeMs)
   const port = openPort(t, {}, hasAccessControl ? { admit, validMs: Number.POSITIVE_INFINITY } : undefined)
   const { pushRegistry, connections, context } = port.server
   const { workQueue } = context
