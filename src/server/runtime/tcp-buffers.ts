@@ -42,23 +42,24 @@ const loadFfi = (): typeof import('node:ffi') => {
   return ffi ?? refuseOption('a node needs the module node:ffi: start it with Node.js 26.15 or later')
 }
 
-const openSocketFunctions = () =>
-  loadFfi().dlopen(null, {
-    getsockopt: { arguments: ['i32', 'i32', 'i32', 'buffer', 'buffer'], return: 'i32' },
-    setsockopt: { arguments: ['i32', 'i32', 'i32', 'buffer', 'u32'], return: 'i32' },
-  })
-
 class LinuxTcpBuffers implements TcpBuffers {
-  readonly #library = openSocketFunctions()
+  readonly #ffi = loadFfi()
+  readonly #library = this.#ffi.dlopen(null, {
+    getsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'pointer'], return: 'i32' },
+    setsockopt: { arguments: ['i32', 'i32', 'i32', 'pointer', 'u32'], return: 'i32' },
+  })
   /** The value of an option, and its size. All calls share them. */
   readonly #value = new ArrayBuffer(152)
   readonly #words = new Uint32Array(this.#value)
   readonly #longs = new BigUint64Array(this.#value)
   readonly #size = new Uint32Array(new ArrayBuffer(4))
+  /** An ArrayBuffer never moves, and passing its address is cheaper than passing the buffer. */
+  readonly #valuePointer = this.#ffi.getRawPointer(this.#value)
+  readonly #sizePointer = this.#ffi.getRawPointer(this.#size.buffer)
 
   limitUnsent(socket: Socket, bytes: number): void {
     this.#words[0] = bytes
-    this.#library.functions.setsockopt(findDescriptor(socket), IPPROTO_TCP, TCP_NOTSENT_LOWAT, this.#words, 4)
+    this.#library.functions.setsockopt(findDescriptor(socket), IPPROTO_TCP, TCP_NOTSENT_LOWAT, this.#valuePointer, 4)
   }
 
   measure(socket: Socket): TcpUsage {
@@ -75,7 +76,7 @@ class LinuxTcpBuffers implements TcpBuffers {
   #readOption(descriptor: number, level: number, name: number, size: number): void {
     this.#words.fill(0)
     this.#size[0] = size
-    this.#library.functions.getsockopt(descriptor, level, name, this.#words, this.#size)
+    this.#library.functions.getsockopt(descriptor, level, name, this.#valuePointer, this.#sizePointer)
   }
 
   #wordAt(offset: number): number {
